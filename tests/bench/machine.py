@@ -51,7 +51,7 @@ def describe(directory: Path) -> list[str]:
     model = next(
         (line.partition(":")[2].strip() for line in _lines("/proc/cpuinfo") if line.startswith("model name")), "?"
     )
-    memory = next((int(line.split()[1]) >> 20 for line in _lines("/proc/meminfo") if line.startswith("MemTotal")), 0)
+    memory = memory_bytes("MemTotal") >> 30
     load = os.getloadavg()[0]
     small, large = _direct_writes(directory)
     busy = "; NOT QUIET: figures are doubtful" if load > 0.7 else ""
@@ -62,14 +62,9 @@ def describe(directory: Path) -> list[str]:
     ]
 
 
-def available_bytes() -> int:
-    """Memory that can be had without swapping."""
-    return next(int(line.split()[1]) << 10 for line in _lines("/proc/meminfo") if line.startswith("MemAvailable"))
-
-
-def touch_memory(size: int) -> None:
-    """A virtual machine gets each page from its host at the first use: the lane that goes first would pay for all others."""
-    mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
+def memory_bytes(name: str) -> int:
+    """A figure of /proc/meminfo, such as MemAvailable."""
+    return next(int(line.split()[1]) << 10 for line in _lines("/proc/meminfo") if line.startswith(f"{name}:"))
 
 
 def _lines(path: str) -> list[str]:

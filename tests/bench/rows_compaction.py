@@ -12,9 +12,10 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
 
-from bench import machine, programs
+from bench import programs
 from bench.lanes import Bench, create_topic, wait_zeroed
 from bench.outcome import Demand, NotMeasured, Row, middle
+from bench.warm_memory import warm_memory
 
 _TOPIC = "table"
 _SETTINGS = {"log.cleaner.backoff.ms": "200", "s3.wal.upload.interval.ms": "2000"}
@@ -125,8 +126,8 @@ def _dirty_log(bench: Bench, *, records: int, keys: int, value_bytes: int) -> It
         log = _DirtyLog(broker, broker.process.pid, records)
         wait_until(lambda: not log.figure("automq_upload_lag_bytes"), 120, "all is uploaded", every_s=0.5)
         wait_zeroed(broker)
-        machine.touch_memory(records * value_bytes)
-        yield log
+        with warm_memory(records * value_bytes):
+            yield log
 
 
 def _peaks_of_children(pid: int) -> Iterator[float]:

@@ -7,9 +7,10 @@ from typing import Any
 
 from twins.kafka_peer import java_command
 
-from bench import machine, programs
+from bench import programs
 from bench.lanes import Bench, Lane
 from bench.outcome import Demand, Row, middle, spread
+from bench.warm_memory import warm_memory
 
 _RECORD_BYTES = 1000
 _RECORDS_PER_S = 20_000
@@ -53,8 +54,11 @@ def _run_in(bench: Bench, lane: Lane) -> None:
 def _once(bench: Bench, lane: Lane, *, groups: int) -> tuple[float, float, float]:
     """(p50 and p99 of the acks, p99 from the producer's timestamp to the slowest of the groups), in ms."""
     seconds = max(5.0, _SECONDS * bench.scale)
-    machine.touch_memory(int(2 * (_WARM_S + seconds) * _RECORDS_PER_S * _RECORD_BYTES))
-    with bench.topic(lane, partitions=_PARTITIONS) as topic, ThreadPoolExecutor(_GROUPS) as pool:
+    with (
+        warm_memory(int(2 * (_WARM_S + seconds) * _RECORDS_PER_S * _RECORD_BYTES)),
+        bench.topic(lane, partitions=_PARTITIONS) as topic,
+        ThreadPoolExecutor(_GROUPS) as pool,
+    ):
         options: dict[str, Any] = {"seconds": _WARM_S + seconds, "warm": _WARM_S, "fetch_wait_max_ms": 500}
         tails = [
             pool.submit(programs.run, "rdkafka_load", "tail", lane.server.bootstrap, topic, group_id=f"g{n}", **options)

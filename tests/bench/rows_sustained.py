@@ -11,6 +11,7 @@ from typing import Any
 from bench import checks, machine, programs
 from bench.lanes import Bench, Lane
 from bench.outcome import Demand, Row
+from bench.warm_memory import warm_memory
 
 _SECONDS = 60.0
 _MEMORY_SHARE = 0.75
@@ -66,17 +67,17 @@ def _produce(bench: Bench, lane: Lane) -> dict[str, Any]:
     with bench.topic(lane, partitions=_PARTITIONS) as topic:
         programs.run("rdkafka_load", "produce", lane.server.bootstrap, topic, messages=_WARM_MESSAGES, **load)
     with bench.topic(lane, partitions=_PARTITIONS) as topic:
-        messages = int(machine.available_bytes() * _MEMORY_SHARE * min(1.0, bench.scale)) // _RECORD_BYTES
-        machine.touch_memory(messages * _RECORD_BYTES)
+        messages = int(machine.memory_bytes("MemAvailable") * _MEMORY_SHARE * min(1.0, bench.scale)) // _RECORD_BYTES
         seconds = max(5.0, _SECONDS * bench.scale)
-        cpu, busy = lane.process.cpu_seconds(), machine.Busy()
-        shown = programs.run(
-            "rdkafka_load", "produce", lane.server.bootstrap, topic,
-            messages=messages, seconds=seconds, acked=acked, **load,
-        )  # fmt: skip
-        shown["cpu_per_gb"] = (lane.process.cpu_seconds() - cpu) / (shown["acked"] * _RECORD_BYTES / 1e9)
+        with warm_memory(messages * _RECORD_BYTES):
+            cpu, busy = lane.process.cpu_seconds(), machine.Busy()
+            shown = programs.run(
+                "rdkafka_load", "produce", lane.server.bootstrap, topic,
+                messages=messages, seconds=seconds, acked=acked, **load,
+            )  # fmt: skip
+            shown["cpu_per_gb"] = (lane.process.cpu_seconds() - cpu) / (shown["acked"] * _RECORD_BYTES / 1e9)
+            shown["busy_percent"] = busy.percent()
         del shown["tenths_mb_per_second"][max(1, int(10 * shown["seconds"] / seconds)) :]  # it may have ended early
-        shown["busy_percent"] = busy.percent()
         wrong = checks.read_back(lane.server.bootstrap, topic, partitions=_PARTITIONS, messages=messages, acked=acked)
     if wrong:
         raise AssertionError(f"{lane.name}: {wrong}")

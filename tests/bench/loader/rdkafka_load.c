@@ -127,6 +127,14 @@ static rd_kafka_topic_t *warm_topic(rd_kafka_t *rk, const char *name) {
     return topic;
 }
 
+/* Asleep: a poll counts milliseconds and would spin through shorter waits, on a CPU that the broker needs. */
+static void wait_until(rd_kafka_t *rk, int64_t due) {
+    for (int64_t left = due - now_ns(); left > 0; left = due - now_ns()) {
+        rd_kafka_poll(rk, (int)(left / 1000000));
+        if (left < 1000000) nanosleep(&(struct timespec){.tv_nsec = left}, NULL);
+    }
+}
+
 static int run_produce(rd_kafka_conf_t *conf, const char *name) {
     rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
     rd_kafka_t *rk = create(RD_KAFKA_PRODUCER, conf);
@@ -137,10 +145,7 @@ static int run_produce(rd_kafka_conf_t *conf, const char *name) {
     int64_t start = produced.started_at = produced.sampled_at = now_ns();
     int64_t end = options.seconds > 0 ? start + (int64_t)(options.seconds * 1e9) : INT64_MAX;
     for (uint64_t number = 0; number < options.messages && (number % SAMPLED_EVERY || now_ns() < end); number++) {
-        if (options.rate > 0) {
-            int64_t due = start + (int64_t)((double)number / options.rate * 1e9);
-            for (int64_t now = now_ns(); now < due; now = now_ns()) rd_kafka_poll(rk, (int)((due - now) / 1000000));
-        }
+        if (options.rate > 0) wait_until(rk, start + (int64_t)((double)number / options.rate * 1e9));
         send_one(rk, topic, value, number);
         if (number % SAMPLED_EVERY == 0) {
             sample_outstanding();
