@@ -21,10 +21,14 @@ _LIMIT_S_MAX = 1e9
 """Thirty years: a setting may ask for more, and the system's timers refuse a number that large."""
 _COLLECT_AFTER = (20_000, 20, 20)
 """More than the objects of all requests that are usually in flight, so that a burst alone starts no collection."""
+_SWITCH_S = 0.0005
+"""COST: how long a thread waits for the interpreter lock before it asks for it. At Python's 5 ms, a loop that is busy with an
+upload lets the WAL's writer wait that long before and behind every write."""
 
 
 def run_loop(main: Coroutine[Any, Any, T]) -> T:
     """Run `main` on uvloop where it is installed, else on asyncio's own loop, and return its result."""
+    sys.setswitchinterval(_SWITCH_S)
     with asyncio.Runner(loop_factory=_factory()) as runner:
         runner.get_loop().set_exception_handler(_report)
         return runner.run(main)
