@@ -58,7 +58,7 @@ MUTANTS = {
                 "engine/upload.py",
                 "        try:\n            await self._metadata.submit(\n",
                 "        for part in parts:\n"
-                "            self._cache.mark_committed(part.partition.stream_id, part.entries[-1].last_offset + 1)\n"
+                "            self._cache.mark_committed(part.partition.stream_id, part.batches.end_offset)\n"
                 "        self._on_committed()\n"
                 "        try:\n            await self._metadata.submit(\n",
             ),

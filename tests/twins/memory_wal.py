@@ -86,6 +86,7 @@ class MemoryWal:
         self.lost_writes: list[tuple[int, int]] = []
         self.writes_total = 0
         self.reads_total = 0
+        self.read_bytes_total = 0
         self._random = random.Random(seed)
         self._is_manual = is_manual
         self._in_flight: deque[_InFlight] = deque()
@@ -107,6 +108,7 @@ class MemoryWal:
 
     async def read(self, position: int, length: int) -> memoryview:
         self.reads_total += 1
+        self.read_bytes_total += length
         return self.read_blocking(position, length)
 
     def read_blocking(self, position: int, length: int) -> memoryview:

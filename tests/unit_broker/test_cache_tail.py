@@ -207,7 +207,7 @@ def test_pinned_blocks_outlive_their_eviction_and_only_as_long_as_they_are_held(
         cache.append(StreamId(0), Offset(i), Offset(i), Lsn(i * 200 + BLOCK), 100, 0, 1)
         slab[i * 200 + BLOCK + RECORD] = i
     waiting = list(cache.uncommitted(StreamId(0)))
-    pinned = cache.pinned(waiting[0].lsn, waiting[3])
+    pinned = cache.pinned(waiting[0].lsn, waiting[3].lsn, waiting[3].size_bytes)
     for i in range(4):  # other blocks push them out
         cache.hold(Lsn(4096 + i * 200), memoryview(bytes(112)))
     found = [pinned.body(entry.lsn, entry.size_bytes) for entry in waiting[:4]]
@@ -225,7 +225,10 @@ def test_a_last_batch_that_goes_on_into_further_blocks_is_pinned_whole() -> None
         cache.hold(Lsn(i * 200), memoryview(bytes(BLOCK) + block))
     cache.append(StreamId(0), Offset(0), Offset(0), Lsn(BLOCK), len(b"one long batch"), 0, 1)
     (entry,) = cache.uncommitted(StreamId(0))
-    assert b"".join(cache.pinned(entry.lsn, entry).body(entry.lsn, entry.size_bytes)) == b"one long batch"
+    assert (
+        b"".join(cache.pinned(entry.lsn, entry.lsn, entry.size_bytes).body(entry.lsn, entry.size_bytes))
+        == b"one long batch"
+    )
 
 
 def test_padding_between_small_batches_counts_because_whole_blocks_are_held() -> None:

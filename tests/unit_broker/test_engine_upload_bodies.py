@@ -33,12 +33,13 @@ def test_what_an_upload_gathered_keeps_no_buffer_of_the_cache_alive() -> None:
             cache=cache,
             ring=RingReads(fresh_writer(device), device),
             allocate=lambda size: memoryview(bytearray(64)),  # smaller than a batch: it lies in two
+            block_bytes=1000,
         )
-        found = await bodies.gather(list(cache.uncommitted(StreamId(1))))
+        ((block,),) = await bodies.gather([cache.run(StreamId(1), 0, 1, 4096, 1)])
         cache.hold(Lsn(4096), memoryview(bytes(300)))
         view.release()
         slab.append(0)  # raises BufferError while any view is alive
-        assert b"".join(found[Lsn(8)]) == bytes(range(12, 112))
+        assert b"".join(block.segments) == bytes(range(12, 112))
 
     run_virtual(scenario())
 

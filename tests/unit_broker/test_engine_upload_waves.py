@@ -48,6 +48,10 @@ async def start(life: Life, *topics: str) -> None:
     life.bucket.faults = Faults(latency_s=(PUT_S, PUT_S))
 
 
+def all_batches(life: Life, partition: Any) -> Any:
+    return life.running.engine.cache.run(partition.stream_id, 0, partition.log.high_watermark, 1 << 60, 1000)
+
+
 def test_the_next_wave_is_on_its_way_before_the_last_has_arrived() -> None:
     async def scenario() -> None:
         async with World().life(config=WAVES) as life:
@@ -72,10 +76,9 @@ def test_a_wave_counts_the_memory_in_which_it_lies_until_its_last_object_is_stor
             await start(life, "t")
             await load(life, "t", every_s=0.01, seconds=0.025)
             engine = life.running.engine
-            parts = [
-                [Part(engine.partition("t", 0), [entry], entry.size_bytes)]
-                for entry in engine.cache.uncommitted(engine.partition("t", 0).stream_id)
-            ]
+            partition = engine.partition("t", 0)
+            run = all_batches(life, partition)
+            parts = [[Part(partition, run[place : place + 1], run.size[place])] for place in range(len(run))]
             writer = engine.uploader.writer
             wave = writer.wave(parts)
             assert wave is not None
@@ -98,9 +101,9 @@ def test_few_of_many_batches_are_copied_out_of_the_log() -> None:
                 await load(life, topic, every_s=0.1, seconds=0.05)
             engine = life.running.engine
             partition = engine.partition("t", 0)
-            entries = list(engine.cache.uncommitted(partition.stream_id))
-            part = Part(partition, entries, sum(entry.size_bytes for entry in entries))
-            assert len(entries) == 2
+            run = all_batches(life, partition)
+            part = Part(partition, run, run.size_bytes)
+            assert len(run) == 2
             assert engine.uploader.writer.wave([[part]]) is None
 
     run_virtual(scenario())
@@ -130,7 +133,7 @@ def test_waves_of_tiny_batches_hold_no_more_of_them_than_one_round(monkeypatch: 
 
             async def counted(object_id: ObjectId, parts: list[Part], *others: Any) -> Any:
                 nonlocal under_way, most
-                count = sum(len(part.entries) for part in parts)
+                count = sum(len(part.batches) for part in parts)
                 under_way += count
                 most = max(most, under_way)
                 try:

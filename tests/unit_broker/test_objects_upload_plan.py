@@ -1,7 +1,9 @@
 """objects/upload_plan.py: every batch in exactly one object, in an order that can be committed."""
 
+from itertools import pairwise
+
 from automq_broker.objects.objects import ObjectKind
-from automq_broker.objects.upload_plan import WaitingStream, plan_upload
+from automq_broker.objects.upload_plan import WaitingStream, block_ends, plan_upload
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -60,3 +62,16 @@ def test_one_stream_alone_makes_a_stream_object_however_small():
 
 def test_nothing_waiting_is_nothing_to_do():
     assert plan_upload([]) == []
+
+
+@settings(max_examples=150, deadline=None)
+@given(st.lists(st.tuples(st.integers(1, 60), st.sampled_from([0, 1, 2**31 - 1])), max_size=20), st.integers(1, 150))
+def test_blocks_take_every_batch_and_keep_to_their_size_and_to_what_a_row_can_count(batches, block_bytes):
+    sizes, records = [size for size, _ in batches], [count for _, count in batches]
+    edges = [0, *block_ends(sizes, records, block_bytes)]
+    assert edges[-1] == len(batches)
+    for start, end in pairwise(edges):
+        assert end == start + 1 or (end > start and sum(sizes[start:end]) <= block_bytes)
+        assert sum(records[start:end]) < 2**32
+        if end < len(batches) and sum(records) < 2**32:
+            assert sum(sizes[start : end + 1]) > block_bytes, "it ends only where the next batch does not fit"

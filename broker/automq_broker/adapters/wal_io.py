@@ -93,7 +93,8 @@ class WalIo:
 
     def read(self, position: int, length: int) -> memoryview:
         """The bytes in fresh aligned memory. Raises Corrupt when the device cannot give them."""
-        target = memoryview(mmap.mmap(-1, -(-max(length, 1) // _ALIGNMENT) * _ALIGNMENT))
+        size = -(-max(length, 1) // _ALIGNMENT) * _ALIGNMENT
+        target = memoryview(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE))  # COST: shared pages take twice the CPU
         done = 0
         while done < length:
             try:

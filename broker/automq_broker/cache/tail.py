@@ -6,13 +6,14 @@ when it is read. A batch that is not in the bucket yet stays in the index when i
 from the ring by LSN; a committed one goes with its block.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
 from automq_broker.cache.entry import Entry
+from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail_blocks import BLOCK_BYTES, PinnedBlocks, TailBlocks
 from automq_broker.cache.tail_stream import ENTRY_BYTES, TailStream
 from automq_broker.kernel.errors import Bug
@@ -59,6 +60,8 @@ class TailCache:
         self._batches = 0
         self._evicted_blocks = 0
         self._uncommitted_bytes = 0
+        self.end_lsn = 0
+        """About where the newest batch ends in the log."""
 
     @property
     def used_bytes(self) -> int:
@@ -74,6 +77,11 @@ class TailCache:
     def uncommitted_bytes(self) -> int:
         """Bytes of all batches that are not in the bucket yet, evicted ones included."""
         return self._uncommitted_bytes
+
+    @property
+    def held_from(self) -> int:
+        """Batches below this LSN have no bytes here."""
+        return self._blocks.held_from
 
     def uncommitted_bytes_of(self, stream_id: StreamId) -> int:
         """As `uncommitted_bytes`, of one stream."""
@@ -116,6 +124,7 @@ class TailCache:
         stream.count.append(records_count)
         self._uncommitted_bytes += size_bytes
         self._batches += 1
+        self.end_lsn = lsn + size_bytes
         blocks = self._blocks
         blocks.note(lsn, stream)
         if blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
@@ -156,9 +165,7 @@ class TailCache:
     def uncommitted(self, stream_id: StreamId, end_offset: int | None = None, start_offset: int = 0) -> Iterator[Entry]:
         """The stream's batches that are not in the bucket yet, in order, those from `start_offset` to below `end_offset`.
 
-        They come without segments: an upload that held views of all it will take would keep the whole cache alive beside
-        the cache; `body` has them when their turn comes. An iterator, since a ring full of small batches would not fit
-        as entries; take from it without changing the cache in between.
+        They come without segments. Take from the iterator without changing the cache in between.
         """
         stream = self._streams.get(stream_id)
         if stream is None:
@@ -168,13 +175,22 @@ class TailCache:
                 return
             yield self._entry(stream, i, is_with_body=False)
 
-    def body(self, lsn: Lsn, size_bytes: int) -> tuple[memoryview, ...] | None:
-        """Views of one batch's bytes, None once they were evicted. Views keep whole WAL buffers alive: drop them soon."""
-        return self._blocks.body(lsn, size_bytes)
+    def run(self, stream_id: StreamId, start_offset: int, end_offset: int, end_lsn: int, batches_max: int) -> BatchRun:
+        """At most `batches_max` of the stream's batches between these offsets, as far as they begin below `end_lsn`.
 
-    def pinned(self, first_lsn: Lsn, last: Entry) -> PinnedBlocks:
-        """The blocks from `first_lsn` to the end of the batch `last`, as far as they are held."""
-        return self._blocks.pinned(first_lsn, last.lsn, last.size_bytes)
+        It has no views: an upload that held views of all it will take would keep the whole cache alive beside the cache.
+        """
+        stream = self._streams[stream_id]
+        start = stream.position(start_offset)
+        return stream.run(start, min(stream.position(end_offset), stream.below_lsn(end_lsn), start + batches_max))
+
+    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
+        """Views of the bytes of batches from `held_from` on. They keep whole WAL buffers alive: drop them soon."""
+        return self._blocks.bodies(lsns, sizes)
+
+    def pinned(self, first_lsn: int, last_lsn: int, last_size: int) -> PinnedBlocks:
+        """The blocks from `first_lsn` to the end of the batch at `last_lsn`, as far as they are held."""
+        return self._blocks.pinned(first_lsn, last_lsn, last_size)
 
     def uncommitted_streams(self) -> list[Backlog]:
         """The streams that have batches which are not in the bucket yet, the one with the oldest batch first."""
@@ -276,7 +292,7 @@ class TailCache:
     def _drop_evicted(self, stream: TailStream) -> None:
         """Drop what is committed and has no bytes any more."""
         if len(stream):
-            evicted = stream.evicted(self._blocks.held_from)
+            evicted = stream.below_lsn(self._blocks.held_from)
             self._drop_to(stream, min(evicted, stream.position(stream.committed_end)))
 
     def _drop_to(self, stream: TailStream, index: int) -> None:

@@ -2,6 +2,7 @@
 
 from array import array
 from bisect import bisect_right
+from collections.abc import Iterable
 from typing import Final
 
 from automq_broker.cache.tail_stream import TailStream
@@ -44,6 +45,14 @@ class Blocks:
                 return tuple(pieces)
             start = self._block_header_bytes
             i += 1
+
+    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
+        """As `body`, of several records that are held, one behind the other."""
+        views: list[memoryview] = []
+        for body in map(self.body, lsns, sizes):
+            assert body is not None
+            views += body
+        return views
 
 
 class PinnedBlocks(Blocks):

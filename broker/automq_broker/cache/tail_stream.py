@@ -9,6 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from typing import Final
 
+from automq_broker.cache.run import BatchRun
 from automq_broker.kernel.ids import Offset, StreamId
 
 ENTRY_BYTES: Final = 40
@@ -59,9 +60,13 @@ class TailStream:
             return self.head
         return i if base[i] + self.delta[i] >= offset else i + 1
 
-    def evicted(self, held_from: int) -> int:
-        """The index of the first batch at or above this LSN: those before it have lost their bytes."""
-        return bisect_left(self.lsn, held_from, self.head)
+    def below_lsn(self, lsn: int) -> int:
+        """The index of the first batch at or above this LSN."""
+        return bisect_left(self.lsn, lsn, self.head)
+
+    def run(self, start: int, end: int) -> BatchRun:
+        """The batches with indexes start .. end-1."""
+        return BatchRun(self.base, self.delta, self.lsn, self.size, self.timestamp, self.count)[start:end]
 
     def size_between(self, start: int, end: int) -> int:
         """Bytes of the batches with indexes start .. end-1."""

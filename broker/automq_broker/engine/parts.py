@@ -332,7 +332,12 @@ class Parts:
             writer=ObjectWriter(
                 store=self.store,
                 metadata=self.metadata,
-                bodies=UploadBodies(cache=self.cache, ring=self.reader.ring, allocate=self.outside.allocate),
+                bodies=UploadBodies(
+                    cache=self.cache,
+                    ring=self.reader.ring,
+                    allocate=self.outside.allocate,
+                    block_bytes=self.config.block_size_bytes,
+                ),
                 config=self.config,
                 clock=self.outside.clock,
                 node_id=self.node_id,

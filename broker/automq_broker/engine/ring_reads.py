@@ -16,8 +16,9 @@ from automq_broker.store.damage import Damage
 from automq_broker.wal.format import BLOCK_HEADER_BYTES, RECORD_HEADER_BYTES
 from automq_broker.wal.writer import WalWriter
 
-_RUN_BYTES_MAX = 256 * 1024
-"""One read; also what is taken apart in one turn of the loop (some 10 ms when the batches are tiny)."""
+_RUN_BYTES_MAX = 1 << 20
+_RUN_BATCHES_MAX = 200
+"""One read; also what is taken apart in one turn of the loop, in a millisecond or so."""
 
 _GAP_BYTES_MAX = 64 * 1024
 """Other streams' batches up to here between two wanted ones are read along: cheaper than another read."""
@@ -84,7 +85,7 @@ def _runs(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         before, entry = entries[i - 1], entries[i]
         gap = entry.lsn - before.lsn - before.size_bytes
         end = entry.lsn + RECORD_HEADER_BYTES + entry.size_bytes + BLOCK_HEADER_BYTES
-        if gap > _GAP_BYTES_MAX or end - entries[start].lsn > _RUN_BYTES_MAX:
+        if gap > _GAP_BYTES_MAX or end - entries[start].lsn > _RUN_BYTES_MAX or i - start >= _RUN_BATCHES_MAX:
             yield entries[start:i]
             start = i
     if entries:

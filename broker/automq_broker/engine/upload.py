@@ -11,17 +11,17 @@ import contextlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import chain, islice, takewhile
-from math import inf
 from typing import NamedTuple
 
-from automq_broker.cache.tail import Entry, TailCache
+from automq_broker.cache.run import BatchRun
+from automq_broker.cache.tail import TailCache
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.upload_cut import Cut, UploadCutter, Waiting
 from automq_broker.engine.upload_objects import ObjectWriter, Part
 from automq_broker.engine.upload_pace import UploadPace
-from automq_broker.engine.upload_trigger import LOOK_S, UploadTrigger
+from automq_broker.engine.upload_trigger import UploadTrigger
 from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.metadata.commands import CommitObject, CommitRefused
@@ -73,6 +73,7 @@ class Uploader:
         self._prepare_producers = prepare_producers
         self._on_committed = on_committed
         self.trigger = UploadTrigger(cache=cache, pace=pace, config=config, is_room_needed=is_room_needed)
+        self._cutter = UploadCutter(cache, config)
         self._round = asyncio.Lock()
         self._waiting_for_round = 0
         self._taken: dict[StreamId, Offset] = {}
@@ -82,6 +83,8 @@ class Uploader:
         """A commit was refused: what follows it is planned anew from the true ends, once nothing is on its way."""
         self._is_cut_short = False
         """The last wave left batches behind. They may be as old as the interval, which therefore runs on."""
+        self._is_catching_up = False
+        """See Cut.is_catching_up."""
         self.is_draining = False
         """Everything is to go, and a caller waits for it."""
         self.rounds_total = 0
@@ -165,6 +168,9 @@ class Uploader:
             self._taken.clear()
             self._taken_bytes = self._taken_batches = 0
             self._is_refused = False
+        if self._is_catching_up:  # the round gave way to another
+            self._is_catching_up = False
+            self.press()
         self._on_committed()
 
     def _waiting(self, only: Collection[StreamId] | None) -> list[Partition]:
@@ -181,61 +187,50 @@ class Uploader:
         return found
 
     async def _cut(self, only: Collection[StreamId] | None) -> list[list[Part]]:
-        """The next wave: objects, each a list of parts in stream order (see objects/upload_plan).
+        """The next objects, each a list of parts in stream order (see `upload_cut` and objects/upload_plan).
 
-        While records come fast it is a stretch of the log, so that the log lets go of one after the other.
-
-        A partition whose producers' state is still being read waits for a later one.
+        A partition whose producers' state is still being read waits for a later cut.
         """
         await self._prepare_producers(self._waiting(only))
-        entries: dict[StreamId, list[Entry]] = {}
-        room = self._config.upload_batches_max - self._taken_batches
-        waiting = list(self._not_taken(self._waiting(only)))
-        start_lsn = min((first.lsn for _, first, _ in waiting), default=0)
-        is_wave = only is None and self._pace.is_fast()
-        end_lsn = start_lsn + self._config.upload_wave_bytes if is_wave else inf
-        for stream_id, first, others in waiting:
-            in_wave = takewhile(
-                lambda entry: entry.lsn + entry.size_bytes <= end_lsn or entry.lsn == start_lsn, chain((first,), others)
-            )
-            taken = entries[stream_id] = list(islice(in_wave, room))
-            room -= len(taken)
-            if not room:
-                self.press()
-                break
-        if only is None:
-            self._is_cut_short = is_wave and any(self._leaves_some(*each) for each in entries.items())
+        runs = self._next_cut(only).runs
         planned = plan_upload(
-            (self._waiting_stream(stream_id, found) for stream_id, found in entries.items()),
+            (self._waiting_stream(stream_id, run) for stream_id, run in runs.items()),
             split_bytes=self._config.split_size_bytes,
             object_bytes_max=self._config.object_size_bytes_max,
         )
-        return [[self._part(part, entries[part.stream_id]) for part in upload.parts] for upload in planned]
+        return [[self._part(part, runs[part.stream_id]) for part in upload.parts] for upload in planned]
 
-    def _leaves_some(self, stream_id: StreamId, taken: Sequence[Entry]) -> bool:
-        if not taken:
-            return True
-        return next(self._cache.uncommitted(stream_id, start_offset=taken[-1].last_offset + 1), None) is not None
+    def _next_cut(self, only: Collection[StreamId] | None) -> Cut:
+        waiting = list(self._not_taken(self._waiting(only)))
+        room = self._config.upload_batches_max - self._taken_batches
+        if only is None:
+            size_bytes = self.waiting_bytes - self._taken_bytes
+            cut = self._cutter.next(waiting, room, size_bytes=size_bytes, is_fast=self._pace.is_fast())
+            self._is_cut_short, self._is_catching_up = cut.is_short, cut.is_catching_up
+        else:
+            cut = self._cutter.whole(waiting, room)
+        if cut.is_full:
+            self.press()
+        return cut
 
-    def _not_taken(self, partitions: Iterable[Partition]) -> Iterator[tuple[StreamId, Entry, Iterator[Entry]]]:
-        """Of each that has any: its first batch that is durable and not on its way, and those behind it."""
+    def _not_taken(self, partitions: Iterable[Partition]) -> Iterator[Waiting]:
+        """Of each that has any: its batches that are durable and not on their way."""
         for partition in partitions:
             if partition.log.producers.is_complete:
                 stream_id, end_offset = partition.stream_id, partition.log.high_watermark
                 batches = self._cache.uncommitted(stream_id, end_offset, self._taken.get(stream_id, 0))
                 if (first := next(batches, None)) is not None:
-                    yield stream_id, first, batches
+                    yield Waiting(stream_id, first.base_offset, end_offset, first.lsn)
 
-    def _waiting_stream(self, stream_id: StreamId, entries: Sequence[Entry]) -> WaitingStream:
+    def _waiting_stream(self, stream_id: StreamId, run: BatchRun) -> WaitingStream:
         partition = self._partition_of(stream_id)
         is_compacted = partition is not None and partition.log.settings.is_compacted
-        sizes = tuple(entry.size_bytes for entry in entries)
-        return WaitingStream(stream_id=stream_id, sizes=sizes, is_compacted=is_compacted)
+        return WaitingStream(stream_id=stream_id, sizes=run.size, is_compacted=is_compacted)
 
-    def _part(self, planned: PlannedPart, entries: list[Entry]) -> Part:
+    def _part(self, planned: PlannedPart, run: BatchRun) -> Part:
         partition = self._partition_of(planned.stream_id)
         assert partition is not None  # nothing has waited since it was looked up
-        return Part(partition, entries[planned.first : planned.end], planned.size_bytes)
+        return Part(partition, run[planned.first : planned.end], planned.size_bytes)
 
     async def _carry(self, tasks: asyncio.TaskGroup, objects: list[list[Part]], *, is_going_on: bool) -> None:
         """Store as many objects at a time as memory allows; commit in order: a stream's parts are contiguous.
@@ -250,9 +245,11 @@ class Uploader:
         await self._send(tasks, objects, under_way)
         while under_way or stored or commit is not None:
             awaited = {each for each in (under_way[0].stored if under_way else None, commit) if each is not None}
-            await asyncio.wait(awaited, timeout=LOOK_S if is_going_on else None, return_when=asyncio.FIRST_COMPLETED)
+            look_s = self._pace.look_s if is_going_on else None
+            await asyncio.wait(awaited, timeout=look_s, return_when=asyncio.FIRST_COMPLETED)
             if is_going_on and self._is_next_wave_due():
-                self.trigger.pressed.clear()
+                if not self._is_catching_up:
+                    self.trigger.pressed.clear()
                 await self._send(tasks, await self._cut(None), under_way)
             while under_way and under_way[0].stored.done():
                 stored.append(under_way.popleft())
@@ -265,11 +262,10 @@ class Uploader:
                 stored, since = [], now
 
     def _is_next_wave_due(self) -> bool:
-        """Whether as much is there again as makes an upload worth while, and nothing speaks against cutting it now."""
+        """Whether the last cut is to be followed at once, or a wave is there again; and nothing speaks against cutting now."""
         wave_bytes = self._config.upload_wave_bytes
         return (
-            self._pace.is_fast()
-            and self.waiting_bytes - self._taken_bytes >= wave_bytes
+            (self._is_catching_up or (self._pace.is_fast() and self.waiting_bytes - self._taken_bytes >= wave_bytes))
             and self._taken_batches * 2 <= self._config.upload_batches_max
             and self.writer.gate.has_room(wave_bytes)
             and not self._is_refused
@@ -288,9 +284,9 @@ class Uploader:
                 stored.add_done_callback(wave.stored)
             under_way.append(_Travelling(stored, parts, cut_at))
             for part in parts:
-                self._taken[part.partition.stream_id] = part.end_offset
+                self._taken[part.partition.stream_id] = part.batches.end_offset
                 self._taken_bytes += part.size_bytes
-                self._taken_batches += len(part.entries)
+                self._taken_batches += len(part.batches)
         self.rounds_total += 1
 
     async def _commit_all(self, stored: Sequence[_Travelling]) -> None:
@@ -350,10 +346,10 @@ class Uploader:
         left = {each.stream_id for each in row.ranges}
         for part in parts:
             if part.partition.stream_id in left:
-                self._cache.mark_committed(part.partition.stream_id, part.end_offset)
-                part.partition.log.producers.transactions.stored_to(part.end_offset)
+                self._cache.mark_committed(part.partition.stream_id, part.batches.end_offset)
+                part.partition.log.producers.transactions.stored_to(part.batches.end_offset)
             self._taken_bytes -= part.size_bytes
-            self._taken_batches -= len(part.entries)
+            self._taken_batches -= len(part.batches)
         self._on_committed()
         return None
 

@@ -1,4 +1,4 @@
-"""The batches of an object on its way to the bucket, in memory that is counted as the upload's.
+"""The bytes of an object on its way to the bucket, block by block, in memory that is counted as the upload's.
 
 Objects that are cut together from a stretch of the log and are most of what is in it leave it where it is: in the WAL's
 buffers, which stay until the last of these objects is stored. Views of anything less would not do: each keeps a whole buffer
@@ -6,77 +6,149 @@ alive, with the batches of all other streams in it, so an upload would hold a se
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter
 
+from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import Entry, TailCache
 from automq_broker.cache.tail_blocks import PinnedBlocks
 from automq_broker.engine.ring_reads import RingReads
-from automq_broker.kernel.ids import Lsn
+from automq_broker.kernel.ids import Offset
+from automq_broker.objects.objects import Batch
+from automq_broker.objects.upload_plan import block_ends
 
 _SLAB_BYTES = 4 << 20
+
+TURN_BATCHES = 500
+"""COST: handled in one turn of the loop, in about half a millisecond. An ack needs several turns."""
+
 _TURN_BYTES = 1 << 20
 """Copied in one turn of the loop: about 0.1 ms."""
 
-_TURN_BATCHES = 500
-"""Views cut in one turn of the loop."""
+_JOINED_FROM = 16
+"""COST: so many pieces are joined in C before they are copied, which is quicker than copying each."""
 
-Body = tuple[memoryview, ...]
+_Found = dict[int, memoryview]
+"""Batches that were read from the ring, by LSN."""
+
+
+class Stretch:
+    """Of a wave: the cache's blocks if it keeps them, and the batches that only the ring has, read once for all its objects."""
+
+    def __init__(self, pinned: PinnedBlocks | None, evicted: Sequence[BatchRun], ring: RingReads) -> None:
+        self.pinned = pinned
+        self._evicted = evicted
+        self._ring = ring
+        self._found: _Found | None = None
+        self._reading = asyncio.Lock()
+
+    async def from_ring(self) -> _Found:
+        """Raises as RingReads.batches does."""
+        async with self._reading:
+            if self._found is None:
+                self._found = await _read(self._ring, self._evicted)
+            return self._found
 
 
 class UploadBodies:
     """Copies out of the tail cache what it still has, and reads the rest from the ring."""
 
-    def __init__(self, *, cache: TailCache, ring: RingReads, allocate: Callable[[int], memoryview]) -> None:
+    def __init__(
+        self, *, cache: TailCache, ring: RingReads, allocate: Callable[[int], memoryview], block_bytes: int
+    ) -> None:
         self._cache = cache
         self._ring = ring
         self._allocate = allocate
+        self._block_bytes = block_bytes
 
-    def pinned(self, first_lsn: Lsn, last: Entry) -> PinnedBlocks:
-        """See TailCache.pinned."""
-        return self._cache.pinned(first_lsn, last)
+    def has_all(self, runs: Sequence[BatchRun]) -> bool:
+        """Whether none of these batches has left the cache."""
+        return all(run.lsn[0] >= self._cache.held_from for run in runs)
 
-    async def gather(self, entries: Sequence[Entry], pinned: PinnedBlocks | None = None) -> dict[Lsn, Body]:
-        """The bytes of these entries, which ascend in LSN, by LSN: views of `pinned`, else copies in slabs filled to the end.
+    def stretch(self, runs: Sequence[BatchRun], *, is_pinned: bool) -> Stretch:
+        """For runs that are to be gathered at once."""
+        last = max(runs, key=lambda run: run.lsn[-1])
+        first_lsn = min(run.lsn[0] for run in runs)
+        pinned = self._cache.pinned(first_lsn, last.lsn[-1], last.size[-1]) if is_pinned else None
+        held_from = self._cache.held_from
+        evicted = [run[: bisect_left(run.lsn, held_from)] for run in runs if run.lsn[0] < held_from]
+        return Stretch(pinned, evicted, self._ring)
 
-        What the cache has let go is read from the ring. Raises as RingReads.batches does.
-        """
-        evicted: list[Entry] = []
-        if pinned is None:
-            found = await self._copied(entries, evicted)
-        else:
-            found = await self._viewed(entries, pinned, evicted)
-        for entry, batch in zip(evicted, await self._ring.batches(evicted), strict=True):
-            found[entry.lsn] = (batch,)
-        return found
+    async def gather(self, runs: Sequence[BatchRun], stretch: Stretch | None = None) -> list[list[Batch]]:
+        """The data blocks of each run. Raises as RingReads.batches does."""
+        pinned = None if stretch is None else stretch.pinned
+        copies = None if pinned is not None else _Copies(self._allocate, sum(run.size_bytes for run in runs))
+        gaps: list[tuple[BatchRun, list[memoryview]]] = []
+        blocks: list[list[Batch]] = [[] for _ in runs]
+        turn = _Turn()
+        for run, of_run in zip(runs, blocks, strict=True):
+            for block in self._blocks(run):
+                # Looked up when its turn comes: the cache may have let go of more meanwhile.
+                evicted, segments = self._held(block, pinned, copies)
+                if evicted:
+                    gaps.append((block[:evicted], segments))
+                of_run.append(_as_batch(block, segments))
+                await turn.after(len(block), 0 if copies is None else block.size_bytes)
+        await self._fill(gaps, {} if stretch is None else await stretch.from_ring())
+        return blocks
 
-    async def _viewed(self, entries: Sequence[Entry], pinned: PinnedBlocks, evicted: list[Entry]) -> dict[Lsn, Body]:
-        found: dict[Lsn, Body] = {}
-        for place, entry in enumerate(entries, 1):
-            body = pinned.body(entry.lsn, entry.size_bytes)
-            if body is None:
-                evicted.append(entry)
-            else:
-                found[entry.lsn] = body
-            if place % _TURN_BATCHES == 0:
-                await asyncio.sleep(0)
-        return found
+    def _blocks(self, run: BatchRun) -> Iterator[BatchRun]:
+        start = 0
+        for end in block_ends(run.size, run.count, self._block_bytes):
+            yield run[start:end]
+            start = end
 
-    async def _copied(self, entries: Sequence[Entry], evicted: list[Entry]) -> dict[Lsn, Body]:
-        copies = _Copies(self._allocate, sum(entry.size_bytes for entry in entries))
-        found: dict[Lsn, Body] = {}
-        copied = 0
-        for entry in entries:
-            body = self._cache.body(entry.lsn, entry.size_bytes)
-            if body is None:
-                copies.expect_less(entry.size_bytes)
-                evicted.append(entry)
-                continue
-            found[entry.lsn] = copies.copy(body)
-            copied += entry.size_bytes
-            if copied >= _TURN_BYTES:
-                copied = 0
-                await asyncio.sleep(0)  # the next ones may be evicted meanwhile: each is looked up when its turn comes
-        return found
+    def _held(
+        self, block: BatchRun, pinned: PinnedBlocks | None, copies: "_Copies | None"
+    ) -> tuple[int, list[memoryview]]:
+        """How many of its first batches have left memory, and the bytes of the others."""
+        source = self._cache if pinned is None else pinned
+        evicted = bisect_left(block.lsn, source.held_from)
+        views = source.bodies(block.lsn[evicted:], block.size[evicted:])
+        if copies is None:
+            return evicted, views
+        copies.expect_less(sum(block.size[:evicted]))
+        return evicted, copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
+
+    async def _fill(self, gaps: Sequence[tuple[BatchRun, list[memoryview]]], found: _Found) -> None:
+        """Put the batches that only the ring has before the rest of their blocks. It is read once, in its own order."""
+        missing = [run for run, _ in gaps if run.lsn[-1] not in found]
+        read = await _read(self._ring, missing)
+        turn = _Turn()
+        for run, segments in gaps:
+            segments[:0] = map((found if run.lsn[-1] in found else read).__getitem__, run.lsn)
+            await turn.after(len(run) // 8, 0)
+
+
+def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:
+    return Batch(block.start_offset, Offset(block.end_offset - 1), sum(block.count), max(block.timestamp), segments)
+
+
+async def _read(ring: RingReads, runs: Sequence[BatchRun]) -> _Found:
+    entries: list[Entry] = []
+    turn = _Turn()
+    for run in runs:
+        for start in range(0, len(run), TURN_BATCHES):
+            some = run[start : start + TURN_BATCHES]
+            entries += some.entries()
+            await turn.after(len(some), 0)
+    entries.sort(key=attrgetter("lsn"))
+    return dict(zip(map(attrgetter("lsn"), entries), await ring.batches(entries), strict=True))
+
+
+class _Turn:
+    """Lets requests run whenever a turn's share of work is done."""
+
+    def __init__(self) -> None:
+        self._batches = self._bytes = 0
+
+    async def after(self, batches: int, copied_bytes: int) -> None:
+        self._batches += batches
+        self._bytes += copied_bytes
+        if self._batches >= TURN_BATCHES or self._bytes >= _TURN_BYTES:
+            self._batches = self._bytes = 0
+            await asyncio.sleep(0)
 
 
 class _Copies:
@@ -91,10 +163,10 @@ class _Copies:
         """`size` bytes will not come after all."""
         self._expected_bytes -= size
 
-    def copy(self, body: Body) -> Body:
-        """The same bytes here; a batch may lie in several slabs."""
+    def copy(self, segments: Sequence[memoryview]) -> list[memoryview]:
+        """The same bytes here; a segment may come to lie in several slabs."""
         pieces = []
-        for segment in body:
+        for segment in segments:
             rest = segment
             while len(rest):
                 if not len(self._room):
@@ -105,7 +177,7 @@ class _Copies:
                 pieces.append(target)
                 self._room, rest = self._room[size:], rest[size:]
                 self._expected_bytes -= size
-        return tuple(pieces)
+        return pieces
 
 
-__all__ = ["Body", "UploadBodies"]
+__all__ = ["TURN_BATCHES", "Stretch", "UploadBodies"]

@@ -4,28 +4,21 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from operator import attrgetter
 
-from automq_broker.cache.tail import Entry
-from automq_broker.cache.tail_blocks import PinnedBlocks
+from automq_broker.cache.run import BatchRun
 from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
-from automq_broker.engine.upload_bodies import Body, UploadBodies
-from automq_broker.kernel.ids import BrokerEpoch, Lsn, NodeId, ObjectId, Offset
+from automq_broker.engine.upload_bodies import TURN_BATCHES, Stretch, UploadBodies
+from automq_broker.engine.upload_cut import DENSE
+from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId
 from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.objects import keys, objects
 from automq_broker.ports import Clock, Metadata
 
-_DENSE = 0.75
-"""Objects that are at least so much of the log between their first and their last batch are no larger as copies."""
-
-_TURN_BATCHES = 500
-"""COST: laid out in one turn of the loop, in a few milliseconds. A whole object would hold up acks for 30 ms and more."""
-
-_TURNS_MAX = 32
-"""An object of more batches takes longer turns: the upload must keep up with producers that fill every other turn."""
+_TURN_STREAMS = 100
+"""Checkpoints of producers that are made in one turn of the loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,20 +26,15 @@ class Part:
     """A run of one stream's batches that goes into one object."""
 
     partition: Partition
-    entries: Sequence[Entry]
+    batches: BatchRun
     size_bytes: int
-
-    @property
-    def end_offset(self) -> Offset:
-        """The first offset behind it."""
-        return Offset(self.entries[-1].last_offset + 1)
 
 
 class Wave:
     """Objects that were cut together, and the part of the log in which they lie: in memory until all of them are stored."""
 
-    def __init__(self, blocks: PinnedBlocks, objects: int, leave: Callable[[], None]) -> None:
-        self.blocks: PinnedBlocks | None = blocks
+    def __init__(self, stretch: Stretch, objects: int, leave: Callable[[], None]) -> None:
+        self.stretch: Stretch | None = stretch
         self._left = objects
         self._leave = leave
 
@@ -54,23 +42,8 @@ class Wave:
         """One of them is done, or has failed."""
         self._left -= 1
         if not self._left:
-            self.blocks = None
+            self.stretch = None
             self._leave()
-
-
-class _Turns:
-    """Spreads the work on one object's batches over turns of the loop."""
-
-    def __init__(self, batches: int) -> None:
-        self.batches = max(_TURN_BATCHES, batches // _TURNS_MAX)
-        self._done = 0
-
-    async def after(self, batches: int) -> None:
-        """Let requests run once a turn's share is done."""
-        self._done += batches
-        if self._done >= self.batches:
-            self._done = 0
-            await asyncio.sleep(0)
 
 
 class ObjectWriter:
@@ -99,17 +72,20 @@ class ObjectWriter:
         self.objects_total = 0
 
     def wave(self, objects: Sequence[Sequence[Part]]) -> Wave | None:
-        """The memory of objects that are to be stored at once, if they are most of a stretch of the log which has room now.
+        """The memory of objects that are to be stored at once, if it has room now and they gain from sharing it.
 
-        `Wave.stored` must be called for each of them.
+        They do where they are most of a stretch of the log, or some of it has to be read from the ring. `Wave.stored` must be
+        called for each of them.
         """
-        parts = [part for each in objects for part in each]
-        last = max((part.entries[-1] for part in parts), key=attrgetter("lsn"))
-        first_lsn = min(part.entries[0].lsn for part in parts)
-        log_bytes = last.lsn + last.size_bytes - first_lsn
-        if sum(part.size_bytes for part in parts) < log_bytes * _DENSE or not self.gate.enter_at_once(log_bytes):
-            return None
-        return Wave(self._bodies.pinned(first_lsn, last), len(objects), partial(self.gate.leave, log_bytes))
+        runs = [part.batches for each in objects for part in each]
+        size = sum(part.size_bytes for each in objects for part in each)
+        log_bytes = max(run.lsn[-1] + run.size[-1] for run in runs) - min(run.lsn[0] for run in runs)
+        is_dense = size >= log_bytes * DENSE
+        if is_dense and self.gate.enter_at_once(log_bytes):
+            return Wave(self._bodies.stretch(runs, is_pinned=True), len(objects), partial(self.gate.leave, log_bytes))
+        if not self._bodies.has_all(runs) and self.gate.enter_at_once(size):
+            return Wave(self._bodies.stretch(runs, is_pinned=False), len(objects), partial(self.gate.leave, size))
+        return None
 
     async def store(self, object_id: ObjectId, parts: list[Part], wave: Wave | None = None) -> ObjectRow:
         """Waits for its turn and its memory, unless it belongs to a wave.
@@ -117,7 +93,7 @@ class ObjectWriter:
         Raises Retry if the ring let go of a batch: its topic was deleted meanwhile.
         """
         if wave is not None:
-            return await self._put_object(object_id, parts, wave.blocks)
+            return await self._put_object(object_id, parts, wave.stretch)
         size = sum(part.size_bytes for part in parts)
         await self.gate.enter(size)
         try:
@@ -125,13 +101,9 @@ class ObjectWriter:
         finally:
             self.gate.leave(size)
 
-    async def _put_object(
-        self, object_id: ObjectId, parts: list[Part], pinned: PinnedBlocks | None = None
-    ) -> ObjectRow:
-        entries = sorted((entry for part in parts for entry in part.entries), key=attrgetter("lsn"))
-        bodies = await self._bodies.gather(entries, pinned)  # the ring is read once, in its own order, for all streams
-        turns = _Turns(len(entries))
-        slices = [await self._slice(part, bodies, turns) for part in parts]
+    async def _put_object(self, object_id: ObjectId, parts: list[Part], stretch: Stretch | None = None) -> ObjectRow:
+        blocks = await self._bodies.gather([part.batches for part in parts], stretch)
+        slices = await _slices(parts, blocks)
         header = objects.ObjectHeader(
             cluster_id=self._metadata.state.cluster_id,
             node_id=self._node_id,
@@ -140,45 +112,46 @@ class ObjectWriter:
             created_ms=self._clock.now_ms(),
             kind=objects.ObjectKind.STREAM if len(slices) == 1 else objects.ObjectKind.STREAM_SET,
         )
-        encoded = await self._encode(header, slices, turns)
+        encoded = await self._encode(header, slices)
         await self._store.put_new(keys.data_key(object_id), encoded)
         self.bytes_total += encoded.size
         self.objects_total += 1
         return object_row(header, encoded)
 
     async def _encode(
-        self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice], turns: _Turns
+        self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice]
     ) -> objects.EncodedObject:
         steps = objects.encode_in_steps(header, slices, block_bytes=self._config.block_size_bytes)
+        segments = 0
         while True:
             try:
-                batches = next(steps)
+                segments += next(steps)
             except StopIteration as end:
                 encoded: objects.EncodedObject = end.value
                 return encoded
-            await turns.after(batches)
+            if segments >= TURN_BATCHES:
+                segments = 0
+                await asyncio.sleep(0)
 
-    async def _slice(self, part: Part, bodies: dict[Lsn, Body], turns: _Turns) -> objects.StreamSlice:
-        partition = part.partition
-        batches: list[objects.Batch] = []
-        for start in range(0, len(part.entries), turns.batches):
-            entries = part.entries[start : start + turns.batches]
-            batches += (
-                objects.Batch(
-                    each.base_offset, each.last_offset, each.records_count, each.max_timestamp, bodies[each.lsn]
-                )
-                for each in entries
+
+async def _slices(parts: Sequence[Part], blocks: Sequence[Sequence[objects.Batch]]) -> list[objects.StreamSlice]:
+    slices = []
+    for part, of_part in zip(parts, blocks, strict=True):
+        partition, batches = part.partition, part.batches
+        slices.append(
+            objects.StreamSlice(
+                stream_id=partition.stream_id,
+                topic_id=partition.topic_id,
+                topic=partition.topic,
+                partition=partition.index,
+                stream_epoch=partition.stream_epoch,
+                batches=of_part,
+                checkpoint=partition.log.producers.snapshot(batches.end_offset, batches.start_offset),
             )
-            await turns.after(len(entries))
-        return objects.StreamSlice(
-            stream_id=partition.stream_id,
-            topic_id=partition.topic_id,
-            topic=partition.topic,
-            partition=partition.index,
-            stream_epoch=partition.stream_epoch,
-            batches=batches,
-            checkpoint=partition.log.producers.snapshot(part.end_offset, part.entries[0].base_offset),
         )
+        if len(slices) % _TURN_STREAMS == 0:
+            await asyncio.sleep(0)
+    return slices
 
 
 def object_row(header: objects.ObjectHeader, encoded: objects.EncodedObject) -> ObjectRow:

@@ -16,6 +16,11 @@ _JUDGE_S = 0.5
 _JUDGE_SOON_S = 0.1
 """Where a wave waits already: at full speed the cache holds half a second."""
 
+_LOOK_S = 0.1
+_LOOK_S_MIN = 0.01
+_LOOKS_PER_WAVE = 4
+"""The cache may hold only two waves: one that is noticed late has begun to leave it."""
+
 
 class UploadPace:
     """`appended_bytes` counts all that was appended since the start."""
@@ -29,6 +34,8 @@ class UploadPace:
         self._appended_bytes = appended_bytes
         self._judged_at = clock.monotonic(), 0
         self._is_fast = False
+        self.look_s = _LOOK_S
+        """How often it is to be seen, while much waits, whether the next wave is there."""
 
     def is_fast(self) -> bool:
         """Whether waves are worth their objects; judged twice a second."""
@@ -37,7 +44,10 @@ class UploadPace:
         is_urgent = not self._is_fast and self._cache.uncommitted_bytes >= self._config.upload_wave_bytes
         if now - since >= (_JUDGE_SOON_S if is_urgent else _JUDGE_S):
             self._judged_at = now, total
-            self._is_fast = self._are_waves_better((total - before) / (now - since))
+            bytes_per_s = (total - before) / (now - since)
+            self._is_fast = self._are_waves_better(bytes_per_s)
+            wave_s = self._config.upload_wave_bytes / max(bytes_per_s, 1.0)
+            self.look_s = min(_LOOK_S, max(_LOOK_S_MIN, wave_s / _LOOKS_PER_WAVE))
         return self._is_fast
 
     def _are_waves_better(self, bytes_per_s: float) -> bool:

@@ -8,9 +8,6 @@ from automq_broker.cache.tail import TailCache
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.upload_pace import UploadPace
 
-LOOK_S = 0.1
-"""How often it is seen, while much waits, whether the next wave is there."""
-
 _IDLE_LOOK_S = 0.2
 _REST_S = 5.0
 """While nothing waits; the first append ends it."""
@@ -50,7 +47,8 @@ class UploadTrigger:
     async def _pause(self, left_s: float) -> None:
         """Until the next look, or until it is pressed."""
         is_resting = not self._cache.uncommitted_bytes and not self._is_room_needed()
-        look_s = LOOK_S if self._cache.uncommitted_bytes * 4 >= self._config.upload_wave_bytes else _IDLE_LOOK_S
+        is_near = self._pace.is_fast() or self._cache.uncommitted_bytes * 4 >= self._config.upload_wave_bytes
+        look_s = self._pace.look_s if is_near else _IDLE_LOOK_S
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(_REST_S if is_resting else look_s, left_s)) as pause:
                 self._rest = pause if is_resting else None
@@ -60,4 +58,4 @@ class UploadTrigger:
                     self._rest = None
 
 
-__all__ = ["LOOK_S", "UploadTrigger"]
+__all__ = ["UploadTrigger"]

@@ -72,14 +72,14 @@ def encode_object(
 def encode_in_steps(
     header: ObjectHeader, slices: Sequence[StreamSlice], *, block_bytes: int
 ) -> Generator[int, None, EncodedObject]:
-    """As `encode_object`, one block at a time; yields how many batches the block has."""
+    """As `encode_object`, one block at a time; yields in how many segments the block lies."""
     writer = _Writer(block_bytes=block_bytes)
     _check_order(header, slices)
     blocks_of: list[list[IndexEntry]] = [[] for _ in slices]
     for piece, blocks in zip(slices, blocks_of, strict=True):
-        for block, batches in writer.add_blocks(piece):
+        for block, segments in writer.add_blocks(piece):
             blocks.append(block)
-            yield batches
+            yield segments
     checkpoints = [writer.add_checkpoint(piece.checkpoint) for piece in slices]
     index_position = writer.position
     tail = _encode_tail(header, slices, blocks_of, checkpoints, index_position)
@@ -111,7 +111,7 @@ class _Writer:
     segments: list[Buffer] = field(default_factory=list)
 
     def add_blocks(self, piece: StreamSlice) -> Iterator[tuple[IndexEntry, int]]:
-        """Append a slice's batches; yields each block with its number of batches."""
+        """Append a slice's batches; yields each block with its number of segments."""
         group: list[Batch] = []
         group_bytes = group_records = 0
         span_ms, newest_ms = piece.block_span_ms, -1
@@ -122,17 +122,17 @@ class _Writer:
                 is_full = is_full or is_later_span(newest_ms, batch.max_timestamp, span_ms)
                 newest_ms = max(newest_ms, batch.max_timestamp)
             if group and is_full:
-                yield self._close(piece, group, group_bytes), len(group)
+                yield self._close(piece, group, group_bytes)
                 group, group_bytes, group_records = [], 0, 0
             group.append(batch)
             group_bytes += size
             group_records += batch.records_count
-        yield self._close(piece, group, group_bytes), len(group)
+        yield self._close(piece, group, group_bytes)
 
-    def _close(self, piece: StreamSlice, group: list[Batch], size: int) -> IndexEntry:
+    def _close(self, piece: StreamSlice, group: list[Batch], size: int) -> tuple[IndexEntry, int]:
         if not 0 < size <= U32_MAX:
             raise Bug(f"stream {piece.stream_id}: a data block of {size} bytes")
-        crc = 0
+        crc, before = 0, len(self.segments)
         for batch in group:
             for segment in batch.segments:
                 crc = crc32c(segment, crc)
@@ -149,7 +149,7 @@ class _Writer:
             crc=crc,
         )
         self.position += size
-        return entry
+        return entry, len(self.segments) - before
 
     def add_checkpoint(self, checkpoint: Buffer) -> _Checkpoint:
         """Append a stream's checkpoint, which may be empty."""

@@ -8,10 +8,13 @@ COST: an object up to 128 MiB is one PUT, a larger one is a request per 64 MiB p
 128 MiB therefore makes 500 MiB four requests; the former single object of 500 MiB makes ten.
 """
 
-from collections.abc import Iterable
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 
 from automq_broker.kernel.ids import StreamId
+from automq_broker.objects.layout import U32_MAX
 from automq_broker.objects.values import ObjectKind
 
 SPLIT_BYTES = 8 * 1024 * 1024
@@ -24,7 +27,7 @@ class WaitingStream:
     """What waits of one stream. `sizes` are its batches' bytes, in offset order."""
 
     stream_id: StreamId
-    sizes: tuple[int, ...]
+    sizes: Sequence[int]
     is_compacted: bool = False
 
 
@@ -71,16 +74,36 @@ def plan_upload(
     return alone + _pack(shared, object_bytes_max, streams_max) + _pack(compacted, object_bytes_max, streams_max)
 
 
+def block_ends(sizes: Sequence[int], records: Sequence[int], block_bytes: int) -> Iterator[int]:
+    """Where the data blocks of these batches end, by their places; a batch above `block_bytes` is a block of its own."""
+    start = 0
+    for end in _ends(sizes, block_bytes):
+        if sum(records[start:end]) > U32_MAX:  # compressed batches may claim more than a block's row can tell
+            yield from (start + each for each in _ends(records[start:end], U32_MAX))
+        else:
+            yield end
+        start = end
+
+
+def _ends(sizes: Sequence[int], size_max: int) -> Iterator[int]:
+    """Where groups end that each take as many of the next as fit, and at least one."""
+    if sizes and sum(sizes) <= size_max:
+        yield len(sizes)
+        return
+    totals = [0, *accumulate(sizes)]
+    end = 0
+    while end < len(sizes):
+        end = max(end + 1, bisect_right(totals, totals[end] + size_max) - 1)
+        yield end
+
+
 def _cut(stream: WaitingStream, object_bytes_max: int) -> list[PlannedPart]:
     parts: list[PlannedPart] = []
-    first = size = 0
-    for place, batch in enumerate(stream.sizes):
-        if place > first and size + batch > object_bytes_max:
-            parts.append(PlannedPart(stream_id=stream.stream_id, first=first, end=place, size_bytes=size))
-            first, size = place, 0
-        size += batch
-    if stream.sizes:
-        parts.append(PlannedPart(stream_id=stream.stream_id, first=first, end=len(stream.sizes), size_bytes=size))
+    first = 0
+    for end in _ends(stream.sizes, object_bytes_max):
+        size = sum(stream.sizes[first:end])
+        parts.append(PlannedPart(stream_id=stream.stream_id, first=first, end=end, size_bytes=size))
+        first = end
     return parts
 
 
@@ -112,5 +135,6 @@ __all__ = [
     "PlannedPart",
     "PlannedUpload",
     "WaitingStream",
+    "block_ends",
     "plan_upload",
 ]

@@ -1,0 +1,56 @@
+"""Consecutive batches of one stream, as an upload takes them from the tail."""
+
+from array import array
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from automq_broker.cache.entry import Entry
+from automq_broker.kernel.ids import Lsn, Offset
+
+
+@dataclass(slots=True)
+class BatchRun:
+    """Copies of the tail's columns, without the batches' bytes. Treat it as frozen.
+
+    COST: cutting, summing and searching columns runs in C. An object for each batch made an upload of small batches take
+    a second of the event loop.
+    """
+
+    base: "array[int]"
+    delta: "array[int]"
+    lsn: "array[int]"
+    size: "array[int]"
+    timestamp: "array[int]"
+    count: "array[int]"
+
+    def __len__(self) -> int:
+        return len(self.base)
+
+    def __getitem__(self, part: slice) -> "BatchRun":
+        return BatchRun(
+            self.base[part], self.delta[part], self.lsn[part], self.size[part], self.timestamp[part], self.count[part]
+        )
+
+    @property
+    def start_offset(self) -> Offset:
+        """Of the first batch."""
+        return Offset(self.base[0])
+
+    @property
+    def end_offset(self) -> Offset:
+        """The first offset behind the last batch."""
+        return Offset(self.base[-1] + self.delta[-1] + 1)
+
+    @property
+    def size_bytes(self) -> int:
+        """Of all batches."""
+        return sum(self.size)
+
+    def entries(self) -> Iterator[Entry]:
+        """Batch by batch, without segments."""
+        columns = zip(self.base, self.delta, self.lsn, self.size, self.timestamp, self.count, strict=True)
+        for base, delta, lsn, size, timestamp, count in columns:
+            yield Entry(Offset(base), Offset(base + delta), Lsn(lsn), size, timestamp, count, None)
+
+
+__all__ = ["BatchRun"]
