@@ -381,12 +381,12 @@ def test_the_admin_port_is_closed_to_other_namespaces_and_never_to_the_operator(
     assert revision(made) == revision(cluster())
 
 
-@pytest.mark.parametrize("limit_mib", [512, 768, 1023, 1024, 2048])
-def test_the_memory_limit_holds_all_budgets_and_the_cleaner(limit_mib: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize("limit_mib", [512, 550, 768, 1023, 1024, 2048])
+def test_the_memory_limit_holds_all_budgets_and_both_cleaners(limit_mib: int, tmp_path: Path) -> None:
     given = {"brokers": {"resources": {"limits": {"memory": f"{limit_mib}Mi"}}}}
     made = cluster(spec=AutoMQClusterSpec.model_validate(SPECS["small"] | given))
     (tmp_path / "file").write_text(config_map(made)["data"]["0.properties"])
     settings = settings_from(tmp_path / "file", {}, ())
-    cache, process_mib, cleaner_mib = settings.cache, 150, 120
+    cache, process_mib, cleaners_mib = settings.cache, 150, 120 + 75
     budgets = cache.wal_cache_size + cache.block_cache_size + cache.upload_memory_size
-    assert (budgets + settings.cleaner.dedupe_buffer_size) / 2**20 + process_mib + cleaner_mib <= limit_mib
+    assert (budgets + settings.cleaner.dedupe_buffer_size) / 2**20 + process_mib + cleaners_mib <= limit_mib

@@ -24,10 +24,10 @@ _GIB: Final = 1 << 30
 _MIB: Final = 1 << 20
 _DIVISORS: Final = {"s3.wal.cache.size": 4, "s3.block.cache.size": 8}
 _SMALL_POD_DIVISORS: Final = {
-    "s3.wal.cache.size": 8,
+    "s3.wal.cache.size": 10,
     "s3.block.cache.size": 16,
     "automq.upload.memory.size": 8,
-    "log.cleaner.dedupe.buffer.size": 16,
+    "log.cleaner.dedupe.buffer.size": 32,
 }
 _LINES: Final = 700
 """What a broker's own lines take at most, with a few listeners."""
@@ -209,8 +209,8 @@ def _wal(cluster: Cluster) -> dict[str, object]:
 def _memory(cluster: Cluster) -> dict[str, object]:
     """A quarter of the memory for what is new, an eighth for what is read back; nothing is said without a limit.
 
-    The rest is for the process (150 MiB under load), uploads (128) and the log cleaner (120, and 128 for keys). Below 1 GiB
-    these do not fit, so every budget shrinks.
+    The rest is for the process (150 MiB under load), uploads (128), the log cleaner (120, and 128 for keys) and that of
+    internal topics (75). Below 1 GiB these do not fit, so every budget shrinks.
     """
     limit = (cluster.spec.brokers.resources.get("limits") or {}).get("memory")
     if limit is None or (total := size_bytes(limit)) < _GIB // 2:
