@@ -4,11 +4,11 @@ import asyncio
 import http.client
 import re
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, ParamSpec, Protocol, TypeVar
 from urllib.parse import urlencode
 
 from automq_broker.contract import admin, metrics
@@ -17,6 +17,8 @@ from pydantic import ValidationError
 from automq_operator.world import Broker, Status
 
 A = TypeVar("A", bound=admin.Answer)
+P = ParamSpec("P")
+R = TypeVar("R")
 
 _OPERATOR: Final = "operator"
 _ASK_S = 2.0
@@ -24,6 +26,10 @@ _CHANGE_S = 20.0
 _WHOLE_FACTOR = 5.0
 """Those are the longest silences; all that comes over one connection may take so many times as long."""
 _BODY_BYTES_MAX = 64 << 20
+_AT_ONCE: Final = 32
+"""Calls of one cluster: half of the threads that all clusters share."""
+QUESTION_BYTES_MAX: Final = admin.BODY_BYTES_MAX - 1024
+"""For what a question is about; the rest is for what surrounds it."""
 _READ = (
     metrics.NETWORK_BYTES,
     metrics.WAL_USED,
@@ -117,11 +123,12 @@ class BrokerApi:
     def __init__(self, addresses: Mapping[int, tuple[str, int]], token: str) -> None:
         self._addresses = addresses
         self._token = token
+        self._places = asyncio.Semaphore(_AT_ONCE)
 
     async def is_healthy(self, node_id: int) -> bool:
         """Whether its loop turns."""
         try:
-            return (await asyncio.to_thread(self._send, node_id, "GET", "/healthz", None, _ASK_S))[0] == 200
+            return (await self._in_thread(self._send, node_id, "GET", "/healthz", None, _ASK_S))[0] == 200
         except NoAnswerError:
             return False
 
@@ -132,7 +139,7 @@ class BrokerApi:
 
     async def _metadata_of(self, node_id: int) -> Metadata | None:
         try:
-            answers = await asyncio.to_thread(self._get_all, node_id, (admin.CLUSTER.path, admin.BROKERS.path))
+            answers = await self._in_thread(self._get_all, node_id, (admin.CLUSTER.path, admin.BROKERS.path))
             cluster = _read(node_id, *answers[0], admin.Cluster)
             return Metadata(cluster, _read(node_id, *answers[1], admin.Brokers).brokers)
         except (NoAnswerError, RefusedError):
@@ -141,7 +148,7 @@ class BrokerApi:
     async def figures(self, node_id: int) -> Figures | None:
         """What it counts; None if it does not answer, or nothing that is understood."""
         try:
-            status, body = await asyncio.to_thread(self._send, node_id, "GET", "/metrics", None, _ASK_S)
+            status, body = await self._in_thread(self._send, node_id, "GET", "/metrics", None, _ASK_S)
         except NoAnswerError:
             return None
         if status != 200:
@@ -177,20 +184,22 @@ class BrokerApi:
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
         """Ask this broker. Raises NoAnswerError or RefusedError."""
         path = f"{call.path}?{urlencode(query)}"
-        return _read(node_id, *await asyncio.to_thread(self._send, node_id, call.method, path, None, _ASK_S), model)
+        return _read(node_id, *await self._in_thread(self._send, node_id, call.method, path, None, _ASK_S), model)
 
     async def _ask(self, node_id: int, call: admin.Call, model: type[A], question: admin.Question) -> A:
-        # What is not said is left out, since brokers refuse what they do not know.
-        body = question.model_dump_json(exclude_unset=True)
-        answer = await asyncio.to_thread(self._send, node_id, call.method, call.path, body, _CHANGE_S)
+        answer = await self._in_thread(self._send, node_id, call.method, call.path, encoded(question), _CHANGE_S)
         return _read(node_id, *answer, model)
+
+    async def _in_thread(self, call: Callable[P, R], *arguments: P.args, **named: P.kwargs) -> R:
+        async with self._places:
+            return await asyncio.to_thread(call, *arguments, **named)
 
     def _get_all(self, node_id: int, paths: Sequence[str]) -> list[tuple[int, bytes]]:
         """Several pages over one connection."""
         with self._connected(node_id, _ASK_S) as connection:
             return [self._exchange(connection, "GET", path) for path in paths]
 
-    def _send(self, node_id: int, method: str, path: str, body: str | None, timeout_s: float) -> tuple[int, bytes]:
+    def _send(self, node_id: int, method: str, path: str, body: bytes | None, timeout_s: float) -> tuple[int, bytes]:
         with self._connected(node_id, timeout_s) as connection:
             return self._exchange(connection, method, path, body)
 
@@ -207,11 +216,22 @@ class BrokerApi:
             connection.close()
 
     def _exchange(
-        self, connection: http.client.HTTPConnection, method: str, path: str, body: str | None = None
+        self, connection: http.client.HTTPConnection, method: str, path: str, body: bytes | None = None
     ) -> tuple[int, bytes]:
         connection.request(method, path, body, {"Authorization": f"Bearer {self._token}"})
         response = connection.getresponse()
         return response.status, response.read(_BODY_BYTES_MAX)
+
+
+def encoded(question: admin.Question) -> bytes:
+    """What is not said is left out, since brokers refuse what they do not know."""
+    return question.model_dump_json(exclude_unset=True).encode()
+
+
+def check_size(part: admin.Question) -> None:
+    """Raises ValueError for a topic or a user that is too large even for a question of its own."""
+    if (size := len(encoded(part))) > QUESTION_BYTES_MAX:
+        raise ValueError(f"it comes to {size} bytes, and brokers take {QUESTION_BYTES_MAX} at most")
 
 
 def _read(node_id: int, status: int, content: bytes, model: type[A]) -> A:
@@ -287,6 +307,7 @@ def as_seen(broker: admin.Broker) -> Broker:
 
 
 __all__ = [
+    "QUESTION_BYTES_MAX",
     "BrokerApi",
     "Figures",
     "Metadata",
@@ -294,6 +315,8 @@ __all__ = [
     "NotUnderstoodError",
     "RefusedError",
     "as_seen",
+    "check_size",
     "drain",
+    "encoded",
     "uncordon",
 ]

@@ -1,10 +1,14 @@
 """How the operator asks brokers: one of them costs the others nothing, whatever it answers."""
 
 import asyncio
+import re
+import socket
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import pytest
-from automq_operator import broker_api
+from automq_broker.contract import admin
+from automq_operator import broker_api, run
 from automq_operator.broker_api import BrokerApi
 
 
@@ -33,3 +37,36 @@ def test_an_answer_that_trickles_is_none_and_gives_its_thread_back(
         server.close()
 
     asyncio.run(ask())
+
+
+def test_hundreds_of_silent_brokers_leave_threads_for_the_calls_of_other_clusters() -> None:
+    async def ask() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(run._THREADS))
+        with socket.create_server(("127.0.0.1", 0), backlog=300) as silent:
+            api = BrokerApi(dict.fromkeys(range(300), silent.getsockname()), "token")
+            asking = asyncio.create_task(api.metadata(range(300)))
+            await asyncio.sleep(0.01)
+            async with asyncio.timeout(1.5):
+                await asyncio.to_thread(lambda: None)
+        assert await asking is None
+
+    asyncio.run(ask())
+
+
+@pytest.mark.parametrize("name", ["jürgen", "山田"])
+def test_a_name_beyond_ascii_reaches_the_broker_as_it_is(name: str) -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        head = await reader.readuntil(b"\r\n\r\n")
+        bodies.append(await reader.readexactly(int(re.findall(rb"Content-Length: (\d+)", head)[0])))
+        writer.write(b'HTTP/1.1 200 OK\r\n\r\n{"results": [], "owners": {}}')
+        writer.close()
+
+    async def ask() -> None:
+        async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+            api = BrokerApi({1: server.sockets[0].getsockname()}, "token")
+            await api.change([1], admin.USERS, admin.UsersChanged, question)
+
+    bodies: list[bytes] = []
+    question = admin.UsersRequest(wanted=(admin.WantedUser(owner="u1", name=name),))
+    asyncio.run(ask())
+    assert [admin.UsersRequest.model_validate_json(each) for each in bodies] == [question]

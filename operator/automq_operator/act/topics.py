@@ -7,10 +7,9 @@ from uuid import UUID
 from automq_broker.contract import admin
 
 from automq_operator.act.context import Brokers
-from automq_operator.broker_api import NoAnswerError
+from automq_operator.broker_api import QUESTION_BYTES_MAX, NoAnswerError, encoded
 from automq_operator.decide.topics import ChangeTopic, DropTopic, MakeTopic, Topic, TopicStep
 
-_BATCH_BYTES: Final = admin.BODY_BYTES_MAX - 1024
 _BATCH_TOPICS: Final = 200
 _BATCH_PARTITIONS: Final = 5_000
 """Brokers add twice as many for one question; but how many a topic has that names no number, they decide."""
@@ -62,9 +61,11 @@ def _batches(steps: Iterable[TopicStep]) -> Iterator[admin.TopicsRequest]:
     batch: list[TopicStep] = []
     size = partitions = 0
     for step in steps:
-        added = len(_question([step]).model_dump_json(exclude_unset=True))
+        added = len(encoded(_question([step])))
         more = 0 if isinstance(step, DropTopic) else step.partitions or 1
-        is_full = size + added > _BATCH_BYTES or partitions + more > _BATCH_PARTITIONS or len(batch) == _BATCH_TOPICS
+        is_full = (
+            size + added > QUESTION_BYTES_MAX or partitions + more > _BATCH_PARTITIONS or len(batch) == _BATCH_TOPICS
+        )
         if batch and is_full:
             yield _question(batch)
             batch, size, partitions = [], 0, 0

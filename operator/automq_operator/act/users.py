@@ -9,12 +9,12 @@ from typing import Any, Final
 from automq_broker.contract import admin
 
 from automq_operator.act.context import Brokers
+from automq_operator.broker_api import QUESTION_BYTES_MAX, encoded
 from automq_operator.spec import AutoMQUserSpec
 
 ITERATIONS: Final = 4096
 _DIGESTS: Final = {"ScramSha256": ("SCRAM-SHA-256", "sha256"), "ScramSha512": ("SCRAM-SHA-512", "sha512")}
 _BATCH_USERS: Final = 100
-_BATCH_BYTES: Final = admin.BODY_BYTES_MAX - 1024
 
 
 def credential(kind: str, password: str, salt: bytes) -> admin.Credential:
@@ -95,8 +95,8 @@ def _questions(users: Iterable[admin.WantedUser], gone: Sequence[str]) -> Iterat
     batch: list[admin.WantedUser] = []
     size = 0
     for each in users:
-        added = len(each.model_dump_json(exclude_unset=True)) + 2
-        if batch and (size + added > _BATCH_BYTES or len(batch) == _BATCH_USERS):
+        added = len(encoded(each)) + 2
+        if batch and (size + added > QUESTION_BYTES_MAX or len(batch) == _BATCH_USERS):
             yield admin.UsersRequest(wanted=tuple(batch))
             batch, size = [], 0
         batch.append(each)
