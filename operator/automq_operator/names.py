@@ -118,6 +118,12 @@ def cluster_of(obj: Mapping[str, Any]) -> str:
     return str(obj["metadata"].get("labels", {}).get("app.kubernetes.io/instance", ""))
 
 
+def is_orphan(obj: Mapping[str, Any], given: Mapping[str, str]) -> bool:
+    """Whether it has these labels of the operator's, and no owner any more."""
+    metadata = obj["metadata"]
+    return not metadata.get("ownerReferences") and given.items() <= (metadata.get("labels") or {}).items()
+
+
 def selector_text(chosen: dict[str, str]) -> str:
     """A selector as the API takes it."""
     return ",".join(f"{key}={value}" for key, value in sorted(chosen.items()))

@@ -107,13 +107,13 @@ def _given(context: StepContext) -> GeneratedAuthority:
 
 
 async def _present(name: str, context: StepContext) -> Object | None:
-    """The Secret as it is now. Raises StepFailedError if it is not this cluster's."""
+    """The Secret as it is now. Raises StepFailedError if it is not this cluster's; a restored one has only its labels."""
     try:
         secret = await context.api.get(kube.SECRET, context.cluster.namespace, name)
     except NotFoundError:
         return None
     owners = [each["uid"] for each in secret["metadata"].get("ownerReferences", ())]
-    if context.cluster.uid not in owners:
+    if context.cluster.uid not in owners and not names.is_orphan(secret, names.labels(context.cluster.name)):
         raise StepFailedError(f"Secret {name} is there and is not this cluster's")
     return secret
 

@@ -10,12 +10,26 @@ from automq_operator.kube import KINDS, ConflictError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
 from automq_operator.observe.frame import bases_of
+from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.secret_rotation import has_previous, requests
 from automq_operator.shapes.drift import marked
 from automq_operator.shapes.manifests import internal_secret
-from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume
+from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, LetGo
 
 _SECRET_BYTES: Final = 32
+
+
+async def carry_out(step: ApplyObject | DeleteObject | DeleteVolume | LetGo, context: StepContext) -> None:
+    """Raises StepFailedError or kube.KubeError."""
+    match step:
+        case ApplyObject():
+            await apply(step, context)
+        case DeleteObject():
+            await delete(step, context)
+        case DeleteVolume():
+            await delete_volume(step, context)
+        case LetGo():
+            await let_go(context)
 
 
 async def apply(step: ApplyObject, context: StepContext) -> None:
@@ -53,10 +67,20 @@ async def _secret(name: str, context: StepContext) -> None:
         await certificates.renew_authority(context)
     elif name == names.certificate_secret(cluster):
         await certificates.renew_certificate(context)
-    elif context.look.secret is not None:
-        await _rotate_secret(context.look.secret, context)
-    else:
+    elif context.look.secret is None:
         await _make_secret(context)
+    elif unusable_keys(context.look.secret):
+        await _repair_secret(context.look.secret, context)
+    else:
+        await _rotate_secret(context.look.secret, context)
+
+
+async def _repair_secret(secret: Object, context: StepContext) -> None:
+    """With the values that running brokers still have, if this operator has seen them; else with new ones."""
+    data = {key: value(secret, key) for key in secret.get("data") or {}}
+    for key in unusable_keys(secret):
+        data[key] = value(context.look.lost_secret or {}, key) or secrets.token_urlsafe(_SECRET_BYTES).encode()
+    await certificates.write_secret(secret, data, context)
 
 
 async def _rotate_secret(secret: Object, context: StepContext) -> None:
@@ -191,4 +215,4 @@ def _escaped(key: str) -> str:
     return key.replace("~", "~0").replace("/", "~1")
 
 
-__all__ = ["apply", "delete", "delete_volume", "let_go"]
+__all__ = ["carry_out"]

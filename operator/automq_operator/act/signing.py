@@ -5,19 +5,12 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from automq_operator.kube import Object
-from automq_operator.observe.certificates import (
-    KEY,
-    BadSecretError,
-    pem,
-    read_authority,
-    value,
-)
+from automq_operator.observe.certificates import KEY, key_of, pem, read_authority
 from automq_operator.shapes.certificates import Subject
 
 _SKEW: Final = timedelta(minutes=5)
@@ -69,7 +62,7 @@ def sign(signer: Object, common_name: str, hosts: Subject | None, now: float, da
     if hosts is not None:
         vouched = [*map(x509.DNSName, hosts.dns), *(x509.IPAddress(ip_address(each)) for each in hosts.addresses)]
         builder = builder.add_extension(x509.SubjectAlternativeName(vouched), critical=False)
-    return KeyPair(_pem(key), pem(builder.sign(_key(value(signer, KEY)), hashes.SHA256())).encode())
+    return KeyPair(_pem(key), pem(builder.sign(key_of(authority, signer, KEY), hashes.SHA256())).encode())
 
 
 def _builder(name: x509.Name, key: ec.EllipticCurvePrivateKey, now: float, life: timedelta) -> x509.CertificateBuilder:
@@ -102,16 +95,6 @@ def _usage(*, is_authority: bool) -> x509.KeyUsage:
 def _pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     form, plain = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     return key.private_bytes(serialization.Encoding.PEM, form, plain)
-
-
-def _key(text: bytes) -> ec.EllipticCurvePrivateKey:
-    try:
-        key = serialization.load_pem_private_key(text, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise BadSecretError(f"{KEY} holds no key: {error}") from error
-    if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise BadSecretError(f"{KEY} is of another kind than the operator makes")
-    return key
 
 
 __all__ = ["KeyPair", "make_authority", "sign"]

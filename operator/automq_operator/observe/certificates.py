@@ -13,7 +13,9 @@ from enum import StrEnum
 from typing import Final
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from automq_operator import names
 from automq_operator.kube import Object
@@ -69,14 +71,36 @@ class Due(StrEnum):
 
 def read_authority(secret: Object) -> Authority:
     """Raises BadSecretError."""
-    (signing,) = _certificates(secret, names.CA_KEY, 1)
-    successor = _certificates(secret, NEXT, 1) if value(secret, NEXT) else ()
     return Authority(
-        signing=signing,
-        successor=next(iter(successor), None),
+        signing=_able_to_sign(secret, names.CA_KEY, KEY),
+        successor=_able_to_sign(secret, NEXT, NEXT_KEY) if value(secret, NEXT) else None,
         former=_certificates(secret, FORMER, 0),
         rotation=value(secret, names.ROTATION_KEY).decode(errors="replace"),
     )
+
+
+def _able_to_sign(secret: Object, name: str, key_name: str) -> x509.Certificate:
+    """SAFETY: what is signed with another key than the certificate's is refused by every client."""
+    certificate, *others = _certificates(secret, name, 1)
+    if others:
+        raise BadSecretError(f"{name} holds more than one certificate")
+    if not any(isinstance(each.value, x509.SubjectKeyIdentifier) for each in certificate.extensions):
+        raise BadSecretError(f"{name} has no subject key identifier")
+    key_of(certificate, secret, key_name)
+    return certificate
+
+
+def key_of(certificate: x509.Certificate, secret: Object, name: str) -> ec.EllipticCurvePrivateKey:
+    """The certificate's private key, which the Secret holds under this name. Raises BadSecretError."""
+    try:
+        key = load_pem_private_key(value(secret, name), password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        raise BadSecretError(f"{name} holds no key: {error}") from error
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise BadSecretError(f"{name} is of another kind than the operator makes")
+    if key.public_key() != certificate.public_key():
+        raise BadSecretError(f"{name} is not the key of its certificate")
+    return key
 
 
 def trusted_by_clients(secret: Object | None) -> str:
@@ -149,6 +173,7 @@ def _why_certificate(look: Look, about: Subject, now: float) -> str:
         return "it is missing"
     try:
         own = _certificates(secret, names.TLS_KEY, 1)[0]
+        key_of(own, secret, names.TLS_KEY)
     except BadSecretError as error:
         return f"it cannot be used: {error}"
     if why := why_renewed(own, authority, now):
@@ -223,6 +248,7 @@ __all__ = [
     "Due",
     "due",
     "key_id",
+    "key_of",
     "names_of",
     "passed",
     "pem",

@@ -123,12 +123,18 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
         installation=replace(installation, version=_default_version(resource, installation)),
         restart=metadata.get("annotations", {}).get(names.RESTART, ""),
         addresses=_addresses(look.objects, spec, metadata["name"]),
-        authorities=trusted_by_clients(look.authority),
+        authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
     )
     current, earlier = _configured(cluster, look), _configured(replace(cluster, counts_cleaner=False), look)
     # A new operator restarts no broker: new memory budgets wait for a rollout that has another cause.
     is_kept = config.common(earlier) != config.common(current) and _revisions(look) == {revision(earlier)}
     return earlier if is_kept else current
+
+
+def _published(look: Look, cluster: str) -> str:
+    """What clients trust now. It stays while the authority cannot be read: brokers go on with what that has signed."""
+    maps = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
+    return str(maps.get(names.authorities(cluster), {}).get(names.CA_KEY, ""))
 
 
 def _revisions(look: Look) -> set[str | None]:

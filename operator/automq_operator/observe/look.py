@@ -10,6 +10,7 @@ from automq_operator import kube, names
 from automq_operator.kube import ForbiddenError, Kind, KubeApi, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.observe.autoscalers import target_of
 from automq_operator.observe.complaints import Complaints, explained, may_explain, newest
+from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.world import Proof
 
 K = TypeVar("K")
@@ -42,7 +43,7 @@ class Look:
     """Services under names of this cluster that belong to another one, and to which."""
     secret: Object | None = None
     lost_secret: Object | None = None
-    """As it was last, where it was deleted: brokers that run have read it, and trust no peer with another one."""
+    """As it was before it was deleted or damaged: brokers that run have read it, and trust no peer with another one."""
     secrets_accepted: Mapping[str, float | None] = field(default_factory=dict)
     """During a rotation, how many inter-broker secrets each live pod accepts, by its name; None if it does not say."""
     authority: Object | None = None
@@ -148,17 +149,17 @@ class Shared:
         if seen is not None and self.clock() - seen[0] < SECRET_MAX_AGE_S:
             return seen[1]
         found = await _get(self._api, namespace, names.internal_secret(cluster))
-        if found is not None:
+        if found is not None and not unusable_keys(found):
             self._secrets[namespace, cluster] = (self.clock(), found)
         return found
 
     def last_secret(self, namespace: str, cluster: str) -> Object | None:
-        """As it was seen last, also if it is gone since."""
+        """As it was last seen whole, also if it is gone or damaged since."""
         seen = self._secrets.get((namespace, cluster))
         return None if seen is None else seen[1]
 
     def forget_secret(self, namespace: str, cluster: str) -> None:
-        """It is read anew: it may be another one."""
+        """Its cluster is gone."""
         self._secrets.pop((namespace, cluster), None)
 
     def expire_secret(self, namespace: str, cluster: str) -> None:

@@ -6,6 +6,7 @@ from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
 from automq_operator.observe.ending import held_pods
 from automq_operator.observe.frame import existing_of, is_ending
+from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
@@ -62,10 +63,7 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
         return (StaleObject(kind="AutoMQCluster", name=cluster.name, why=unclaimed),)
     live = {(each["kind"], each["metadata"]["name"]): each for each in (*look.objects, *look.stateful_sets)}
     found = []
-    if look.secret is None and not is_ending(look.resource):
-        name = names.internal_secret(cluster.name)
-        found.append(StaleObject(kind="Secret", name=name, why="it is missing"))
-    if (why := secret_rotation.why_due(look)) and not is_ending(look.resource):
+    if (why := _why_internal_secret(look)) and not is_ending(look.resource):
         found.append(StaleObject(kind="Secret", name=names.internal_secret(cluster.name), why=why))
     if cluster.has_authority and not is_ending(look.resource):
         found += stale_certificates(look, cluster, now)
@@ -78,6 +76,14 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
     if is_ending(look.resource):
         return tuple(found)
     return (*found, *_superfluous(look, wanted), *_volumes(look, cluster))
+
+
+def _why_internal_secret(look: Look) -> str:
+    if look.secret is None:
+        return "it is missing"
+    if keys := unusable_keys(look.secret):
+        return f"brokers cannot use its {' and '.join(keys)}"
+    return secret_rotation.why_due(look)
 
 
 def _unclaimed(look: Look, cluster: Cluster) -> str:

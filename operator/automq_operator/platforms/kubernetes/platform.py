@@ -1,7 +1,6 @@
 """One AutoMQCluster: it is looked at, acted upon, and told about."""
 
 import asyncio
-import base64
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
@@ -17,6 +16,7 @@ from automq_operator.kube import ConflictError, KubeApi, NotFoundError, Object
 from automq_operator.memory import Memory
 from automq_operator.observe import frame, pods, secret_rotation
 from automq_operator.observe.complaints import missing
+from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look
 from automq_operator.observe.machines import Provider, Verdicts
 from automq_operator.observe.objects import stale_objects, wanted_objects
@@ -44,10 +44,7 @@ def brokers_of(found: Sequence[Object], secret: Object | None, connect: Connect)
         instance = pods.instance(pod, node_id, None) if node_id is not None else None
         if node_id is not None and address and instance is not None and instance.state is InstanceState.RUNNING:
             addresses[node_id] = (str(address), names.ADMIN_PORT)
-    data = (secret or {}).get("data") or {}
-    # During a rotation only the previous token is known to every broker.
-    token = data.get(names.PREVIOUS_TOKEN_KEY) or data.get(names.TOKEN_KEY, "")
-    return connect(addresses, base64.b64decode(token).decode().strip()), tuple(sorted(addresses))
+    return connect(addresses, token_of(secret)), tuple(sorted(addresses))
 
 
 class GoneError(Exception):
@@ -124,7 +121,7 @@ class KubernetesPlatform:
         self._metadata = await self._ask(brokers, answering, memory)
         if self._metadata is None:
             # The token may be another one than it was.
-            self._shared.forget_secret(self._namespace, self._name)
+            self._shared.expire_secret(self._namespace, self._name)
         seen = await self._with_secrets_accepted(seen, brokers, answering)
         wanted = wanted_objects(seen, cluster)
         world = world_of(

@@ -7,7 +7,7 @@ from cryptography import x509
 
 from automq_operator.act.signing import KeyPair
 from automq_operator.kube import Object
-from automq_operator.observe.certificates import Authority, value, why_renewed
+from automq_operator.observe.certificates import Authority, BadSecretError, key_of, value, why_renewed
 from automq_operator.platforms.kubernetes.user_secrets import text_of
 from automq_operator.shapes.client_secret import CERTIFICATE, KEY, PASSWORD, PREVIOUS_PASSWORD, REPLACED_AT, Passwords
 from automq_operator.spec import AutoMQUserSpec
@@ -40,9 +40,10 @@ def kept_certificate(secret: Object | None, authority: Authority, now: float) ->
     pair = KeyPair(value(secret or {}, KEY), value(secret or {}, CERTIFICATE))
     try:
         certificate = x509.load_pem_x509_certificate(pair.certificate)
-    except ValueError:
+        key_of(certificate, secret or {}, KEY)
+    except (ValueError, BadSecretError):
         return None
-    return pair if pair.key and not why_renewed(certificate, authority, now) else None
+    return None if why_renewed(certificate, authority, now) else pair
 
 
 __all__ = ["kept_certificate", "passwords_after", "principal_name"]

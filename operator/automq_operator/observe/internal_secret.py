@@ -1,0 +1,39 @@
+"""The Secret with the inter-broker secret and the admin token, which people may have edited."""
+
+import base64
+import re
+from typing import Final
+
+from automq_operator import names
+from automq_operator.kube import Object
+
+_LENGTH_MIN: Final = 16
+"""Brokers refuse what is shorter."""
+_HEADER_TEXT: Final = re.compile(rb"[ -~]+")
+
+
+def token_of(secret: Object | None) -> str:
+    """What the operator shows to brokers; "" if there is nothing that they would take."""
+    # During a rotation only the previous token is known to every broker.
+    return _token(secret or {}, names.PREVIOUS_TOKEN_KEY) or _token(secret or {}, names.TOKEN_KEY)
+
+
+def unusable_keys(secret: Object) -> list[str]:
+    """Those that are missing, or whose values brokers refuse."""
+    is_usable = {
+        names.SECRET_KEY: len(_stripped(secret, names.SECRET_KEY)) >= _LENGTH_MIN,
+        names.TOKEN_KEY: bool(_token(secret, names.TOKEN_KEY)),
+    }
+    return [key for key in is_usable if not is_usable[key]]
+
+
+def _token(secret: Object, key: str) -> str:
+    text = _stripped(secret, key)
+    return text.decode() if len(text) >= _LENGTH_MIN and _HEADER_TEXT.fullmatch(text) else ""
+
+
+def _stripped(secret: Object, key: str) -> bytes:
+    return base64.b64decode((secret.get("data") or {}).get(key, "")).strip()
+
+
+__all__ = ["token_of", "unusable_keys"]
