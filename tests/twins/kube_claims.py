@@ -1,12 +1,16 @@
 """A cluster that serves, people who write resources of one kind about it, and the operator's reconciler of these."""
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 from automq_operator import names
-from automq_operator.kube import Object
+from automq_operator.kube import CLUSTER, ForbiddenError, Kind, Object
+from automq_operator.observe.feeds import Watched
 from automq_operator.observe.look import Polled, Shared, Views
 from automq_operator.platforms.kubernetes.claim_reconciler import ClaimReconciler
+from automq_operator.platforms.kubernetes.reconcilers import ClaimReconcilers
 from twins.kube_world import Brokers, KubeWorld
 from twins.meta_world import MetaWorld
 
@@ -27,7 +31,7 @@ class Claims:
         self.seeds = 0
         self.claim_reconciler = self.make()
 
-    def make(self, views: Views | None = None) -> ClaimReconciler:
+    def make(self, views: Views | None = None, cluster: str = "orders") -> ClaimReconciler:
         """A fresh operator, which remembers nothing."""
 
         def seed(size: int) -> bytes:
@@ -39,7 +43,7 @@ class Claims:
             api=api,
             shared=Shared(api, lambda: api.now, views or Polled(api, lambda: api.now, ())),
             namespace="shop",
-            cluster="orders",
+            cluster=cluster,
             connect=lambda addresses, _: Brokers(self.world, tuple(addresses)),
             now=lambda: api.now,
             random=seed,
@@ -53,6 +57,15 @@ class Claims:
         resource = before | {"apiVersion": self.kind.api_version, "kind": self.kind.kind, "metadata": metadata}
         return self.world.api.put(resource | {"spec": spec})
 
+    def refuse(self, kind: Kind, name: str) -> None:
+        """As an admission policy does: no write of this object passes."""
+
+        def admit(_: str, written: Kind, its_name: str) -> None:
+            if (written, its_name) == (kind, name):
+                raise ForbiddenError(f"{kind.plural} {name!r} is forbidden: denied by a policy")
+
+        self.world.api.before_write = admit
+
     def delete(self, name: str) -> None:
         """As kubectl does."""
         self.world.api.remove(self.world.api.objects[self.kind.kind, "shop", name])
@@ -61,6 +74,25 @@ class Claims:
         """One round, ten seconds after the last."""
         self.world.api.now += 10
         return asyncio.run(self.claim_reconciler.reconcile())
+
+    @asynccontextmanager
+    async def watched(self) -> AsyncIterator[ClaimReconcilers]:
+        """Reconcilers that begin, wake and end by what watches tell, as in the operator's process."""
+        api = self.world.api
+        reconcilers = ClaimReconcilers(self.kind, lambda _, cluster: self.make(views, cluster))
+        views = Watched(api, lambda: api.now, (), reconcilers.told)
+        for kind in (CLUSTER, self.kind):
+            views.follow(kind)
+        yield reconcilers
+        await reconcilers.stop()
+        await views.stop()
+
+    async def live(self, seconds: int) -> None:
+        """Time passes for those reconcilers."""
+        for _ in range(seconds):
+            await self.world.api.announce()
+            await asyncio.sleep(1.0)
+            self.world.api.now += 1
 
     def resource(self, name: str) -> Object | None:
         """As it is stored."""

@@ -341,6 +341,8 @@ class Brokers:
         """As the controller does it."""
         if not self._answering(node_ids):
             raise NoAnswerError("no broker answers")
+        if len(question.model_dump_json(exclude_unset=True).encode()) > admin.BODY_BYTES_MAX:
+            raise RefusedError("Request Entity Too Large")
         if call.name == "configs":
             return model(configs=self._configure(question))
         if call is admin.FEATURES:

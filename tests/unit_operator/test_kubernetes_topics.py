@@ -1,14 +1,9 @@
 """AutoMQTopics of a cluster whose topics are the broker's own code: made, changed, kept, and never taken from people."""
 
-import asyncio
-
 import pytest
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
-from automq_operator import kube
 from automq_operator.kube import InvalidError
-from automq_operator.observe.feeds import Watched
-from automq_operator.platforms.kubernetes.reconcilers import ClaimReconcilers
 from automq_operator.platforms.kubernetes.topics import TopicReconciler
 from twins.kube_claims import Claims
 from twins.kube_world import KubeWorld
@@ -185,34 +180,22 @@ def test_what_cannot_be_is_refused_when_it_is_written(kafka: Topics) -> None:
 
 
 def test_what_people_write_is_done_at_once_and_what_the_operator_writes_wakes_nobody(kafka: Topics) -> None:
-    async def live(seconds: int) -> None:
-        for _ in range(seconds):
-            await kafka.world.api.announce()
-            await asyncio.sleep(1.0)
-            kafka.world.api.now += 1
-
     async def go() -> None:
-        api = kafka.world.api
-        reconcilers = ClaimReconcilers(kube.TOPIC, lambda _, __: kafka.make(views))
-        views = Watched(api, lambda: api.now, (), reconcilers.told)
-        for kind in (kube.CLUSTER, kube.TOPIC):
-            views.follow(kind)
-        await live(2)
-        kafka.apply("payments", partitions=1)
-        kafka.apply("lost", cluster="")
-        await live(3)
-        assert kafka.topic("payments") == (1, {})
-        kafka.apply("payments", partitions=2)
-        await live(3)
-        assert kafka.topic("payments") == (2, {})
-        read = len(kafka.world.read)
-        await live(50)
-        assert len(kafka.world.read) == read
-        kafka.delete("payments")
-        await live(70)
-        assert reconcilers.queue() == 0
-        assert reconcilers.ended.is_set() is False
-        await reconcilers.stop()
-        await views.stop()
+        async with kafka.watched() as reconcilers:
+            await kafka.live(2)
+            kafka.apply("payments", partitions=1)
+            kafka.apply("lost", cluster="")
+            await kafka.live(3)
+            assert kafka.topic("payments") == (1, {})
+            kafka.apply("payments", partitions=2)
+            await kafka.live(3)
+            assert kafka.topic("payments") == (2, {})
+            read = len(kafka.world.read)
+            await kafka.live(50)
+            assert len(kafka.world.read) == read
+            kafka.delete("payments")
+            await kafka.live(70)
+            assert reconcilers.queue() == 0
+            assert reconcilers.ended.is_set() is False
 
     run_virtual(go())

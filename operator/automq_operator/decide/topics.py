@@ -4,7 +4,7 @@ A resource answers for what it names and for nothing else: configs that others s
 A topic that is gone is not made anew by itself, since an empty one in its place hides that the records are gone.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -91,15 +91,17 @@ class DropTopic:
 TopicStep = MakeTopic | ChangeTopic | DropTopic
 
 
-def plan_topics(claims: Sequence[Claim], topics: Mapping[str, Topic], seed: bytes) -> dict[str, TopicStep]:
-    """What is to be done, by the uid of the resource that wants it."""
+def plan_topics(
+    claims: Sequence[Claim], topics: Mapping[str, Topic], seed: bytes, spared: Container[str] = ()
+) -> dict[str, TopicStep]:
+    """What is to be done, by the uid of the resource that wants it. The topics of `spared` are not deleted."""
     first = first_of(claims)
     steps: dict[str, TopicStep] = {}
     for claim in claims:
         topic = topics.get(claim.topic)
         step: TopicStep | None = None
         if claim.is_going:
-            step = _drop(claim, topic) if claim.topic not in first else None
+            step = _drop(claim, topic) if claim.topic not in first and claim.topic not in spared else None
         elif first[claim.topic] is claim:
             step = _make(claim, seed) if topic is None else _change(claim, topic)
         if step is not None:

@@ -12,6 +12,7 @@ _MODULES: Final = {
     "SCRAM-SHA-512": "org.apache.kafka.common.security.scram.ScramLoginModule",
 }
 
+USERNAME: Final = "username"
 PASSWORD: Final = "password"
 PREVIOUS_PASSWORD: Final = "previous.password"
 REPLACED_AT: Final = "previous.password.replaced"
@@ -19,7 +20,7 @@ KEY: Final = "tls.key"
 CERTIFICATE: Final = "tls.crt"
 OPTIONAL_KEYS: Final = frozenset(
     {
-        "username",
+        USERNAME,
         PASSWORD,
         PREVIOUS_PASSWORD,
         REPLACED_AT,
@@ -56,7 +57,7 @@ def with_password(connection: Connection, mechanism: str, username: str, passwor
     """By the Secret's keys."""
     jaas = f'{_MODULES[mechanism]} required username="{_quoted(username)}" password="{_quoted(passwords.current)}";'
     login = {"sasl.mechanism": mechanism, "sasl.jaas.config": jaas}
-    keys = {"username": username, PASSWORD: passwords.current, **login}
+    keys = {USERNAME: username, PASSWORD: passwords.current, **login}
     if passwords.previous:
         keys |= {PREVIOUS_PASSWORD: passwords.previous, REPLACED_AT: str(passwords.replaced_at)}
     return keys | _common(connection, login)
@@ -89,6 +90,7 @@ __all__ = [
     "PASSWORD",
     "PREVIOUS_PASSWORD",
     "REPLACED_AT",
+    "USERNAME",
     "Connection",
     "Passwords",
     "with_certificate",

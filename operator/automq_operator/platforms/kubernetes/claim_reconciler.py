@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
-from automq_operator import kube
+from automq_operator import kube, names
 from automq_operator.act.context import Brokers
 from automq_operator.broker_api import NoAnswerError, RefusedError
 from automq_operator.decide.verdicts import Verdict
@@ -21,6 +21,8 @@ SOON_S: Final = 5.0
 _GATHER_S: Final = 0.3
 """Who applies many resources is given the time for it."""
 _ROUND_MAX_S: Final = 300.0
+_OF_THE_CLUSTER: Final = frozenset({"NoCluster", "Paused", "NoBrokerAnswers"})
+"""Reasons that say nothing of the resource itself."""
 
 
 class ClaimReconciler:
@@ -57,6 +59,10 @@ class ClaimReconciler:
         """
         raise NotImplementedError
 
+    def has_leftovers(self) -> bool:
+        """Whether something is still to be undone in the cluster when its last resource is gone."""
+        return False
+
     async def run(self) -> None:
         """Until there is no such resource any more."""
         while True:
@@ -82,12 +88,12 @@ class ClaimReconciler:
     async def reconcile(self) -> float | None:
         """Once; how long to pause, None if there is nothing to keep. Raises KubeError."""
         resources = await self.claims.all()
-        if not resources:
+        if not resources and not self.has_leftovers():
             return None
-        owner = await self._owner()
+        owner = await self._owner() if self.cluster else None
         if owner is None or "deletionTimestamp" in owner["metadata"]:
             await self.let_go(resources)
-            return CALM_S
+            return CALM_S if resources else None
         if owner["spec"].get("paused"):
             await self._tell_new(resources, Verdict(False, "Paused", f"AutoMQCluster {self.cluster} is paused"))
             return CALM_S
@@ -99,7 +105,7 @@ class ClaimReconciler:
                 raise NoAnswerError("the cluster did not begin to serve yet")
             return await self.settle(resources, owner, brokers, answering)
         except (NoAnswerError, RefusedError) as error:
-            self.shared.forget_secret(self.namespace, self.cluster)
+            self.shared.expire_secret(self.namespace, self.cluster)
             is_old = isinstance(error, RefusedError)
             why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
             await self._tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
@@ -128,12 +134,14 @@ class ClaimReconciler:
 
     async def _tell_new(self, resources: Sequence[Object], verdict: Verdict) -> None:
         """Those that know nothing of their present spec; what others were told stays as long as nothing newer is known."""
-        new = (each for each in resources if not self.claims.is_told(each))
+        new = (each for each in resources if not self.claims.is_told(each) or _waits_for_cluster(each))
         await each_of(new, lambda each: self.tell(each, verdict))
 
     async def let_go(self, resources: Sequence[Object]) -> None:
         """Without a cluster nothing can be changed in it, and nothing has to wait for that."""
         why = f"there is no AutoMQCluster {self.cluster} in namespace {self.namespace}, or it is being deleted"
+        if not self.cluster:
+            why = f"give it the label {names.CLUSTER_LABEL}, with the name of its AutoMQCluster"
 
         async def tell(resource: Object) -> None:
             await self.claims.hold(resource, self.finalizer, is_held=False)
@@ -141,6 +149,10 @@ class ClaimReconciler:
                 await self.tell(resource, Verdict(False, "NoCluster", why))
 
         await each_of(resources, tell)
+
+
+def _waits_for_cluster(resource: Object) -> bool:
+    return any(each.get("reason") in _OF_THE_CLUSTER for each in resource["status"]["conditions"])
 
 
 __all__ = ["CALM_S", "SOON_S", "ClaimReconciler"]

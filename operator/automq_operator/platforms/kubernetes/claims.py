@@ -1,11 +1,22 @@
 """Resources that people write about a cluster: all that name it, and what the operator writes on them."""
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from automq_operator.decide.verdicts import Verdict
-from automq_operator.kube import EVENT, ConflictError, Kind, KubeApi, KubeError, NotFoundError, Object
+from automq_operator.kube import (
+    EVENT,
+    ConflictError,
+    ForbiddenError,
+    InvalidError,
+    Kind,
+    KubeApi,
+    KubeError,
+    NotFoundError,
+    Object,
+)
 from automq_operator.observe.look import Shared
 from automq_operator.report import metrics
 from automq_operator.report.conditions import Told, merged
@@ -13,6 +24,7 @@ from automq_operator.report.events import event
 from automq_operator.report.status import stamp
 
 T = TypeVar("T")
+_LOG: Final = logging.getLogger("automq_operator")
 _AT_ONCE: Final = 8
 _EVENTS_MAX: Final = 50
 """In one round: Events are for people, and each is a write."""
@@ -32,12 +44,15 @@ class Claims:
         self._now = now
         self._written: dict[str, tuple[set[str], Object]] = {}
         """By uid: versions that are past, and the object as it is since."""
+        self._refused: set[tuple[str, str]] = set()
+        """Uid and part of the writes that were refused, and told of."""
 
     async def all(self) -> list[Object]:
         """As they are. Raises KubeError."""
         found = await self._shared.views.of(self._kind, self._namespace, self._cluster)
         uids = {each["metadata"]["uid"] for each in found}
         self._written = {uid: each for uid, each in self._written.items() if uid in uids}
+        self._refused = {each for each in self._refused if each[0] in uids}
         return [self._newest(each) for each in found]
 
     def _newest(self, seen: Object) -> Object:
@@ -88,11 +103,24 @@ class Claims:
             latest = await self._api.patch(self._kind, self._namespace, metadata["name"], [*tests, change], part)
         except (ConflictError, NotFoundError):
             return False
+        except (ForbiddenError, InvalidError) as error:
+            await self._tell_refusal(resource, part, error)
+            return False
+        self._refused.discard((uid, part))
         past, _ = self._written.get(uid, (set(), latest))
         self._written[uid] = past | {version}, latest
         resource.clear()
         resource.update(latest)
         return True
+
+    async def _tell_refusal(self, resource: Object, part: str, error: KubeError) -> None:
+        """Once. An admission policy may refuse a single resource, which must hold up no other."""
+        metadata = resource["metadata"]
+        if (metadata["uid"], part) not in self._refused:
+            self._refused.add((metadata["uid"], part))
+            note = f"its {part or 'finalizers'} cannot be written: {error}"
+            _LOG.warning("%s/%s: %s %s: %s", self._namespace, self._cluster, self._kind.kind, metadata["name"], note)
+            await self.announce([(resource, "WriteRefused", note, True)])
 
 
 async def each_of(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:

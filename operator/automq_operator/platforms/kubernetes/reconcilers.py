@@ -45,7 +45,8 @@ class Reconcilers(Workers[Reconciler]):
 
 
 class ClaimReconcilers(Workers[ClaimReconciler]):
-    """One for each cluster that resources of a kind name, whether it is there or not."""
+    """One for each cluster that resources of a kind name, whether it is there or not; and "" for those that name none, which
+    may still have our finalizer."""
 
     def __init__(self, kind: Kind, make: Callable[[str, str], ClaimReconciler]) -> None:
         super().__init__(make, kind.plural)
@@ -65,9 +66,7 @@ class ClaimReconcilers(Workers[ClaimReconciler]):
             self.changed(namespace, str(metadata["name"]))
         elif kind is self._kind:
             for each in (obj, before or obj):
-                cluster = (each["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL)
-                if cluster:
-                    self.seen(namespace, str(cluster))
+                self.seen(namespace, str((each["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL, "")))
 
 
 def _wishes(obj: Object) -> tuple[object, ...]:

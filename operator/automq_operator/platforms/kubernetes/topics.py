@@ -6,11 +6,13 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from automq_broker.contract import admin
 from pydantic import ValidationError
 
 from automq_operator import kube, names
 from automq_operator.act import topics as acts
 from automq_operator.act.context import Brokers
+from automq_operator.broker_api import check_size
 from automq_operator.decide.topics import Claim, DropTopic, Topic, TopicStep, judge, plan_topics
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
@@ -25,6 +27,8 @@ from automq_operator.status import AutoMQTopicStatus
 _SPARED_S: Final = 10.0
 """A topic goes so long after its resource was deleted: a user who deletes everything deletes the cluster meanwhile."""
 _TOPIC_NAME_MAX: Final = 249
+_NEWEST_S: Final = 180.0
+"""So long no answer counts that is older than the newest one. Metadata go back for good when a backup is restored."""
 
 
 class TopicReconciler(ClaimReconciler):
@@ -32,8 +36,8 @@ class TopicReconciler(ClaimReconciler):
 
     kind = kube.TOPIC
     finalizer = names.TOPIC_FINALIZER
-    _created = 0
-    """By the newest answer of a broker."""
+    _newest = ("", 0, 0.0)
+    """Of the newest answer of a broker: the cluster's id, its count of what was created, and when it came."""
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: all are held against one list of the topics that there are."""
@@ -42,8 +46,10 @@ class TopicReconciler(ClaimReconciler):
         by_uid = {each["metadata"]["uid"]: each for each in resources}
         # ORDER: a topic is made once its resource waits for it, so that no end of the resource is missed.
         await each_of((each for each in claims if not each.is_going), partial(self._hold, by_uid))
-        topics, self._created = await acts.all_topics(brokers, answering, self._created)
-        steps = plan_topics(claims, topics, self.random(16))
+        topics = await self._all_topics(brokers, answering, cluster_id)
+        # SAFETY: a resource that is not understood still says that its topic is wanted.
+        spared = {_topic_of(by_uid[uid]) for uid in wrong if "deletionTimestamp" not in by_uid[uid]["metadata"]}
+        steps = plan_topics(claims, topics, self.random(16), spared)
         drops = [uid for uid, step in steps.items() if isinstance(step, DropTopic)]
         if drops and await self._is_all_ending(by_uid[drops[0]]):
             await self.let_go(resources)
@@ -54,8 +60,8 @@ class TopicReconciler(ClaimReconciler):
         refused: dict[UUID, str] = {}
         if steps:
             refused = await acts.apply(brokers, answering, steps.values())
-            topics, self._created = await acts.all_topics(brokers, answering, self._created)
-        left = plan_topics(claims, topics, b"")
+            topics = await self._all_topics(brokers, answering, cluster_id)
+        left = plan_topics(claims, topics, b"", spared)
         first = first_of(claims)
 
         async def tell(claim: Claim) -> None:
@@ -75,6 +81,13 @@ class TopicReconciler(ClaimReconciler):
         await self.claims.announce(news)
         is_open = any(uid not in steps or steps[uid].topic_id not in refused for uid in left)
         return SOON_S if is_open else CALM_S
+
+    async def _all_topics(self, brokers: Brokers, answering: Sequence[int], cluster_id: str) -> dict[str, Topic]:
+        of_cluster, created, at = self._newest
+        counts = of_cluster == cluster_id and elapsed(at, self.now()) < _NEWEST_S
+        topics, created = await acts.all_topics(brokers, answering, created if counts else 0)
+        self._newest = cluster_id, created, self.now()
+        return topics
 
     async def _is_all_ending(self, resource: Object) -> bool:
         """Whether this resource was deleted along with its cluster or its namespace: then the bucket is to stay as it is."""
@@ -120,7 +133,8 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
     """Raises ValueError."""
     metadata, status = resource["metadata"], resource.get("status") or {}
     spec = AutoMQTopicSpec.model_validate(resource.get("spec") or {})
-    topic = spec.topic_name or metadata["name"]
+    check_size(admin.TopicChange(topic_id=UUID(int=0), set=spec.config))
+    topic = _topic_of(resource)
     if len(topic) > _TOPIC_NAME_MAX:
         raise ValueError(f"a topic's name has at most {_TOPIC_NAME_MAX} characters: give it one in topicName")
     is_same_cluster = status.get("clusterId") == cluster_id and status.get("topicId")
@@ -136,6 +150,10 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
         was=_as_uuid(status["topicId"]) if is_same_cluster else None,
         configured=tuple(status.get("config") or ()),
     )
+
+
+def _topic_of(resource: Object) -> str:
+    return str((resource.get("spec") or {}).get("topicName") or resource["metadata"]["name"])
 
 
 def _news(

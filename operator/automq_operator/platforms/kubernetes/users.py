@@ -1,7 +1,7 @@
 """The AutoMQUsers of one cluster: each with its password, its Secret and its rights, all told to the cluster at once."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -12,8 +12,9 @@ from automq_operator import kube, names
 from automq_operator.act import users as acts
 from automq_operator.act.context import Brokers
 from automq_operator.act.signing import sign
+from automq_operator.broker_api import check_size
 from automq_operator.decide.verdicts import Verdict, first_of
-from automq_operator.kube import ConflictError, Object
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object
 from automq_operator.observe.certificates import BadSecretError, read_authority
 from automq_operator.observe.frame import spec_of
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
@@ -26,6 +27,8 @@ from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
 from automq_operator.status import AutoMQUserStatus
 
 _SALT_BYTES: Final = 24
+_REFUSALS: Final = (ForbiddenError, InvalidError)
+"""What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
 _NO_LISTENER: Final = Verdict(
     False, "NoListener", "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
 )
@@ -59,8 +62,12 @@ class UserReconciler(ClaimReconciler):
         self._secrets = UserSecrets(self.api, self.namespace, self.now, self.random)
         self._proofs: dict[str, tuple[bytes, list[admin.Credential]]] = {}
         """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
-        self._strangers: tuple[str, ...] = ()
-        """Owners of users in the cluster whose resources are not there any more."""
+        self._owners: tuple[str, ...] = ()
+        """Uids of the resources that have a user in the cluster, by its last answer."""
+
+    def has_leftovers(self) -> bool:
+        """See ClaimReconciler: a resource whose label was changed leaves without being deleted."""
+        return bool(self._owners)
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: the cluster is told of all users, and changes only what differs."""
@@ -78,19 +85,21 @@ class UserReconciler(ClaimReconciler):
             await self.claims.hold(resource, self.finalizer, is_held=True)
             try:
                 verdict, found = await self._prepared(user, resource, owner, cluster)
-            except (NotOursError, ConflictError) as error:
-                verdicts[user.uid] = Verdict(False, "SecretMissing", str(error))
-                return
+            except (NotOursError, ConflictError, NotFoundError) as error:
+                verdict = Verdict(False, "SecretMissing", str(error))
+            except _REFUSALS as error:
+                verdict = _refused(error)
+            else:
+                wanted.append(found)
             verdicts[user.uid] = verdict
-            wanted.append(found)
 
         if any(each.spec.authentication.type == "Tls" for each in live):
             # Once for all of them: another authority may sign by now.
             await self._secrets.read(names.authority_secret(self.cluster), is_fresh=True)
         await each_of(live, prepare)
-        going = [each.uid for each in users if each.is_going]
-        conflicts, owners = await acts.apply(brokers, answering, wanted, (*going, *self._strangers))
-        self._strangers = tuple(uid for uid in owners if uid not in by_uid)
+        going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
+        conflicts, owners = await acts.apply(brokers, answering, wanted, (*going, *self._strangers(by_uid)))
+        self._owners = tuple(owners)
         for uid, why in conflicts.items():
             verdicts[uid] = Verdict(False, "Conflict", why)
 
@@ -113,7 +122,11 @@ class UserReconciler(ClaimReconciler):
             for told in _conditions(each)
             if told not in before[uid]
         )
-        return SOON_S if self._strangers or len(wanted) < len(live) else CALM_S
+        return SOON_S if self._strangers(by_uid) or len(wanted) < len(live) else CALM_S
+
+    def _strangers(self, uids: Container[str]) -> list[str]:
+        """Owners of users in the cluster whose resources are not there any more."""
+        return [uid for uid in self._owners if uid not in uids]
 
     async def _prepared(
         self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
@@ -124,7 +137,7 @@ class UserReconciler(ClaimReconciler):
             return _well(cluster, "logs in by a certificate"), rights
         if kind == "OAuth":
             return (_well(cluster, "logs in by a token") if _listener(cluster, user.spec) else _NO_LISTENER), rights
-        secret = await self._secrets.own(resource, user.secret, is_fresh=not self.claims.is_told(resource))
+        secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self.claims.is_told(resource))
         if kind == "Tls":
             return await self._with_certificate(user, resource, secret, owner, cluster), rights
         verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
@@ -151,7 +164,12 @@ class UserReconciler(ClaimReconciler):
         connection = await self._connection(owner, cluster, listener)
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
         # ORDER: a password that the cluster knows must not be lost.
-        await self._secrets.write(resource, user.secret, self.cluster, texts)
+        try:
+            await self._secrets.write(resource, user.secret, self.cluster, texts)
+        except _REFUSALS as error:
+            if not kept.current:
+                raise
+            return _refused(error), kept
         return _well(cluster, f"Secret {user.secret} has what a client needs"), passwords
 
     async def _with_certificate(
@@ -174,7 +192,10 @@ class UserReconciler(ClaimReconciler):
             return Verdict(False, "NoAuthority", f"the cluster's authority cannot be used: {error}")
         connection = await self._connection(owner, cluster, listener)
         texts = with_certificate(connection, pair.key.decode(), pair.certificate.decode())
-        await self._secrets.write(resource, user.secret, self.cluster, texts)
+        try:
+            await self._secrets.write(resource, user.secret, self.cluster, texts)
+        except _REFUSALS as error:
+            return _refused(error)
         return _well(cluster, f"Secret {user.secret} has what a client needs")
 
     def _proofs_of(self, user: User, passwords: Passwords) -> list[admin.Credential]:
@@ -221,7 +242,7 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
             spec = AutoMQUserSpec.model_validate(each.get("spec") or {})
             about = principal_name(metadata["name"], spec)
             # What the brokers would not even read is told here.
-            acts.wanted(metadata["uid"], about, spec)
+            check_size(acts.wanted(metadata["uid"], about, spec))
         except ValidationError as error:
             wrong[metadata["uid"]] = error.errors(include_url=False)[0]["msg"].removeprefix("Value error, ")
             continue
@@ -243,6 +264,10 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
 
 def _conditions(resource: Object) -> list[Object]:
     return list((resource.get("status") or {}).get("conditions") or ())
+
+
+def _refused(error: Exception) -> Verdict:
+    return Verdict(False, "SecretRefused", str(error))
 
 
 def _well(cluster: AutoMQClusterSpec, how: str) -> Verdict:
