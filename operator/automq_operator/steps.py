@@ -106,6 +106,14 @@ class SetConfigs:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RetireBroker:
+    """Take the epoch of a broker that is gone for good and has no partition open."""
+
+    key: RecoveryKey
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RaiseFeatures:
     """Finalize higher feature levels: every one of these, or none."""
 
@@ -174,6 +182,7 @@ Step = (
     | DrainBroker
     | UncordonBroker
     | StopBroker
+    | RetireBroker
     | SetConfigs
     | RaiseFeatures
     | ScaleTo
@@ -192,7 +201,7 @@ def node_of(step: Step) -> int | None:
     match step:
         case SetConfigs() | RaiseFeatures() | ScaleTo() | ApplyObject() | DeleteObject() | UntaintHost() | LetGo():
             return None
-        case GrantRescue() | ReleaseVolume() | CreateAdopter() | ConfirmDrained():
+        case GrantRescue() | ReleaseVolume() | CreateAdopter() | ConfirmDrained() | RetireBroker():
             return step.key.node_id
         case _:
             return step.node_id
@@ -211,6 +220,7 @@ __all__ = [
     "LetGo",
     "RaiseFeatures",
     "ReleaseVolume",
+    "RetireBroker",
     "ScaleTo",
     "SetConfigs",
     "StartBroker",

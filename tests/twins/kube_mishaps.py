@@ -317,6 +317,10 @@ class Mishaps:
                 return f"broker {node_id} has no partitions: {broker}"
             if {pod["metadata"]["annotations"][names.REVISION]} != revisions:
                 return f"broker {node_id} is on an old revision"
+        if missed := [
+            node_id for node_id, each in world.brokers.items() if node_id not in found and each.status != "STOPPED"
+        ]:
+            return f"brokers {missed} are gone, and the cluster still misses them"
         conditions = {each["type"]: each["status"] for each in world.status["conditions"]}
         if (conditions["Ready"], conditions["Progressing"], conditions["Degraded"]) != ("True", "False", "False"):
             return f"conditions {world.status['conditions']}"

@@ -346,6 +346,10 @@ class Brokers:
         if call.name == "configs":
             return model(configs=self._configure(question))
         if call is admin.FEATURES:
+            known = self.world.brokers
+            silent = [each for each in known if known[each].status != "STOPPED" and not self.world.lives(each)]
+            if silent:
+                raise RefusedError(f"Broker {silent[0]} does not support this feature.")
             self.world.features_available = dict(self.world.features_available.items() - question.levels.items())
             return model(levels=question.levels)
         if call is admin.SCALING:

@@ -15,6 +15,7 @@ from automq_operator.steps import (
     DrainBroker,
     GrantRescue,
     ReleaseVolume,
+    RetireBroker,
     ScaleTo,
     StartBroker,
     Step,
@@ -194,7 +195,7 @@ class ClusterTwin:
     def carry_out(self, step: Step) -> None:
         """One step, as a controller or a platform does it or refuses it."""
         match step:
-            case GrantRescue():
+            case GrantRescue() | RetireBroker():
                 self._grant(step)
             case ReleaseVolume():
                 if step.key.node_id in self.truly_alive:
@@ -231,7 +232,7 @@ class ClusterTwin:
             case _:
                 assert_never(step)
 
-    def _grant(self, step: GrantRescue) -> None:
+    def _grant(self, step: GrantRescue | RetireBroker) -> None:
         node_id = step.key.node_id
         broker = self.brokers[node_id]
         if broker.broker_epoch != step.key.broker_epoch or broker.takeover == step.key.takeover:

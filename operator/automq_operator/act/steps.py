@@ -22,6 +22,7 @@ from automq_operator.steps import (
     LetGo,
     RaiseFeatures,
     ReleaseVolume,
+    RetireBroker,
     ScaleTo,
     SetConfigs,
     StartBroker,
@@ -42,14 +43,8 @@ async def carry_out(step: Step, context: StepContext) -> None:
 
 async def _carry_out(step: Step, context: StepContext) -> None:
     match step:
-        case ApplyObject():
-            await objects.apply(step, context)
-        case DeleteObject():
-            await objects.delete(step, context)
-        case DeleteVolume():
-            await objects.delete_volume(step, context)
-        case LetGo():
-            await objects.let_go(context)
+        case ApplyObject() | DeleteObject() | DeleteVolume() | LetGo():
+            await objects.carry_out(step, context)
         case CreateAdopter():
             await pods.create_adopter(step, context)
         case DeleteAdopter():
@@ -63,23 +58,29 @@ async def _carry_out(step: Step, context: StepContext) -> None:
         case ScaleTo():
             # What is wanted was remembered before this step, and is what the next reconcile compares with.
             await scaling.announce(len(context.world.slots), step.count, step.reason, context)
-        case GrantRescue() | ConfirmDrained() | DrainBroker() | UncordonBroker() | SetConfigs() | RaiseFeatures():
+        case GrantRescue() | RetireBroker() | ConfirmDrained():
+            await _take_over(step, context)
+        case DrainBroker() | UncordonBroker() | SetConfigs() | RaiseFeatures():
             await _ask(step, context)
         case _:
             assert_never(step)
 
 
-async def _ask(
-    step: GrantRescue | ConfirmDrained | DrainBroker | UncordonBroker | SetConfigs | RaiseFeatures, context: StepContext
-) -> None:
+async def _take_over(step: GrantRescue | RetireBroker | ConfirmDrained, context: StepContext) -> None:
+    """Begin or end a takeover at the controller."""
+    key = step.key
+    if isinstance(step, ConfirmDrained):
+        done = admin.AdoptDoneRequest(node_id=key.node_id, broker_epoch=step.granted_epoch)
+        await context.brokers.change(context.answering, admin.ADOPT_DONE, admin.Done, done)
+        return
+    if isinstance(step, GrantRescue):
+        await pods.still_dead(step, context)
+    question = admin.RescueRequest(node_id=key.node_id, broker_epoch=key.broker_epoch, rescue=key.takeover)
+    await context.brokers.change(context.answering, admin.RESCUE, admin.RescueGranted, question)
+
+
+async def _ask(step: DrainBroker | UncordonBroker | SetConfigs | RaiseFeatures, context: StepContext) -> None:
     match step:
-        case GrantRescue(key=key):
-            await pods.still_dead(step, context)
-            question = admin.RescueRequest(node_id=key.node_id, broker_epoch=key.broker_epoch, rescue=key.takeover)
-            await context.brokers.change(context.answering, admin.RESCUE, admin.RescueGranted, question)
-        case ConfirmDrained(key=key):
-            done = admin.AdoptDoneRequest(node_id=key.node_id, broker_epoch=step.granted_epoch)
-            await context.brokers.change(context.answering, admin.ADOPT_DONE, admin.Done, done)
         case DrainBroker():
             await broker_api.drain(context.brokers, context.answering, step.node_id)
         case UncordonBroker():

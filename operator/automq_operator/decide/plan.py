@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from automq_operator.decide.configs import plan_configs
 from automq_operator.decide.cordons import with_cordons
+from automq_operator.decide.departed import plan_departed
 from automq_operator.decide.drain import plan_drain, why_draining, why_leaving
 from automq_operator.decide.end import plan_end
 from automq_operator.decide.failover import plan_failover
@@ -39,9 +40,11 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     busy = busy or _why_rolling(rollout) or why_leaving(world, drain.memory)
     scale = plan_scale(world, rollout.memory, now, policy.scale, busy)
     configs = plan_configs(world, scale.memory)
+    departed = plan_departed(world, policy.paused)
     features = plan_features(world, busy)
     retire = plan_retire(world) if policy.retires_volumes else Plan()
-    planned = merge((objects, failover, hosts, configs, drain, rollout, scale, features, retire), configs.memory)
+    plans = objects, failover, hosts, configs, drain, rollout, scale, departed, features, retire
+    planned = merge(plans, configs.memory)
     return replace(planned, memory=with_cordons(world, planned.memory, planned.steps))
 
 

@@ -26,6 +26,7 @@ from automq_operator.steps import (
     LetGo,
     RaiseFeatures,
     ReleaseVolume,
+    RetireBroker,
     ScaleTo,
     SetConfigs,
     StartBroker,
@@ -133,7 +134,7 @@ class LocalPlatform:
                 await broker_api.uncordon(self._api, self._fleet.answering, step.node_id, is_named=step.is_named)
             case StopBroker():
                 self._stop(step)
-            case ScaleTo() | SetConfigs() | RaiseFeatures():
+            case ScaleTo() | SetConfigs() | RaiseFeatures() | RetireBroker():
                 raise StepFailedError("a local cluster is as --brokers and --set say")
             case ApplyObject() | DeleteObject() | DeleteVolume() | UntaintHost() | LetGo():
                 raise StepFailedError("a local cluster consists of files that only automq up changes")

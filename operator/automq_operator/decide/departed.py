@@ -1,0 +1,34 @@
+"""Brokers that died without partitions and were scaled away: no takeover is needed for them, and no start is coming.
+
+Left alone, they are missed for ever: feature levels wait for them, and their volumes are never known to be empty.
+"""
+
+from automq_operator.decide.values import Plan
+from automq_operator.memory import RecoveryKey
+from automq_operator.steps import RetireBroker
+from automq_operator.world import Broker, Status, World
+
+
+def plan_departed(world: World, paused: frozenset[int]) -> Plan:
+    """Their epochs are taken away; failover then finds a takeover with nothing to drain, and ends it."""
+    steps = tuple(
+        RetireBroker(
+            key=RecoveryKey(node_id=each.node_id, broker_epoch=each.broker_epoch, volume=each.volume),
+            reason="it is no longer wanted, nothing of it runs, and nothing depends on its log",
+        )
+        for each in world.brokers
+        if each.node_id not in paused and _has_departed(world, each)
+    )
+    return Plan(steps=steps)
+
+
+def _has_departed(world: World, broker: Broker) -> bool:
+    """SAFETY: only where the platform has taken its place away. Others may run where the operator does not see them."""
+    if broker.status not in (Status.FENCED, Status.RECOVERING) or broker.partitions_open or not world.places:
+        return False
+    node_id, volume = broker.node_id, world.volume(broker.node_id)
+    has_place = any(each.node_id == node_id for each in (*world.slots, *world.places))
+    return not has_place and world.instance(node_id) is None and volume is not None and volume.holder is None
+
+
+__all__ = ["plan_departed"]
