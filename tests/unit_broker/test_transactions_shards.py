@@ -72,6 +72,7 @@ class Broker:
             sender,
             start_task=self.tasks.start,
             take_id=self.take_id,
+            floor=lambda _: 0,
             level=lambda: self.level,
             has_log=lambda: self.has_log,
             partition_count=self.partition_count,
@@ -82,7 +83,7 @@ class Broker:
         found = self.cluster.topic(topic)
         return None if found is None else len(found.partitions)
 
-    async def take_id(self) -> int:
+    async def take_id(self, _floor: int) -> int:
         if not self.has_ids:
             raise Retry("none left")
         return 5000

@@ -13,7 +13,7 @@ from automq_broker.handlers import index
 from automq_broker.handlers.context import TransactionServices
 from automq_broker.handlers.transaction_calls import TransactionCalls
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import features
+from automq_broker.metadata import features, producer_floors
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import NO_NODE
 from automq_broker.ports import Clock, PeerDenied, PeerUnavailable
@@ -49,6 +49,7 @@ class Transactions:
             MarkerSender(metadata, self.ask, supervisor.start),
             start_task=supervisor.start,
             take_id=engine.producer_ids.take,
+            floor=lambda index: producer_floors.floor(metadata.state, index),
             level=lambda: features.transaction_version(metadata.state),
             has_log=lambda: features.has_had_transactions(metadata.state),
             partition_count=partition_count,

@@ -45,12 +45,14 @@ class TransactionCoordinators:
         markers: MarkerSender,
         *,
         start_task: StartTask,
-        take_id: Callable[[], Awaitable[int]],
+        take_id: Callable[[int], Awaitable[int]],
+        floor: Callable[[int], int],
         level: Callable[[], int],
         has_log: Callable[[], bool],
         partition_count: Callable[[str], int | None],
     ) -> None:
-        """`take_id` gives a producer id that no producer has had, or raises Retry; `level` the finalized transaction.version.
+        """`take_id(floor)` gives a producer id that no producer has had, or raises Retry; `floor(index)` is that of a
+        partition (`metadata.producer_floors`); `level` the finalized transaction.version.
 
         `has_log` tells whether the cluster has, or had, transactions; `partition_count` is None for an unknown topic.
         """
@@ -58,6 +60,7 @@ class TransactionCoordinators:
         self._markers = markers
         self._start_task = start_task
         self._take_id = take_id
+        self._floor = floor
         self._level = level
         self._last_level = 0
         self._has_log = has_log
@@ -69,7 +72,7 @@ class TransactionCoordinators:
                 topic=TRANSACTIONS_TOPIC,
                 what="transactions",
                 remedy="",
-                new_machine=partial(Coordinator, config.transactions, level, itertools.count(1)),
+                new_machine=partial(Coordinator, config.transactions, level, itertools.count(1), self._floor_of),
                 encode=records.encode,
                 decode=records.decode,
                 carry_out=self._carry_out,
@@ -189,6 +192,9 @@ class TransactionCoordinators:
     def _shard(self, transactional_id: str) -> Shard[Coordinator]:
         return self._runtime.shard(self.partition_of(transactional_id))
 
+    def _floor_of(self, transactional_id: str) -> int:
+        return self._floor(self.partition_of(transactional_id))
+
     def _is_known(self, partition: TopicPartition) -> bool:
         """False for a topic of which this broker has not heard yet."""
         return partition.partition < (self._partition_count(partition.topic) or 0)
@@ -209,7 +215,7 @@ class TransactionCoordinators:
     async def _fetch_id(self, shard: Shard[Coordinator], ticket: int) -> None:
         new_id: int | None
         try:
-            new_id = await self._take_id()
+            new_id = await self._take_id(self._floor(shard.handle.index))
         except (Retry, ClientFault):
             new_id = None
         if shard.state is ShardState.ACTIVE:

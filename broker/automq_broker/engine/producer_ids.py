@@ -37,11 +37,11 @@ class ProducerIds:
             self._is_low.clear()
             self._has_ids.set()
 
-    async def take(self) -> int:
-        """The next id, at once while there is one. Raises Retry when no block comes in time."""
+    async def take(self, floor: int = 0) -> int:
+        """The next id that is not below `floor`, at once while there is one. Raises Retry when no block comes in time."""
         try:
             async with asyncio.timeout(_WAIT_S):
-                while not self._blocks:  # several may have waited for what is left
+                while not self._has_ids_from(floor):  # several may have waited for what is left
                     await self._has_ids.wait()
         except TimeoutError:
             raise Retry("no producer id is left, and the controller has not leased more yet", 1.0) from None
@@ -53,6 +53,14 @@ class ProducerIds:
         if len(self._blocks) < 2 and len(rest) <= _LEFT_FRACTION * self._lease.count:
             self._is_low.set()
         return taken
+
+    def _has_ids_from(self, floor: int) -> bool:
+        """Blocks that were leased before the floor was raised are dropped, and another one is asked for."""
+        self._blocks = [block for block in self._blocks if block.start >= floor]
+        if not self._blocks:
+            self._has_ids.clear()
+            self._is_low.set()
+        return bool(self._blocks)
 
 
 __all__ = ["ProducerIds"]

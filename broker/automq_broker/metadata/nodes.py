@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
-from automq_broker.metadata import orphans
+from automq_broker.metadata import orphans, producer_floors
 from automq_broker.metadata.commands import (
     AcceptWalLoss,
     ConfirmWal,
@@ -106,12 +106,12 @@ def register(state: "State", command: RegisterNode) -> Decision[Registered]:
         endpoints=join_endpoints(command.endpoints),
     )
     lost = state.open_streams_of(command.node_id) if loses_wal else []
-    return Decision((record, *_closes(lost)), Registered(broker_epoch=epoch))
+    return Decision((record, *_given_up(state, lost)), Registered(broker_epoch=epoch))
 
 
-def _closes(streams: list[Stream]) -> tuple[StreamClosed, ...]:
-    """One record each, which tells its next owner that it may be opened."""
-    return tuple(StreamClosed(stream_id=each.stream_id) for each in streams)
+def _given_up(state: "State", streams: list[Stream]) -> tuple[Record, ...]:
+    """Streams go on without their tails: one record each tells its next owner that it may be opened."""
+    return (*producer_floors.raised(state, streams), *(StreamClosed(stream_id=each.stream_id) for each in streams))
 
 
 def _repeated_registration(state: "State", node: NodeRow) -> Decision[Registered]:
@@ -309,7 +309,7 @@ def accept_wal_loss(state: "State", command: AcceptWalLoss) -> Decision[WalLossA
     epoch = BrokerEpoch(state.last_epoch + 1)
     lost = state.open_streams_of(node.node_id)
     ends = {StreamId(each.stream_id): Offset(each.committed_end) for each in lost}
-    records: tuple[Record, ...] = (VolumeGivenUp(node_id=node.node_id, broker_epoch=epoch), *_closes(lost))
+    records: tuple[Record, ...] = (VolumeGivenUp(node_id=node.node_id, broker_epoch=epoch), *_given_up(state, lost))
     after = state.draft()
     for record in records:
         after.replay(record)

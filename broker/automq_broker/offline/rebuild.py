@@ -13,7 +13,7 @@ from automq_broker.controller.head import Confirmed, Overtaken, RetryingBucket
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.kernel.errors import Bug, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
-from automq_broker.metadata import features
+from automq_broker.metadata import features, producer_floors
 from automq_broker.metadata import head as heads
 from automq_broker.metadata.head import ActiveController, Head
 from automq_broker.metadata.invariants import findings
@@ -132,6 +132,8 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled]) -> Stat
     )
     if plan.has_new_levels:
         state.replay(features.of_new_cluster())
+    for record in producer_floors.raised(state, state.streams.values()):  # nothing proves that a log is whole
+        state.replay(record)
     if broken := findings(state):
         raise Bug(f"the rescued metadata breaks an invariant: {broken[0].invariant}: {broken[0].detail}")
     return state

@@ -89,14 +89,20 @@ class Coordinator:
     """One partition's transactional ids. Every `on_` method takes one event and returns its effects; none waits.
 
     `level` tells the finalized transaction.version, by which the coordinator ends what it ends itself. `orders` numbers
-    the markers: it must go on counting where a coordinator is loaded anew at the same coordinator epoch.
+    the markers: it must go on counting where a coordinator is loaded anew at the same coordinator epoch. `floor(name)` is
+    the lowest producer id of which the log has lost nothing: an id with a lower one ends its transaction and is forgotten.
     """
 
     def __init__(
-        self, config: TransactionConfig, level: Callable[[], int], orders: Iterator[int] | None = None
+        self,
+        config: TransactionConfig,
+        level: Callable[[], int],
+        orders: Iterator[int] | None = None,
+        floor: Callable[[str], int] = lambda _: 0,
     ) -> None:
         self.config = config
         self._level = level
+        self._floor = floor
         self._entries: dict[str, Entry] = {}
         self._timers: Timers[tuple[str, TimerKind]] = Timers()
         self._written: dict[int, Written] = {}
@@ -253,7 +259,8 @@ class Coordinator:
                 self._timers.set((entry.name, TimerKind.COMPLETION), now.monotonic_ms + _AGAIN_MS)
             return []
 
-        return self._change(entry, value.completed(now.wall_ms), written)
+        is_retired = value.producer_id < self._floor(entry.name)
+        return self._change(entry, None if is_retired else value.completed(now.wall_ms), written)
 
     # --- time and durability ------------------------------------------------------------------------------------------
 
@@ -315,15 +322,19 @@ class Coordinator:
     def load(self, records: Iterable[TransactionRecord]) -> None:
         """Build the state from the latest record of each id. Call before the first event."""
         for record in records:
-            if record.value is not None:
-                self._entries[record.transactional_id] = Entry(record.transactional_id, record.value)
+            name, value = record.transactional_id, record.value
+            if value is not None:
+                # SAFETY: the floor is durable, so every later coordinator decides the same without a record.
+                self._entries[name] = Entry(name, value.retired() if value.producer_id < self._floor(name) else value)
 
     def on_loaded(self, now: Now) -> list[Effect]:
         """Go on where the coordinator before stopped: what was decided is carried out, maybe a second time."""
         self._timers.set(_EXPIRY_KEY, now.monotonic_ms + self.config.expiration_check_ms)
         effects: list[Effect] = []
         for entry in list(self._entries.values()):
-            if entry.value is not None:
+            if entry.value is None:
+                effects += self._change(entry, None, _nobody_waits)
+            else:
                 effects += self._go_on(entry, entry.value, now)
         return effects
 

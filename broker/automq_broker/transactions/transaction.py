@@ -168,6 +168,15 @@ class Transaction:
             client_version=version,
         )
 
+    def retired(self) -> "Transaction | None":
+        """What is left to do for a producer id whose later records may be lost; None if nothing.
+
+        What is open is aborted with the last epoch, since its partitions may know of any other.
+        """
+        if self.state is State.ONGOING:
+            return replace(self, state=State.PREPARE_ABORT, epoch=EPOCH_MAX)
+        return self if self.state.is_prepared else None
+
     def completed(self, now_ms: int) -> "Transaction":
         """Every partition has its marker."""
         state = State.COMPLETE_COMMIT if self.state is State.PREPARE_COMMIT else State.COMPLETE_ABORT
