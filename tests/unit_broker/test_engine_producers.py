@@ -204,7 +204,7 @@ def test_a_producer_whose_first_batch_was_given_up_goes_on_behind_it_although_it
     async def scenario() -> None:
         async with World().life() as life:
             (partition,) = await partitions(life)
-            partition.log.producers.skip(records.read_batch_header(batch(0)), LoopClock().now_ms())
+            partition.log.producers.resends.skip(records.read_batch_header(batch(0)), LoopClock().now_ms())
             with pytest.raises(ClientFault):
                 await partition.append(batch(1))
             await asyncio.sleep(ENGINE_CONFIG.producer_check_interval_s + 1)

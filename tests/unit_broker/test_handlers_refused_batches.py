@@ -9,6 +9,7 @@ import pytest
 from automq_broker.handlers import produce, refused_batches
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.later import Later
+from automq_broker.log.admission import LogSettings
 from automq_broker.wire import records
 from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from automq_broker.wire.codes import ErrorCode as E
@@ -16,6 +17,8 @@ from twins.engine_world import World
 from twins.handler_context import context_of
 from twins.producing import NOW, batch, partitions
 from twins.virtual_time import run_virtual
+from unit_broker.test_handlers_transacting import Producer, joined
+from unit_broker.test_transactions_losses import commit, restarted
 
 NOT_LEADER, GAP = E.NOT_LEADER_OR_FOLLOWER, E.OUT_OF_ORDER_SEQUENCE_NUMBER
 
@@ -189,15 +192,10 @@ def test_a_late_refusal_explains_the_gap_behind_it_in_its_own_partition_only(cod
         topic = TopicProduceData(topic_id=uuid.UUID(int=topic_id))
         return refused_batches.position_of(1, topic, index, batch(sequence, producer=0))
 
-    async def scenario():
-        async with World().life() as life:
-            (partition,) = await partitions(life)
-            refused = refused_batches.RefusedBatches()
-            refused.refuse(position(0), ClientFault(code), partition)
-            behind = position(1, topic_id=2), position(1, index=1), position(1), position(2)
-            assert [refused.refuse(each, ClientFault(GAP), partition).code for each in behind] == [GAP, GAP, code, code]
-
-    run_virtual(scenario())
+    refused = refused_batches.RefusedBatches()
+    refused.refuse(position(0), ClientFault(code))
+    behind = position(1, topic_id=2), position(1, index=1), position(1), position(2)
+    assert [refused.refuse(each, ClientFault(GAP)).code for each in behind] == [GAP, GAP, code, code]
 
 
 @pytest.mark.parametrize("retried", [(0, 1, 2), (1, 2)], ids=["new producer", "expired producer"])
@@ -206,5 +204,79 @@ def test_an_unknown_producer_is_held_back_before_the_state_is_loaded_too(retried
         async with new_leader() as context:
             assert await send(context, batch(1, producer=8), batch(2, producer=8)) == [NOT_LEADER] * 2
             assert await send(context, *(batch(each, producer=8) for each in retried)) == [E.NONE] * len(retried)
+
+    run_virtual(scenario())
+
+
+def test_an_unknown_producer_is_held_back_whose_batch_is_validated_while_the_state_loads():
+    def keyed(sequence):
+        rows = [records.Record(timestamp=NOW, key=b"k")] * 50  # too many to be looked at on the loop
+        return records.encode_batch(rows, producer_id=8, producer_epoch=0, base_sequence=50 * sequence)
+
+    async def scenario():
+        async with new_leader() as context:
+            engine = context.services.engine
+            partition = engine.partition("t", 0)
+            partition.log.configure(LogSettings(is_compacted=True))
+            errors, _ = await asyncio.gather(send(context, keyed(1), keyed(2)), engine.producers.load(partition))
+            assert errors == [NOT_LEADER] * 2
+            assert await send(context, *map(keyed, range(3))) == [E.NONE] * 3
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("producer", "epoch"), [(8, 0), (7, 1)], ids=["new producer", "new epoch"])
+def test_a_gap_behind_the_very_first_batch_is_retriable_once(producer, epoch):
+    async def scenario():
+        async with new_leader() as context:
+            first, second, third = (batch(each, producer=producer, epoch=epoch) for each in range(3))
+            assert await send(context, first, third) == [E.NONE, NOT_LEADER]
+            assert await send(context, third) == [GAP]
+            assert await send(context, second, third) == [E.NONE] * 2
+
+    run_virtual(scenario())
+
+
+def test_an_unknown_producer_is_held_back_while_its_batches_come_back_last_first():
+    async def scenario():
+        async with new_leader() as context:
+            await send(context, batch(1))
+            for sequence in (2, 1):
+                assert await send(context, batch(sequence, producer=8)) == [NOT_LEADER]
+            assert await send(context, *(batch(each, producer=8) for each in range(3))) == [E.NONE] * 3
+
+    run_virtual(scenario())
+
+
+def test_a_batch_behind_one_that_was_held_back_does_not_pass_it_on_another_connection():
+    async def scenario():
+        async with new_leader() as context:
+            await send(context, batch(1))
+            assert await send(context, batch(1, producer=8)) == [NOT_LEADER]
+            assert await send(replace(context, connection_id=2), batch(2, producer=8)) == [NOT_LEADER]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_own_epochs", [False, True])
+@pytest.mark.parametrize("is_known", [False, True], ids=["new producer", "known producer"])
+def test_a_transactions_second_batch_does_not_pass_its_first_at_a_new_leader(has_own_epochs, is_known):
+    async def scenario():
+        world = World()
+        async with world.life() as life:
+            context = await joined(life)
+            await send(context, batch(0, producer=5000))
+            producer = Producer(context, has_own_epochs=has_own_epochs)
+            await producer.init()
+            if is_known:
+                assert await commit(producer, b"earlier", 0) is E.NONE
+            assert await producer.add(0) == [E.NONE]
+            await life.running.engine.uploader.upload_all()
+        async with world.life() as life:
+            producer.context, first = await restarted(life), producer.sequence
+            producer.sequence += 1
+            assert await producer.send(b"second") is NOT_LEADER
+            producer.sequence = first
+            assert [await producer.send(b"first"), await producer.send(b"second")] == [E.NONE] * 2
 
     run_virtual(scenario())

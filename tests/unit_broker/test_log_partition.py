@@ -89,6 +89,7 @@ def test_a_refused_batch_changes_nothing() -> None:
     log = new_log()
     prepare(log, idempotent(9, 0))
     before = state_of(log)
+    assert fault_of(log, idempotent(9, 5)) is ErrorCode.NOT_LEADER_OR_FOLLOWER, "once, at a new leader"
     assert fault_of(log, idempotent(9, 5)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert fault_of(log, plain(records_count=0)) is ErrorCode.INVALID_RECORD
     assert state_of(log) == before

@@ -31,7 +31,7 @@ class Sender:
 
     def send(self, header: Any, now_ms: int = NOW) -> str | tuple[int, int]:
         try:
-            seen = self.states.check(header)
+            seen = self.states.check(header, now_ms)
         except ClientFault as fault:
             return ErrorCode(fault.code).name
         self.states.check_invariants()
@@ -131,20 +131,20 @@ def test_producers_do_not_disturb_each_other() -> None:
 def test_nothing_passes_a_skipped_batch_of_a_producer_that_nobody_knows() -> None:
     sender = Sender()
     for sequence, behind in ((5, 6), (MAX, 0)):
-        sender.states.skip(idempotent(1, sequence), NOW)
-        sender.states.skip(idempotent(1, behind), NOW)
+        sender.states.resends.skip(idempotent(1, sequence), NOW)
+        sender.states.resends.skip(idempotent(1, behind), NOW)
         assert sender.send(idempotent(1, behind)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
         assert sender.send(idempotent(2, behind)) == "ok", "another producer"
         assert sender.send(idempotent(1, sequence)) == "ok"
         assert sender.send(idempotent(1, behind)) == "ok"
         sender.states.expire(1 << 60)
-    sender.states.skip(idempotent(1, 5), NOW)
+    sender.states.resends.skip(idempotent(1, 5), NOW)
     assert sender.send(idempotent(1, 0, epoch=1)) == "ok", "it began anew"
 
 
 def test_a_look_for_silent_producers_does_not_let_pass_what_was_sent_behind_a_skipped_batch() -> None:
     sender = Sender()
-    sender.states.skip(idempotent(1, 0), NOW)
+    sender.states.resends.skip(idempotent(1, 0), NOW)
     sender.states.expire(NOW + 1000)
     assert sender.send(idempotent(1, 1)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
     sender.states.expire(NOW + 600_000)
@@ -187,7 +187,7 @@ def test_every_change_of_the_state_is_counted_and_a_judgement_is_none() -> None:
     seen = [sender.states.changes]
     sender.send(idempotent(1, 0), now_ms=0)
     seen.append(sender.states.changes)
-    sender.states.check(idempotent(1, 0))
+    sender.states.check(idempotent(1, 0), NOW)
     sender.states.expire(5)
     assert sender.states.changes == seen[-1]
     sender.states.restore(Sender().states.snapshot(0), 0)
@@ -212,9 +212,9 @@ def test_a_window_is_joined_from_checkpoint_and_log_without_a_seam() -> None:
 def test_nothing_is_judged_before_the_older_state_is_there() -> None:
     states = ProducerStates(expiration_ms=1, producers_max=5, is_complete=False)
     with pytest.raises(Bug):
-        states.check(idempotent(1, 0))
+        states.check(idempotent(1, 0), NOW)
     states.complete_without_checkpoint()
-    assert states.check(idempotent(1, 0)) is None
+    assert states.check(idempotent(1, 0), NOW) is None
 
 
 def test_a_forgotten_producer_that_went_on_at_an_older_epoch_is_taken_as_the_log_has_it() -> None:
@@ -223,8 +223,8 @@ def test_a_forgotten_producer_that_went_on_at_an_older_epoch_is_taken_as_the_log
     newer = ProducerStates(expiration_ms=1, producers_max=5, is_complete=False)
     newer.update(idempotent(1, 0, epoch=4), 1, 0, NOW)
     newer.restore(older.states.snapshot(1), 1)
-    assert newer.check(idempotent(1, 1, epoch=4)) is None
-    assert newer.check(idempotent(1, 0, epoch=4)) == (0, 0, 1, 1, 0)
+    assert newer.check(idempotent(1, 1, epoch=4), NOW) is None
+    assert newer.check(idempotent(1, 0, epoch=4), NOW) == (0, 0, 1, 1, 0)
 
 
 def test_a_producer_that_was_pushed_out_during_the_replay_does_not_come_back_with_what_it_left_behind() -> None:
@@ -235,7 +235,7 @@ def test_a_producer_that_was_pushed_out_during_the_replay_does_not_come_back_wit
         newer.update(idempotent(offset - 1, 1), offset, 0, NOW)
     newer.restore(older.states.snapshot(1), 1)
     assert newer.evicted == 2
-    assert newer.check(idempotent(0, 2)) is None
+    assert newer.check(idempotent(0, 2), NOW) is None
 
 
 @settings(max_examples=300, deadline=None)
@@ -272,7 +272,7 @@ def test_whoever_a_log_still_knows_goes_on_after_a_restart_whoever_was_forgotten
     for producer_id, entry in live.states.entries():
         known_batches = list(entry.batches())
         assert list(found[producer_id].batches())[-len(known_batches) :] == known_batches
-        assert back.check(idempotent(producer_id, entry.last_sequence + 1, epoch=entry.epoch)) is None
+        assert back.check(idempotent(producer_id, entry.last_sequence + 1, epoch=entry.epoch), NOW) is None
 
 
 @pytest.mark.parametrize(

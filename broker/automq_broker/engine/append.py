@@ -129,7 +129,7 @@ class Appender:
 
         def give_up() -> None:
             if marker is None:
-                partition.log.producers.skip(header, self._clock.now_ms())
+                partition.log.producers.resends.skip(header, self._clock.now_ms())
             done(ClientFault(ErrorCode.REQUEST_TIMED_OUT, "the write-ahead log is full"))
 
         self._admission.enter_or_wait(

@@ -96,7 +96,7 @@ class TransactionalAppends:
             self._engine.append(partition, batch, done, timeout_s=timeout_s)
             return
         if self.waiting_bytes + len(batch) > self._engine.config.producer_waiting_bytes_max:
-            partition.log.producers.skip(header, self._clock.now_ms())
+            partition.log.producers.resends.skip(header, self._clock.now_ms())
             raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too much waits for coordinators of transactions")
         waiting = _Waiting(bytes(batch), header, done, self._clock.monotonic() + timeout_s)
         self.waiting_bytes += len(batch)
@@ -127,7 +127,7 @@ class TransactionalAppends:
         # ORDER: in the same step as the guard was looked at, so that no marker comes between.
         del self._lines[partition, header.producer_id, header.producer_epoch]
         if fault is not None:
-            partition.log.producers.skip(header, self._clock.now_ms())
+            partition.log.producers.resends.skip(header, self._clock.now_ms())
         for waiting in line.batches:
             self.waiting_bytes -= len(waiting.batch)
             if fault is not None:
@@ -146,7 +146,7 @@ class TransactionalAppends:
             and not producers.entering.has_joined(header.producer_id, header.producer_epoch)
         ):
             text = f"A transaction of producer {header.producer_id} begins with sequence 0, not {header.base_sequence}"
-            raise ClientFault(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, text)
+            raise producers.resends.gap(text, header, None, self._clock.now_ms())
         # SAFETY: where the epoch outlives a transaction, a late batch that waited would become part of the next one.
         for tries_left in reversed(range(_TRIES if who.version >= _EPOCH_PER_TRANSACTION else 1)):
             guard = producers.entering.begin(header.producer_id, header.producer_epoch)
@@ -168,7 +168,7 @@ class TransactionalAppends:
         left_s = waiting.deadline - self._clock.monotonic()
         try:
             if left_s <= 0:
-                partition.log.producers.skip(waiting.header, self._clock.now_ms())
+                partition.log.producers.resends.skip(waiting.header, self._clock.now_ms())
                 raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "the coordinator of the transaction took too long")
             self._engine.append(partition, waiting.batch, waiting.done, timeout_s=left_s)
         except ClientFault as fault:

@@ -102,15 +102,13 @@ class ProducerLoader:
             return
         header = checked_header(batch, log)
         check_batch(header, log.settings, self._clock.now_ms())
-        try:
-            log.producers.check_skipped(header)
-        except ClientFault as gap:
+        if (gap := log.producers.resends.behind_skipped(header)) is not None:
             self._appender.refuse_gap(gap, done)
             return
         if self.waiting_bytes and self.waiting_bytes + len(batch) > self._waiting_bytes_max:
-            log.producers.skip(header, self._clock.now_ms())
+            log.producers.resends.skip(header, self._clock.now_ms())
             raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too much waits for producer state in the bucket")
-        log.producers.take_up(header)
+        log.producers.resends.take_up(header)
         load = self._start(partition)
         loop = asyncio.get_running_loop()
         waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s)
@@ -179,12 +177,10 @@ class ProducerLoader:
         # ORDER: from here on new batches enter the log at once, so those that waited do it in this step of the loop.
         loop = asyncio.get_running_loop()
         load = self._loads[partition]
-        begun: set[int] = set()
         for waiting in list(load.queue):
             self._leave(partition, waiting)
             timeout_s = max(0.0, waiting.deadline - loop.time())
             try:
-                _check_newcomer(partition, waiting.header, begun)
                 self._appender.append(partition, waiting.batch, waiting.done, timeout_s=timeout_s)
             except ClientFault as fault:
                 waiting.done(fault)
@@ -204,19 +200,11 @@ class ProducerLoader:
 
     def _expire(self, partition: Partition, first: _Waiting) -> None:
         """Its time is over. The same producer's batches behind it go with it: without it they would be a gap."""
-        partition.log.producers.skip(first.header, self._clock.now_ms())
+        partition.log.producers.resends.skip(first.header, self._clock.now_ms())
         line = self._loads[partition].lines[first.header.producer_id]
         for waiting in list(dropwhile(lambda each: each is not first, line)):
             fault = ClientFault(ErrorCode.REQUEST_TIMED_OUT, "the partition's producer state cannot be read now")
             self._leave(partition, waiting).done(fault)
-
-
-def _check_newcomer(partition: Partition, header: records.BatchHeader, begun: set[int]) -> None:
-    """The rule of `handlers.refused_batches` for batches that came before the state told whether their producer is unknown."""
-    if header.base_sequence == 0:
-        begun.add(header.producer_id)
-    elif header.producer_id not in begun and partition.log.producers.find(header.producer_id) is None:
-        raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, "a batch that went to the previous leader comes first")
 
 
 async def expire_producers(open_partitions: OpenPartitions, interval_s: float, clock: Clock) -> None:

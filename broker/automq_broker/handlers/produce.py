@@ -156,7 +156,7 @@ def _produce(
             row.log_append_time_ms = outcome.append_time_ms
             row.log_start_offset = outcome.log_start_offset
         elif isinstance(outcome, ClientFault):
-            _refuse(row, outcome if position is None else refused.refuse(position, outcome, judge), judge)
+            _refuse(row, outcome if position is None else refused.refuse(position, outcome), judge)
             _point_to_leader(row, pending.response, topic, context)
         pending.arrived()
 
@@ -168,7 +168,7 @@ def _produce(
         partition = context.services.engine.partition(name, data.index)
         _check(data, partition, request.transactional_id, context)
         if position is not None:
-            refused.check(position, partition)
+            refused.check(position)
         judge = partition
         _append(partition, data.records, done, request, context)
     except ClientFault as fault:

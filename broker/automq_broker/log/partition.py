@@ -117,6 +117,7 @@ class PartitionLog:
             producers_max=settings.producers_max,
             is_complete=not has_checkpoint,
             aborted_from=end_offset if has_transactions else 0,
+            opened_at=end_offset if leader_epoch > 0 else None,
         )
         self._transactions = self.producers.transactions
         self.has_transactions = has_transactions
@@ -187,7 +188,7 @@ class PartitionLog:
         last_offset = Offset(base_offset + delta)
         if producer_id >= 0:
             producers = self.producers
-            seen = producers.check(header)
+            seen = producers.check(header, now_ms)
             if seen is not None:
                 self.duplicates += 1
                 return Duplicate(Offset(seen.first_offset), Offset(seen.last_offset), seen.timestamp)

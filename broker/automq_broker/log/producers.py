@@ -24,6 +24,7 @@ from automq_broker.log.producer import (
     Producer,
     last_sequence_of,
 )
+from automq_broker.log.resends import Resends
 from automq_broker.log.transactions import Ended, Transactions
 from automq_broker.wire.batches import TRANSACTIONAL
 from automq_broker.wire.codes import ErrorCode
@@ -32,9 +33,6 @@ from automq_broker.wire.records import BatchHeader
 
 EVICTED_SHARE: Final = 16
 """A full table drops 1/16 of its entries at once, which makes the sort behind it cheap per producer."""
-
-SKIPPED_KEPT_MS: Final = 120_000
-"""What was on its way behind a refused batch has arrived by then, or its client has given up."""
 
 
 class ProducerRow(NamedTuple):
@@ -56,7 +54,6 @@ class ProducerStates:
     """
 
     __slots__ = (
-        "_skipped",
         "_table",
         "changes",
         "entering",
@@ -64,18 +61,24 @@ class ProducerStates:
         "expiration_ms",
         "is_complete",
         "producers_max",
+        "resends",
         "transactions",
     )
 
     def __init__(
-        self, *, expiration_ms: int, producers_max: int, is_complete: bool = True, aborted_from: int = 0
+        self,
+        *,
+        expiration_ms: int,
+        producers_max: int,
+        is_complete: bool = True,
+        aborted_from: int = 0,
+        opened_at: int | None = None,
     ) -> None:
-        """`aborted_from`: see `Transactions`."""
+        """`aborted_from`: see `Transactions`; `opened_at`: see `Resends`."""
         self.transactions = Transactions(aborted_from)
         self.entering = Entries()
+        self.resends = Resends(opened_at)
         self._table: dict[int, Producer] = {}
-        self._skipped: dict[int, tuple[int, int, int]] = {}
-        """Producer id: (epoch, first sequence, time) of the first batch that was refused because it waited too long."""
         self.expiration_ms = expiration_ms
         self.producers_max = producers_max
         self.is_complete = is_complete
@@ -91,13 +94,13 @@ class ProducerStates:
         """What is known of a producer; the live object: look, do not keep."""
         return self._table.get(producer_id)
 
-    def check(self, header: BatchHeader) -> BatchSeen | None:
+    def check(self, header: BatchHeader, now_ms: int) -> BatchSeen | None:
         """None if the batch is the next one of its producer, the batch seen before if it is a retry.
 
         Raises ClientFault: INVALID_PRODUCER_EPOCH for an older epoch, OUT_OF_ORDER_SEQUENCE_NUMBER for a gap, for a
         retry older than the window, and for a new epoch that does not begin at 0 (Kafka 4.x never answers
         DUPLICATE_SEQUENCE_NUMBER); INVALID_TXN_STATE for a plain batch while the producer has a transaction open. A
-        producer without state may begin anywhere (KIP-360).
+        producer without state may begin anywhere (KIP-360). `Resends` has the exceptions.
         """
         if not self.is_complete:
             raise Bug("a producer was judged before the partition's checkpoint was restored")
@@ -105,8 +108,7 @@ class ProducerStates:
             self.entering.check(header.producer_id, header.producer_epoch)
         entry = self._table.get(header.producer_id)
         if entry is None:
-            if self._skipped:
-                self.check_skipped(header)
+            self.resends.check_newcomer(header, now_ms)
             return None
         first, epoch = header.base_sequence, header.producer_epoch
         if epoch == entry.epoch:
@@ -118,11 +120,11 @@ class ProducerStates:
             seen = entry.find(first, last_sequence_of(first, header.last_offset_delta))
             if seen is not None or epoch == NO_EPOCH:
                 return seen
-            raise ClientFault(
-                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+            text = (
                 f"Out of order sequence number for producer {header.producer_id}: {first} (incoming seq. number), "
-                f"{entry.last_sequence} (current end sequence number)",
+                f"{entry.last_sequence} (current end sequence number)"
             )
+            raise self.resends.gap(text, header, entry, now_ms)
         if epoch < entry.epoch:
             raise ClientFault(
                 ErrorCode.INVALID_PRODUCER_EPOCH,
@@ -130,11 +132,11 @@ class ProducerStates:
                 f"{entry.epoch}",
             )
         if first != 0 and entry.epoch != NO_EPOCH:
-            raise ClientFault(
-                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+            text = (
                 f"Invalid sequence number for new epoch of producer {header.producer_id}: {epoch} (request epoch), "
-                f"{first} (seq. number), {entry.epoch} (current producer epoch)",
+                f"{first} (seq. number), {entry.epoch} (current producer epoch)"
             )
+            raise self.resends.gap(text, header, entry, now_ms)
         if entry.transaction_start != NO_TRANSACTION:
             _check_in_transaction(header)
         return None
@@ -184,35 +186,6 @@ class ProducerStates:
         entry.active_ms = now_ms
         self.changes += 1
 
-    def skip(self, header: BatchHeader, now_ms: int) -> None:
-        """A batch is refused that may well be sent again: nothing that its producer sent behind it may pass it.
-
-        A producer without state may begin anywhere: it would begin with what comes next, and the retry of this batch be
-        a gap for ever.
-        """
-        if header.producer_id < 0:
-            return
-        known = self._skipped.get(header.producer_id)
-        if known is None or known[0] != header.producer_epoch:
-            self._skipped[header.producer_id] = (header.producer_epoch, header.base_sequence, now_ms)
-        if len(self._skipped) > self.producers_max:
-            del self._skipped[next(iter(self._skipped))]
-
-    def take_up(self, header: BatchHeader) -> None:
-        """The skipped batch is back and waits again: what follows may wait behind it."""
-        if self._skipped.get(header.producer_id, ())[:2] == (header.producer_epoch, header.base_sequence):
-            del self._skipped[header.producer_id]
-
-    def check_skipped(self, header: BatchHeader) -> None:
-        """Raises ClientFault OUT_OF_ORDER_SEQUENCE_NUMBER for a batch behind one that was skipped."""
-        epoch, missing, _ = self._skipped.get(header.producer_id, (header.producer_epoch, header.base_sequence, 0))
-        if epoch == header.producer_epoch and 0 < (header.base_sequence - missing) & SEQUENCE_MAX <= SEQUENCE_MAX // 2:
-            raise ClientFault(
-                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-                f"Out of order sequence number for producer {header.producer_id}: {header.base_sequence} (incoming seq. "
-                f"number), {missing} was refused and comes first",
-            )
-
     def update(self, header: BatchHeader, last_offset: int, timestamp: int, now_ms: int) -> None:
         """Note an appended batch of a producer: its last offset, its max timestamp as stored, the present time."""
         entry = self._table.get(header.producer_id)
@@ -235,8 +208,8 @@ class ProducerStates:
             entry.transaction_start = last_offset - delta
             self.transactions.begin(entry.transaction_start, now_ms)
             self.entering.opened(header.producer_id, epoch)
-        if self._skipped:
-            self._skipped.pop(header.producer_id, None)
+        if self.resends.skipped:
+            self.resends.skipped.pop(header.producer_id, None)
         self.changes += 1
 
     def expire(self, now_ms: int) -> int:
@@ -244,9 +217,7 @@ class ProducerStates:
 
         Who has a transaction open stays: its marker is still to come.
         """
-        if self._skipped:
-            since = now_ms - SKIPPED_KEPT_MS
-            self._skipped = {each: skipped for each, skipped in self._skipped.items() if skipped[2] > since}
+        self.resends.expire(now_ms)
         limit = now_ms - self.expiration_ms
         gone = [
             producer_id
