@@ -73,6 +73,7 @@ class Broker:
             start_task=self.tasks.start,
             take_id=self.take_id,
             floor=lambda _: 0,
+            raise_floor=lambda _: asyncio.sleep(0),
             level=lambda: self.level,
             has_log=lambda: self.has_log,
             partition_count=self.partition_count,

@@ -12,6 +12,7 @@ from automq_broker.engine.supervise import Supervisor
 from automq_broker.handlers import index
 from automq_broker.handlers.context import TransactionServices
 from automq_broker.handlers.transaction_calls import TransactionCalls
+from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features, producer_floors
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
@@ -50,6 +51,7 @@ class Transactions:
             start_task=supervisor.start,
             take_id=engine.producer_ids.take,
             floor=lambda index: producer_floors.floor(metadata.state, index),
+            raise_floor=self._raise_floor,
             level=lambda: features.transaction_version(metadata.state),
             has_log=lambda: features.has_had_transactions(metadata.state),
             partition_count=partition_count,
@@ -85,6 +87,13 @@ class Transactions:
         except (PeerUnavailable, PeerDenied):
             return Word(ErrorCode.COORDINATOR_NOT_AVAILABLE, -1)
         return Word(response.answers[0].error_code, response.answers[0].coordinator_epoch)
+
+    async def _raise_floor(self, index: int) -> None:
+        metadata = self._engine.metadata
+        try:
+            await metadata.submit(producer_floors.raising(metadata.state, index))
+        except Retry as late:
+            raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, str(late)) from late
 
     def _coordinator_of(self, transactional_id: str) -> NodeId:
         topic = self._engine.metadata.state.topic(TRANSACTIONS_TOPIC)

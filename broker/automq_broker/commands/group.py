@@ -9,9 +9,8 @@ from automq_broker.commands import group_views
 from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, cluster_options, explain
 from automq_broker.commands.output import print_json, print_table
 from automq_broker.commands.topic import confirm, offsets_at, partitions_of
-from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.errors import Refused
-from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 
 _LOADING_S = 60.0
 """Groups that go on are read first, and what is lost of them is looked for again."""
@@ -146,35 +145,45 @@ def delete(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @cluster_options
 def accept_loss(cluster: Cluster, yes: bool) -> None:
-    """Let groups go on that stand still because an object of `__consumer_offsets` or `__share_group_state` is lost.
+    """Let groups and transactions go on that stand still because an object of an internal topic is lost.
 
     Bring the object back if you can: nothing is lost then. Otherwise a group goes on at the newest offset that can still be
-    read, or, where there is none, where `auto.offset.reset` says. Groups that are well are not touched.
+    read, or, where there is none, where `auto.offset.reset` says. Transactional producers get new producer ids, and what
+    they had open is aborted. Coordinators that are well are not touched.
     """
-    confirm("forget the offsets that only lost objects held", yes)
+    confirm("forget the offsets and transactions that only lost objects held", yes)
     from confluent_kafka import OFFSET_END, TopicPartition  # noqa: PLC0415 - an optional extra
 
     admin = cluster.admin()
     with answers(cluster):
-        has_shares = SHARE_STATE_TOPIC in admin.list_topics(timeout=TIMEOUT_S).topics
-    topics = (GROUPS_TOPIC, SHARE_STATE_TOPIC) if has_shares else (GROUPS_TOPIC,)
+        topics = _internal_topics(admin)
     asked = [
         TopicPartition(name, number, OFFSET_END) for name in topics for number in partitions_of(cluster, admin, name)
     ]
     accepted, failed = 0, []
     with answers(cluster):
-        for place, done in admin.delete_records(
-            asked, request_timeout=_LOADING_S, operation_timeout=_LOADING_S
-        ).items():
+        results = admin.delete_records(asked, request_timeout=_LOADING_S, operation_timeout=_LOADING_S) if asked else {}
+        for place, done in results.items():
             error = done.exception(_LOADING_S)
             accepted += error is None
             if error is not None and error.args[0].name() != "TOPIC_EXCEPTION":  # which says that nothing is lost there
                 failed.append(f"{place.topic}-{place.partition}: {explain(cluster, error.args[0])}")
     click.echo(
-        f"The groups of {accepted} partitions go on." if accepted else "No group stands still for a lost object."
+        f"The coordinators of {accepted} partitions go on."
+        if accepted
+        else "No coordinator stands still for a lost object."
     )
     if failed:
         raise Refused("; ".join(failed))
+
+
+def _internal_topics(admin: Any) -> list[str]:
+    """SAFETY: the last release let users make topics of these names, and there DeleteRecords does what it says."""
+    from confluent_kafka import TopicCollection  # noqa: PLC0415 - an optional extra
+
+    names = sorted(INTERNAL_TOPICS.keys() & admin.list_topics(timeout=TIMEOUT_S).topics)
+    described = admin.describe_topics(TopicCollection(names), request_timeout=TIMEOUT_S) if names else {}
+    return [name for name, found in described.items() if found.result(TIMEOUT_S).is_internal]
 
 
 def _chosen(partitions: dict[int, int], wanted: tuple[int, ...], topic: str) -> list[int]:

@@ -37,10 +37,8 @@ from automq_broker.groups.values import (
     SyncRequest,
     TransactionalCommitRequest,
 )
-from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.java import partition_for
 from automq_broker.ports import Clock
-from automq_broker.wire.codes import ErrorCode
 
 Q = TypeVar("Q")
 R = TypeVar("R")
@@ -125,10 +123,7 @@ class GroupCoordinators:
 
     async def accept_loss(self, handle: PartitionHandle) -> None:
         """See Shard.accept_loss. Raises ClientFault for a partition that keeps no groups, or misses nothing."""
-        for shard in self._runtime.shards():
-            if shard.handle is handle:
-                return await shard.accept_loss()
-        raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        await self._runtime.accept_loss(handle)
 
     # --- requests -------------------------------------------------------------------------------------------------
 

@@ -164,8 +164,7 @@ class Loader(Generic[M]):
         reason = str(damage) or type(damage).__name__
         self.misses_object = isinstance(damage, ClientFault) and damage.code == ErrorCode.KAFKA_STORAGE_ERROR
         if self.misses_object:
-            reason += "; bring that back"
-            reason += f", or go on without it: {self._kind.remedy}" if self._kind.remedy else ""
+            reason += f"; bring that back, or go on without it: {self._kind.remedy}"
         self._tell(reason, is_damage=True)
         what = f"{self._kind.what} of {self._handle.topic}-{self._handle.index} cannot be loaded"
         if isinstance(damage, Corrupt | WireError | ClientFault):

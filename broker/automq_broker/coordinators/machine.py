@@ -1,6 +1,6 @@
 """What runs on the partitions of an internal topic: a state machine, and its records as bytes. Both are handed in."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -47,7 +47,7 @@ class Kind(Generic[M]):
     what: str
     """How logs call what the machine keeps, such as "groups"."""
     remedy: str
-    """The command that lets it go on without an object that is lost; empty where that would break promises."""
+    """The command that lets it go on without an object that is lost."""
     new_machine: Callable[[], M]
     encode: Callable[[Any], tuple[bytes, bytes | None]]
     """Key and value of a record; value None is a tombstone. Raises WireError for what no record can hold."""
@@ -57,6 +57,8 @@ class Kind(Generic[M]):
     """Take (producer id, record) of transactions that have not ended, in the log's order; None if the machine keeps none."""
     carry_out: Callable[[Any, Any], None] | None = None
     """(shard, effect): what this machine wants besides answers and records. Must not wait; outcomes are fed to the shard."""
+    before_loss: Callable[[int], Awaitable[None]] | None = None
+    """(partition): what must be durable before it goes on without a lost object. May raise ClientFault."""
 
 
 __all__ = ["Effects", "Kind", "M", "Machine"]

@@ -70,6 +70,13 @@ class CoordinatorRuntime(Generic[M]):
             raise ClientFault(ErrorCode.NOT_COORDINATOR)
         return shard
 
+    async def accept_loss(self, handle: PartitionHandle) -> None:
+        """See Shard.accept_loss. Raises ClientFault INVALID_TOPIC_EXCEPTION for a partition without a shard, too."""
+        shard = self._shards.get(handle.index)
+        if shard is None or shard.handle is not handle:
+            raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        await shard.accept_loss()
+
     def statistics(self) -> dict[str, int]:
         """How many shards there are, by state."""
         totals = {"shards": len(self._shards)}

@@ -175,6 +175,8 @@ class Shard(Generic[M]):
         if self.state is not ShardState.FAILED or self._loader is None or not self._loader.misses_object:
             text = f"no lost object keeps these {self._kind.what} from being loaded"
             raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
+        if self._kind.before_loss is not None:
+            await self._kind.before_loss(self.handle.index)
         self._loader.accept_loss()
         while self.state is ShardState.FAILED:
             await asyncio.sleep(_ACCEPT_LOOK_S)

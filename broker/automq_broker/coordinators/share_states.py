@@ -73,10 +73,7 @@ class ShareCoordinators:
 
     async def accept_loss(self, handle: PartitionHandle) -> None:
         """See Shard.accept_loss. Raises ClientFault for a partition that misses nothing."""
-        for shard in self.runtime.shards():
-            if shard.handle is handle:
-                return await shard.accept_loss()
-        raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION)
+        await self.runtime.accept_loss(handle)
 
     def start_offsets(self) -> Iterator[tuple[str, str, int, int]]:
         """(group, topic, partition, start offset) of all that is kept here, for metrics."""

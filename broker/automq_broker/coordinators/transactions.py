@@ -47,12 +47,13 @@ class TransactionCoordinators:
         start_task: StartTask,
         take_id: Callable[[int], Awaitable[int]],
         floor: Callable[[int], int],
+        raise_floor: Callable[[int], Awaitable[None]],
         level: Callable[[], int],
         has_log: Callable[[], bool],
         partition_count: Callable[[str], int | None],
     ) -> None:
         """`take_id(floor)` gives a producer id that no producer has had, or raises Retry; `floor(index)` is that of a
-        partition (`metadata.producer_floors`); `level` the finalized transaction.version.
+        partition (`metadata.producer_floors`), which `raise_floor(index)` raises; `level` the finalized transaction.version.
 
         `has_log` tells whether the cluster has, or had, transactions; `partition_count` is None for an unknown topic.
         """
@@ -71,11 +72,12 @@ class TransactionCoordinators:
             Kind(
                 topic=TRANSACTIONS_TOPIC,
                 what="transactions",
-                remedy="",
+                remedy="automq group accept-loss",
                 new_machine=partial(Coordinator, config.transactions, level, itertools.count(1), self._floor_of),
                 encode=records.encode,
                 decode=records.decode,
                 carry_out=self._carry_out,
+                before_loss=raise_floor,
             ),
             clock,
             start_task=start_task,
@@ -117,6 +119,10 @@ class TransactionCoordinators:
     def close(self) -> None:
         """Before the process ends: everybody who waits is told."""
         self._runtime.close()
+
+    async def accept_loss(self, handle: PartitionHandle) -> None:
+        """See Shard.accept_loss; the producer ids of that partition are retired."""
+        await self._runtime.accept_loss(handle)
 
     # --- requests -------------------------------------------------------------------------------------------------
 

@@ -4,17 +4,19 @@ Checked: -1 means the high watermark; beyond it OFFSET_OUT_OF_RANGE; a topic tha
 POLICY_VIOLATION; internal topics INVALID_TOPIC_EXCEPTION. The answer leaves when the new start is durable in the
 metadata; records above the committed end are uploaded first.
 Ours: where a lost object keeps the groups of a partition of `__consumer_offsets` from being loaded, they go on without it,
-and what can be read of them stays (`automq group accept-loss`). The same holds for `__share_group_state`.
+and what can be read of them stays (`automq group accept-loss`). The same holds for `__share_group_state` and
+`__transaction_state`.
 Ignored: nothing.
 """
 
 import asyncio
 from itertools import islice
 
+from automq_broker.engine.partition import Partition
 from automq_broker.handlers.access import Operation, check_topic
-from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.context import RequestContext, Services
 from automq_broker.kernel.errors import ClientFault, NotMine
-from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
+from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.wire.apis.k21_delete_records import (
     DeleteRecordsPartition,
     DeleteRecordsPartitionResult,
@@ -51,10 +53,8 @@ async def _delete(
         partition = engine.partition(topic, want.partition_index)
         start = partition.log.start_offset
         if partition.is_internal:
-            shares = context.services.shares
-            coordinators = shares.coordinators if shares and topic == SHARE_STATE_TOPIC else context.services.groups
             async with asyncio.timeout(timeout_s):
-                await coordinators.accept_loss(partition)
+                await _accept_loss(partition, context.services)
         elif engine.open_partitions.effective_config(partition, "cleanup.policy") == "compact":
             raise ClientFault(ErrorCode.POLICY_VIOLATION)
         else:
@@ -73,6 +73,15 @@ async def _delete(
     except TimeoutError:
         row.error_code = ErrorCode.REQUEST_TIMED_OUT
     return row
+
+
+async def _accept_loss(partition: Partition, services: Services) -> None:
+    if partition.topic == TRANSACTIONS_TOPIC and services.transactions is not None:
+        await services.transactions.coordinators.accept_loss(partition)
+    elif partition.topic == SHARE_STATE_TOPIC and services.shares is not None:
+        await services.shares.coordinators.accept_loss(partition)
+    else:
+        await services.groups.accept_loss(partition)
 
 
 __all__ = ["handle"]

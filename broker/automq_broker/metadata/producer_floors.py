@@ -10,6 +10,7 @@ Floors are stored as feature levels are, as configs of a broker that cannot be, 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
+from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import ResourceType
@@ -38,4 +39,10 @@ def raised(state: "State", lost: Iterable[Stream]) -> tuple[ConfigsChanged, ...]
     )
 
 
-__all__ = ["floor", "raised"]
+def raising(state: "State", index: int) -> SetConfigs:
+    """The command for the broker that has this partition open: its state knows of every id that the log can name."""
+    upserts = {str(index): str(state.next_producer_id)}
+    return SetConfigs(resource_type=ResourceType.BROKER, resource_name=_RESOURCE_NAME, upserts=upserts)
+
+
+__all__ = ["floor", "raised", "raising"]

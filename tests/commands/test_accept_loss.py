@@ -1,0 +1,53 @@
+"""`automq group accept-loss` against a real broker that misses an object of `__transaction_state`."""
+
+from pathlib import Path
+
+from commands.world import automq
+from confluent_kafka import Producer
+from process.load import make_topic, read_back
+from twins.broker_process import BrokerProcess
+from twins.child_process import wait_until
+
+SETTINGS = {"s3.wal.capacity": str(64 << 20), "transaction.state.log.num.partitions": "1"}
+
+
+def started_producer(broker: BrokerProcess) -> Producer:
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "payments"})
+    producer.init_transactions(20)
+    return producer
+
+
+def commit(broker: BrokerProcess, value: bytes) -> None:
+    producer = started_producer(broker)
+    producer.begin_transaction()
+    producer.produce("orders", value)
+    producer.commit_transaction(20)
+
+
+def objects_in(directory: Path) -> set[Path]:
+    return {path for path in directory.glob("**/data/*/*") if path.name.isdecimal()}
+
+
+def test_transactions_go_on_once_the_loss_is_accepted(tmp_path: Path) -> None:
+    broker = BrokerProcess(tmp_path, settings=SETTINGS)
+    accept = ("group", "accept-loss", "--yes", "--bootstrap-server", broker.bootstrap)
+    broker.start()
+    try:
+        assert automq(*accept).out == "No coordinator stands still for a lost object.\n"
+        make_topic(broker.bootstrap, "orders")
+        commit(broker, b"1")
+        started_producer(broker)  # waits for the marker, which would otherwise be in the object that is lost
+        broker.stop()
+        kept = objects_in(tmp_path)
+        broker.start()
+        started_producer(broker)
+        broker.stop()
+        for path in objects_in(tmp_path) - kept:
+            path.unlink()
+        broker.start()
+        wait_until(lambda: "automq group accept-loss" in broker.readiness(), 20, "the way out is named")
+        assert automq(*accept).out == "The coordinators of 1 partitions go on.\n"
+        commit(broker, b"2")
+        assert read_back(broker.bootstrap, "orders", 2) == [b"1", b"2"]
+    finally:
+        broker.stop()
