@@ -14,15 +14,16 @@ from random import Random
 from uuid import UUID
 
 from automq_broker.controller.head import Confirmed, MetadataLost, RetryingBucket
-from automq_broker.controller.image import MetadataImage
+from automq_broker.controller.image import MetadataImage, RecentBatches
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink
 from automq_broker.controller.loading import load_batches, load_state
-from automq_broker.controller.values import ClusterConfig, Identity
+from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.codec import split_batches
 from automq_broker.metadata.head import Head
+from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, NotController, NotFound, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20004_tail_metadata import TailMetadataRequest
 from automq_broker.wire.codes import ErrorCode
@@ -94,9 +95,10 @@ class Candidate:
             except (NotFound, MetadataLost) as missing:
                 if not may_stand and await self._copy_from_controller(found.head):
                     return False
-                if isinstance(missing, MetadataLost):
-                    raise
-                self._leadership.missed(found.head, missing)
+                if may_stand or not await self._ask_for_snapshot(found.head, missing):
+                    if isinstance(missing, MetadataLost):
+                        raise
+                    self._leadership.missed(found.head, missing)
                 await backoff.wait()
                 continue
             if not may_stand:
@@ -121,6 +123,19 @@ class Candidate:
                 self._must_load = True
                 return False
         _log.warning("metadata are damaged in the bucket, and copied from the controller seq=%d", self._copy.seq)
+        return True
+
+    async def _ask_for_snapshot(self, head: Head, missing: NotFound | MetadataLost) -> bool:
+        """Whether an active controller has heard that the metadata cannot be loaded: it writes them anew from memory."""
+        if not self._copy.state.cluster_id:  # brokers name their cluster when they greet each other
+            self._copy.replace(State(head.cluster_id), NOT_LOADED, RecentBatches(self._config.control.recent_bytes))
+        request = TailMetadataRequest(node_id=self._identity.node_id, after_seq=NOT_LOADED)
+        try:
+            await self._link.call(request, self._config.grace_s)
+        except (PeerUnavailable, NotController, PeerDenied):
+            return False
+        what = missing.what if isinstance(missing, MetadataLost) else str(missing)
+        _log.warning("metadata cannot be loaded, waiting for the controller's next snapshot reason=%s", what)
         return True
 
     def discard(self) -> None:
@@ -252,7 +267,8 @@ class Candidate:
             await self._catch_up(head)
         except (NotFound, MetadataLost) as missing:
             # The controller has them in memory, and its next snapshot makes them anew; without one this has to be told.
-            self._leadership.missed(head, missing)
+            if not (self._must_load and await self._ask_for_snapshot(head, missing)):
+                self._leadership.missed(head, missing)
             return False
         return True
 

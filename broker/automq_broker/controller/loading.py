@@ -1,6 +1,7 @@
 """From a head to the state that it stands for: snapshot, then deltas, then what rides in the head."""
 
 import asyncio
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from automq_broker.controller.head import MetadataLost, RetryingBucket
@@ -56,6 +57,13 @@ async def load_batches(bucket: RetryingBucket, head: Head, after_seq: int, confi
     return [batch for batch in batches if batch.seq > after_seq]
 
 
+def batches_of_delta(data: bytes | memoryview) -> Iterator[Batch]:
+    """Raises Corrupt. SAFETY: an empty delta has no checksum to fail, and its commits would be left out unnoticed."""
+    if not data:
+        raise Corrupt("a metadata delta is empty")
+    return split_batches(data)
+
+
 async def _load_snapshot(bucket: RetryingBucket, head: Head) -> State:
     damage = Damage()
     while True:
@@ -87,7 +95,7 @@ async def _load_delta(bucket: RetryingBucket, key: str) -> list[Batch]:
     while True:
         data = bytes(await bucket.get(key))
         try:
-            return list(split_batches(data))
+            return list(batches_of_delta(data))
         except Corrupt as error:
             if damage.is_stored(data):
                 raise MetadataLost(f"{key}: {error}") from error
@@ -108,4 +116,4 @@ async def _replay(loaded: Loaded, batches: list[Batch], last_seq: int) -> int:
     return last_seq
 
 
-__all__ = ["Loaded", "load_batches", "load_state"]
+__all__ = ["Loaded", "batches_of_delta", "load_batches", "load_state"]

@@ -14,7 +14,7 @@ from automq_broker.cluster.rates import Rates
 from automq_broker.cluster.sessions import Load, Sessions
 from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.term import Answered, Term
-from automq_broker.controller.values import ClusterConfig, Identity, Progress, Quorum
+from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity, Progress, Quorum
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.command_codec import decode_command, encode_answer
@@ -138,6 +138,8 @@ class MetadataService:
                 term = None
             if term is None:
                 return self._tail_answer(ErrorCode.NOT_CONTROLLER, _NOT_HERE)
+            if request.after_seq == NOT_LOADED:
+                term.read_back()
             if request.after_seq < self._copy.recent.floor_seq:
                 return self._tail_answer(ErrorCode.OFFSET_OUT_OF_RANGE, "too far behind: load the metadata anew")
             data, last_seq = self._copy.recent.after(request.after_seq, request.max_bytes)

@@ -6,12 +6,14 @@ take it for garbage; hence never both.
 """
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, replace
 from typing import Any
 
 from automq_broker.controller.head import RetryingBucket
+from automq_broker.controller.read_back import first_unreadable
 from automq_broker.metadata.codec import split_batches
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.snapshots import encode_snapshot
@@ -21,7 +23,7 @@ from automq_broker.objects.keys import DELTA_PREFIX, SNAPSHOT_PREFIX, parse_meta
 _log = logging.getLogger(__name__)
 
 _SWEEP_S = 60.0
-"""A sweep may take so long. Snapshots wait for it, and without them the metadata's log grows."""
+"""A sweep may take so long, and so may reading back. Snapshots wait for it, and without them the metadata's log grows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,7 @@ class Chores:
         self._task: asyncio.Task[None] | None = None
         self._stored: StoredSnapshot | None = None
         self.has_found_loss = False
-        """The bucket lacks a key that the head references: until the next snapshot, the state is in memory alone."""
+        """A key that the head references cannot be read: until the next snapshot, the state is in memory alone."""
 
     @property
     def is_busy(self) -> bool:
@@ -94,6 +96,10 @@ class Chores:
         """Remove what `head`, which this controller committed, made superfluous."""
         self._start(self._sweep(head), "metadata sweep")
 
+    def start_read_back(self, head: Head) -> None:
+        """Find out whether a broker could load `head`."""
+        self._start(self._read_back(head), "metadata read back")
+
     async def drop(self) -> None:
         """End what runs; nothing of it is lost but work."""
         task, self._task, self._stored = self._task, None, None
@@ -113,6 +119,13 @@ class Chores:
     def _lost(self, key: str) -> None:
         _log.error("metadata are missing in the bucket, and written anew key=%s", key)
         self.has_found_loss = True
+
+    async def _read_back(self, head: Head) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_SWEEP_S):
+                if (reason := await first_unreadable(self._bucket, head)) is not None:
+                    _log.error("metadata cannot be read in the bucket, and are written anew reason=%s", reason)
+                    self.has_found_loss = True
 
     async def _sweep(self, head: Head) -> None:
         try:

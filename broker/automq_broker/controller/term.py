@@ -25,7 +25,10 @@ from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, NotController, OutcomeUnknown
 
 _SWEEPS_APART_S = 300.0
-"""A sweep also finds metadata that the bucket has lost, and a quiet cluster may go for weeks without a snapshot."""
+"""And as often the metadata are read back: a quiet cluster may go for weeks without a snapshot."""
+
+_READ_BACKS_APART_S = 10.0
+"""COST: a broker that cannot load the metadata asks every second, and the reason may be its own."""
 
 _COMMANDS_PER_BREATH = 200
 _ROWS_PER_BATCH = 6_000
@@ -77,6 +80,8 @@ class Term:
         self._is_stopping = False
         self._is_over = False
         self._swept_at = clock.monotonic()
+        self._is_read_back_due = False
+        self._read_back_at = float("-inf")
         self._is_in_doubt = False
 
     @property
@@ -93,6 +98,12 @@ class Term:
         """Another broker knows a later head: find out now whether leadership is still ours."""
         self._is_in_doubt = True
         self._wake.set()
+
+    def read_back(self) -> None:
+        """Another broker cannot load the metadata from the bucket: find out now whether they must be written anew."""
+        if self._clock.monotonic() - self._read_back_at >= _READ_BACKS_APART_S:
+            self._is_read_back_due = True
+            self._wake.set()
 
     def enqueue(
         self, command: Command[Any], precondition: Callable[[State], None] = lambda _: None
@@ -142,7 +153,11 @@ class Term:
             await self._chores.start_snapshot(
                 self._copy.state, self._leadership.own_head.seq, self._leadership.new_nonce()
             )
+        elif self._is_read_back_due:
+            self._is_read_back_due, self._read_back_at = False, self._clock.monotonic()
+            self._chores.start_read_back(self._leadership.own_head)
         elif self._clock.monotonic() - self._swept_at >= _SWEEPS_APART_S:
+            self._is_read_back_due = True
             self._start_sweep()
 
     def _start_sweep(self) -> None:

@@ -23,6 +23,9 @@ from automq_broker.metadata.head import ActiveController, Head
 
 MIB = 1 << 20
 
+NOT_LOADED = -1
+"""In the place of a commit: a broker asks for the tail that cannot load the metadata from the bucket."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
@@ -195,6 +198,7 @@ class Quorum:
 
 
 __all__ = [
+    "NOT_LOADED",
     "OWN_SPEECH",
     "ClusterConfig",
     "ControllerConfig",

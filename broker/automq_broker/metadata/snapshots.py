@@ -71,6 +71,16 @@ def restore(state: State, data: bytes | memoryview) -> Iterator[int]:
 
     Between two of them lie a few thousand rows, also where one topic has very many partitions.
     """
+    for count, (section, body) in enumerate(frames(data)):
+        if section not in _RESTORE:
+            raise Refused(f"metadata snapshot section {section} was written by a newer release")
+        for _ in _RESTORE[section](state, Reader(inflate(body, _SECTION_BYTES_MAX))) or ():
+            yield count
+        yield count + 1
+
+
+def frames(data: bytes | memoryview) -> Iterator[tuple[int, memoryview]]:
+    """Sections and their packed content, each checked against its CRC. Raises Corrupt, or Refused for a newer version."""
     reader = Reader(data)
     magic, version, _ = reader.unpack(_HEADER)
     if magic != MAGIC:
@@ -83,17 +93,12 @@ def restore(state: State, data: bytes | memoryview) -> Iterator[int]:
         body = reader.take(length)
         if _frame_crc(section, body) != crc:
             raise Corrupt(f"frame {count} of a metadata snapshot does not match its CRC")
-        content = inflate(body, _SECTION_BYTES_MAX)
         if section == 0:
-            if _COUNT.unpack(content)[0] != count or not reader.is_at_end:
+            if _COUNT.unpack(inflate(body, _SECTION_BYTES_MAX))[0] != count or not reader.is_at_end:
                 raise Corrupt("a metadata snapshot lacks frames")
             return
-        if section not in _RESTORE:
-            raise Refused(f"metadata snapshot section {section} was written by a newer release")
-        for _ in _RESTORE[section](state, Reader(content)) or ():
-            yield count
+        yield section, body
         count += 1
-        yield count
 
 
 def _frame(section: int, content: bytes) -> bytes:
@@ -367,4 +372,4 @@ def state_as_data(state: State) -> dict[str, object]:
     }
 
 
-__all__ = ["MAGIC", "VERSION", "decode_snapshot", "encode_snapshot", "restore", "state_as_data"]
+__all__ = ["MAGIC", "VERSION", "decode_snapshot", "encode_snapshot", "frames", "restore", "state_as_data"]

@@ -1,0 +1,110 @@
+"""A snapshot or delta cannot be read while a controller has everything in memory: nobody needs a rescue."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from automq_broker.controller.values import ClusterConfig, ControllerConfig
+from automq_broker.kernel.errors import Corrupt
+from automq_broker.metadata.snapshots import state_as_data
+from twins.cluster_world import ClusterWorld, Member
+from twins.control_world import topic
+from twins.memory_bucket import Faults
+from twins.virtual_time import run_virtual
+
+TOPICS = 25
+
+
+async def filled(brokers: int) -> tuple[ClusterWorld, list[Member]]:
+    """With a snapshot, and deltas behind it."""
+    world = ClusterWorld(config=ClusterConfig(control=ControllerConfig(snapshot_commits=20, inline_bytes_max=100)))
+    members = await world.cluster(brokers)
+    for number in range(TOPICS):
+        await members[0].node.submit(topic(number))
+        await asyncio.sleep(0.1)
+    return world, members
+
+
+def spoil(world: ClusterWorld, what: str, how: str) -> str:
+    """Returns the key."""
+    head = world.heads()[-1]
+    key = head.snapshot if what == "snapshot" else head.deltas[-1]
+    stored = world.store.objects.pop(key)
+    if how != "missing":
+        data = {"damaged": stored.data[:-1] + b"?", "emptied": b"", "withheld": stored.data}[how]
+        dict.__setitem__(world.store.objects, key, replace(stored, data=data))
+    for member in world.members if how == "withheld" else ():
+        member.bucket.faults.withheld = frozenset({key})
+    return key
+
+
+@pytest.mark.parametrize("how", ["damaged", "emptied", "withheld"])
+@pytest.mark.parametrize("what", ["snapshot", "delta"])
+def test_a_quiet_controller_replaces_what_cannot_be_read(what: str, how: str) -> None:
+    async def scenario() -> None:
+        world, (controller,) = await filled(1)
+        key = spoil(world, what, how)
+        await asyncio.sleep(320)
+        world.kill(controller)
+        successor = await asyncio.wait_for(world.joined(1, faults=Faults(withheld=frozenset({key}))), 60)
+        assert len(list(successor.node.state.topics())) == TOPICS
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("faults", [Faults(corrupt_read=0.5), Faults(outage=True)], ids=["bad line", "outage"])
+def test_trouble_on_the_way_is_not_taken_for_damage(faults: Faults, caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        world, (controller,) = await filled(1)
+        before = world.heads()[-1].snapshot
+        await asyncio.sleep(280)
+        controller.bucket.faults = faults
+        await asyncio.sleep(100)
+        controller.bucket.faults = Faults()
+        await asyncio.sleep(100)
+        assert world.heads()[-1].snapshot == before
+        assert "written anew" not in caplog.text
+
+    run_virtual(scenario())
+
+
+def test_an_emptied_delta_is_not_taken_for_one_without_commits() -> None:
+    async def scenario() -> None:
+        world, (controller,) = await filled(1)
+        world.kill(controller)
+        with pytest.raises(Corrupt, match=spoil(world, "delta", "emptied")):
+            await world.started(0, wal=controller.node.state.cluster_id)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("how", ["damaged", "missing"])
+def test_a_broker_starts_within_seconds_beside_a_bad_snapshot(how: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        world, (controller,) = await filled(1)
+        spoil(world, "snapshot", how)
+        second = await asyncio.wait_for(world.joined(1), 15)
+        assert state_as_data(second.node.state) == state_as_data(controller.node.state)
+        assert "automq rescue" not in caplog.text, "nobody is to stop a cluster that is well"
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("what", ["snapshot", "delta"])
+def test_a_controller_that_was_succeeded_follows_again_beside_damage(
+    what: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It has to load the metadata anew, and its uploads wait until it has."""
+
+    async def scenario() -> None:
+        world, (first, second) = await filled(2)
+        spoil(world, what, "damaged")
+        first.bucket.faults.outage = True
+        await asyncio.sleep(30)
+        first.bucket.faults.outage = False
+        await second.node.submit(topic(100))
+        await asyncio.sleep(20)
+        assert first.node.state.topic("topic-100") is not None
+        assert "automq rescue" not in caplog.text
+
+    run_virtual(scenario())
