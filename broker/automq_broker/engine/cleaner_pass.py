@@ -54,6 +54,12 @@ class _Written:
         self.size_bytes += other.size_bytes
         self.is_changed = self.is_changed or other.is_changed
 
+    def drop_below(self, start_offset: Offset) -> None:
+        """Leave out the ranges that have expired. Retention may take one more often than a run of them is read."""
+        self.spans = [span for span in self.spans if span.end > start_offset]
+        first = self.spans[0].start if self.spans else start_offset
+        self.batches = [batch for batch in self.batches if batch.last_offset >= first]
+
 
 class CleanerPass:
     """Raises NotMine when the partition or its objects changed meanwhile, Unreadable, HelperLost."""
@@ -105,7 +111,7 @@ class CleanerPass:
         async with aclosing(self._cleaned(cleaning, partition, known)) as runs:
             async for written in runs:
                 self._unchanged_policy(partition, dirt)
-                await self._replace(written, known)
+                await self._replace(partition, written, known)
                 written.batches.clear()  # COST: else two objects would be in memory while the next is made
         return known
 
@@ -164,15 +170,22 @@ class CleanerPass:
                 trail = left.trail
         return written, trail
 
-    async def _replace(self, written: _Written, pass_end: Offset) -> None:
+    async def _replace(self, partition: Partition, written: _Written, pass_end: Offset) -> None:
         *others, last = written.spans
         is_marked = last.end >= pass_end and has_checkpoint_fields(self._metadata.state)
         row = self._metadata.state.objects.get(last.object_id)
         is_old = row is not None and self.config.is_too_old(row, self._clock.now_ms())
         if not (written.is_changed or others or is_marked or is_old):
             return
-        told = [span for span in others if span.checkpoint_length > EMPTY_BYTES]
-        earlier = [(span.object_id, await self._reads.checkpoint_of(span)) for span in told]
+        told = {
+            span.object_id: await self._reads.checkpoint_of(span)
+            for span in others
+            if span.checkpoint_length > EMPTY_BYTES and span.end > partition.log.start_offset
+        }
+        written.drop_below(partition.log.start_offset)
+        if not written.spans:
+            return
+        earlier = [(span.object_id, told[span.object_id]) for span in written.spans if span.object_id in told]
         checkpoint = await self._reads.joined_checkpoint(
             last, earlier, compacted_to=pass_end if is_marked else 0, without=frozenset(written.markers)
         )
@@ -192,8 +205,7 @@ class CleanerPass:
 
     async def _pieces(self, span: RangeRow, start: Offset) -> AsyncGenerator[Piece, None]:
         """The range's blocks from `start` on, some megabytes at a time; the next are on their way while these are worked on."""
-        async with asyncio.timeout(PATIENCE_S):
-            entries = await self._reads.entries(span)
+        entries = await self._reads.entries(span)
         runs = _runs([each for each in entries if each.last_offset >= start], self.config.piece_bytes)
         following = asyncio.ensure_future(self._piece(span, runs[0]))
         try:

@@ -45,7 +45,8 @@ class SharedObjects:
     def reserved(self, stream_id: StreamId, end: Offset) -> Iterator[None]:
         """Keep object compaction away from a stream. Raises Unreadable or NotMine if it still shares objects below `end`."""
         if shared := self._shared(stream_id, end):
-            lost = {each: self._unreadable[each] for each in shared if each in self._unreadable}
+            lost = self._compactor.unreadable(shared)
+            lost |= {each: self._unreadable[each] for each in shared if each in self._unreadable}
             raise Unreadable(lost) if lost else NotMine(f"object {shared[0]} could not be split")
         self._compactor.busy.add(stream_id)
         try:

@@ -19,7 +19,7 @@ from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.upload import Uploader
-from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Retry
+from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.metadata.commands import AdvanceStart
 from automq_broker.objects.retention import OFF, Limits, Piece, Verdict, judge
@@ -215,7 +215,7 @@ class Retention:
         try:
             async with asyncio.timeout(_INDEX_S_MAX):
                 blocks = await self._cold.entries(row, span.stream_id)
-        except (NotFound, Corrupt, TimeoutError):
+        except (NotFound, Corrupt, Refused, TimeoutError):
             return start
         pieces = [
             Piece(Offset(block.last_offset + 1), block.length, self._newest_ms(block.max_timestamp, row.object_id))

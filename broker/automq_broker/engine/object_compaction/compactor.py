@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import random
+from collections.abc import Iterable
 
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
@@ -71,6 +72,10 @@ class Compactor:
         )
         self.plans_total = 0
         self.bytes_total = 0
+
+    def unreadable(self, object_ids: Iterable[ObjectId]) -> dict[ObjectId, str]:
+        """Those of these that a plan could not read, each with what is wrong."""
+        return {each: self._aside.reasons[each] for each in object_ids if each in self._aside.reasons}
 
     async def run(self) -> None:
         """For ever: plan and carry out at the object compaction interval."""

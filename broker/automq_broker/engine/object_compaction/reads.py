@@ -6,7 +6,8 @@ One GET after the other would be as slow as their latency: at 1000 partitions an
 import asyncio
 import contextlib
 import random
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
 
 from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.cold import ColdReader
@@ -27,8 +28,13 @@ from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadat
 from automq_broker.store.damage import Damage
 from automq_broker.store.retries import Backoff
 
+T = TypeVar("T")
+
 _SURE_READS = 8
 """So often the store must withhold an object, with pauses in between, while it hands out another one."""
+
+_INDEX_S = 10.0
+"""An index that takes longer is a reason to find out whether its object is withheld."""
 
 PATIENCE_S = 60.0
 """For reads that repeat themselves without end: the store may withhold one object for ever, and other partitions wait."""
@@ -129,22 +135,21 @@ class CompactionReads:
 
     async def entries(self, piece: RangeView) -> list[IndexEntry]:
         """What the index says of a piece's blocks."""
-        row = self._row(piece.object_id)
-        with self._blaming(piece.object_id):
-            return [
-                entry
-                for entry in await self._cold.entries(row, piece.stream_id)
-                if piece.position <= entry.position < piece.position + piece.length
-            ]
+        entries = await self._from_index(piece.object_id, lambda row: self._cold.entries(row, piece.stream_id))
+        return [entry for entry in entries if piece.position <= entry.position < piece.position + piece.length]
 
     async def streams(self, object_id: ObjectId) -> list[StreamId]:
         """Those that an object's index names."""
-        try:
-            with self._blaming(object_id):
-                async with asyncio.timeout(PATIENCE_S):
-                    return await self._cold.streams(self._row(object_id))
-        except TimeoutError:
-            raise Unreadable({object_id: f"the bucket does not hand out {keys.data_key(object_id)}"}) from None
+        return await self._from_index(object_id, self._cold.streams)
+
+    async def _from_index(self, object_id: ObjectId, ask: Callable[[ObjectRow], Awaitable[T]]) -> T:
+        """The cache of indexes asks the bucket without end, and all other plans wait for this one."""
+        with self._blaming(object_id):
+            while True:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_INDEX_S):
+                        return await ask(self._row(object_id))
+                await self._handed_out(keys.data_key(object_id), 0, 1)
 
     async def checkpoint_of(self, piece: RangeView) -> Buffer:
         """The checkpoint behind one range."""
@@ -187,7 +192,7 @@ class CompactionReads:
         """The bytes as they are stored: damage in transit would go into the new object, and the sound one be deleted."""
         key, start, damage = keys.data_key(piece.object_id), piece.checkpoint_position, Damage()
         while True:
-            data = bytes(await self._store.get(key, start, start + piece.checkpoint_length))
+            data = bytes(await self._handed_out(key, start, start + piece.checkpoint_length))
             try:
                 decode_compacted(data)
             except (Corrupt, Refused):
@@ -200,7 +205,7 @@ class CompactionReads:
         row, key = self._row(object_id), keys.data_key(object_id)
         with self._blaming(object_id):
             for entry in decode_index(await self._handed_out(key, row.index_position, row.size, tries=1)).entries:
-                check_block(entry, await self._store.get(key, entry.position, entry.position + entry.length))
+                check_block(entry, await self._handed_out(key, entry.position, entry.position + entry.length))
 
     async def _get(self, read: PlannedRead, lost: dict[ObjectId, str]) -> Buffer:
         """All that are missing are noted in one go: a plan made anew for each of them would not come to an end."""
@@ -216,9 +221,9 @@ class CompactionReads:
             self._row(read.object_id)
             with self._blaming(read.object_id):
                 key, end = keys.data_key(read.object_id), read.position + read.length
-                return await self._handed_out(key, read.position, end, tries=_SURE_READS)
+                return await self._handed_out(key, read.position, end)
 
-    async def _handed_out(self, key: str, start: int, end: int, *, tries: int) -> Buffer:
+    async def _handed_out(self, key: str, start: int, end: int, *, tries: int = _SURE_READS) -> Buffer:
         """An outage is waited for. An object that alone is withheld (archived, its key disabled, its disk lost) is not."""
         backoff = Backoff(self._rng)
         while True:

@@ -18,6 +18,7 @@ class SetAside:
         self._clock = clock
         self._waits: dict[ObjectId, tuple[float, float]] = {}
         """When it is looked at again, and how long that is after the time before."""
+        self.reasons: dict[ObjectId, str] = {}
 
     def add(self, objects: Mapping[ObjectId, str]) -> None:
         """These could not be read; the values say why."""
@@ -27,10 +28,12 @@ class SetAside:
                 log.error("stored data cannot be compacted", extra={"object": object_id, "reason": reason})
             wait_s = _FIRST_S if before is None else min(2 * before[1], _LONGEST_S)
             self._waits[object_id] = self._clock.monotonic() + wait_s, wait_s
+            self.reasons[object_id] = reason
 
     def now(self, live: Container[ObjectId]) -> set[ObjectId]:
         """All of them; forgets those that are not `live` any more."""
         self._waits = {object_id: wait for object_id, wait in self._waits.items() if object_id in live}
+        self.reasons = {object_id: self.reasons[object_id] for object_id in self._waits}
         return set(self._waits)
 
     def due(self) -> list[ObjectId]:
@@ -41,6 +44,7 @@ class SetAside:
     def mended(self, object_id: ObjectId) -> None:
         """It can be read again."""
         if self._waits.pop(object_id, None) is not None:
+            del self.reasons[object_id]
             log.info("stored data can be read again", extra={"object": object_id})
 
 
