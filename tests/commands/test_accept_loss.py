@@ -33,7 +33,7 @@ def test_transactions_go_on_once_the_loss_is_accepted(tmp_path: Path) -> None:
     accept = ("group", "accept-loss", "--yes", "--bootstrap-server", broker.bootstrap)
     broker.start()
     try:
-        assert automq(*accept).out == "No coordinator stands still for a lost object.\n"
+        assert automq(*accept, "--transactions").out == "No transaction stands still for a lost object.\n"
         make_topic(broker.bootstrap, "orders")
         commit(broker, b"1")
         started_producer(broker)  # waits for the marker, which would otherwise be in the object that is lost
@@ -45,8 +45,9 @@ def test_transactions_go_on_once_the_loss_is_accepted(tmp_path: Path) -> None:
         for path in objects_in(tmp_path) - kept:
             path.unlink()
         broker.start()
-        wait_until(lambda: "automq group accept-loss" in broker.readiness(), 20, "the way out is named")
-        assert automq(*accept).out == "The coordinators of 1 partitions go on.\n"
+        wait_until(lambda: "automq group accept-loss --transactions" in broker.readiness(), 20, "the way out is named")
+        assert automq(*accept).out == "No group stands still for a lost object.\n", "transactions need their own word"
+        assert automq(*accept, "--transactions").out == "The transactions of 1 partitions go on.\n"
         commit(broker, b"2")
         assert read_back(broker.bootstrap, "orders", 2) == [b"1", b"2"]
     finally:

@@ -10,7 +10,7 @@ from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, clu
 from automq_broker.commands.output import print_json, print_table
 from automq_broker.commands.topic import confirm, offsets_at, partitions_of
 from automq_broker.kernel.errors import Refused
-from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
 
 _LOADING_S = 60.0
 """Groups that go on are read first, and what is lost of them is looked for again."""
@@ -142,21 +142,35 @@ def delete(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
 
 
 @command.command("accept-loss", epilog="\b\nExamples:\n  automq group accept-loss --yes")
+@click.option("--transactions", is_flag=True, help="Accept a loss in `__transaction_state` instead.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @cluster_options
-def accept_loss(cluster: Cluster, yes: bool) -> None:
-    """Let groups and transactions go on that stand still because an object of an internal topic is lost.
+def accept_loss(cluster: Cluster, transactions: bool, yes: bool) -> None:
+    """Let groups go on that stand still because an object of `__consumer_offsets` or `__share_group_state` is lost.
 
     Bring the object back if you can: nothing is lost then. Otherwise a group goes on at the newest offset that can still be
-    read, or, where there is none, where `auto.offset.reset` says. Transactional producers get new producer ids, and what
-    they had open is aborted. Coordinators that are well are not touched.
-    """
-    confirm("forget the offsets and transactions that only lost objects held", yes)
-    from confluent_kafka import OFFSET_END, TopicPartition  # noqa: PLC0415 - an optional extra
+    read, or, where there is none, where `auto.offset.reset` says. Groups that are well are not touched.
 
+    With --transactions, transactional producers go on under new producer ids, and what they had open is aborted. A
+    transaction may be torn or left hanging.
+    """
+    what = "transaction" if transactions else "group"
+    confirm(f"forget the {'transactions' if transactions else 'offsets'} that only lost objects held", yes)
     admin = cluster.admin()
     with answers(cluster):
-        topics = _internal_topics(admin)
+        topics = [name for name in _internal_topics(admin) if (name == TRANSACTIONS_TOPIC) == transactions]
+    accepted, failed = _accept_loss(cluster, admin, topics)
+    click.echo(
+        f"The {what}s of {accepted} partitions go on." if accepted else f"No {what} stands still for a lost object."
+    )
+    if failed:
+        raise Refused("; ".join(failed))
+
+
+def _accept_loss(cluster: Cluster, admin: Any, topics: list[str]) -> tuple[int, list[str]]:
+    """How many partitions go on, and what went wrong with others."""
+    from confluent_kafka import OFFSET_END, TopicPartition  # noqa: PLC0415 - an optional extra
+
     asked = [
         TopicPartition(name, number, OFFSET_END) for name in topics for number in partitions_of(cluster, admin, name)
     ]
@@ -168,13 +182,7 @@ def accept_loss(cluster: Cluster, yes: bool) -> None:
             accepted += error is None
             if error is not None and error.args[0].name() != "TOPIC_EXCEPTION":  # which says that nothing is lost there
                 failed.append(f"{place.topic}-{place.partition}: {explain(cluster, error.args[0])}")
-    click.echo(
-        f"The coordinators of {accepted} partitions go on."
-        if accepted
-        else "No coordinator stands still for a lost object."
-    )
-    if failed:
-        raise Refused("; ".join(failed))
+    return accepted, failed
 
 
 def _internal_topics(admin: Any) -> list[str]:

@@ -58,6 +58,7 @@ class TransactionCoordinators:
         `has_log` tells whether the cluster has, or had, transactions; `partition_count` is None for an unknown topic.
         """
         self.config = config
+        self._clock = clock
         self._markers = markers
         self._start_task = start_task
         self._take_id = take_id
@@ -72,7 +73,7 @@ class TransactionCoordinators:
             Kind(
                 topic=TRANSACTIONS_TOPIC,
                 what="transactions",
-                remedy="automq group accept-loss",
+                remedy="automq group accept-loss --transactions",
                 new_machine=partial(Coordinator, config.transactions, level, itertools.count(1), self._floor_of),
                 encode=records.encode,
                 decode=records.decode,
@@ -156,6 +157,8 @@ class TransactionCoordinators:
         if not all(map(self._is_known, request.partitions)):
             # SAFETY: what takes part is known here, so a partition that is not there when the markers are due was deleted.
             return ErrorCode.CONCURRENT_TRANSACTIONS, epoch
+        if self._is_stuck(shard.machine.find(request.transactional_id)):
+            return ErrorCode.CONCURRENT_TRANSACTIONS, epoch
         event = shard.machine.on_verify if request.version < EPOCH_PER_TRANSACTION else shard.machine.on_add
         answer = shard.ask(event, request, lambda answer: answer.error)
         return (await answer if isinstance(answer, asyncio.Future) else answer), epoch
@@ -200,6 +203,12 @@ class TransactionCoordinators:
 
     def _floor_of(self, transactional_id: str) -> int:
         return self._floor(self.partition_of(transactional_id))
+
+    def _is_stuck(self, present: Transaction | None) -> bool:
+        """Its markers are overdue. A join must not wait for those: the answers to all others of that broker stand behind it."""
+        if present is None or not present.state.is_prepared:
+            return False
+        return self._clock.now_ms() - present.updated_ms > self.config.transactions.patience_ms
 
     def _is_known(self, partition: TopicPartition) -> bool:
         """False for a topic of which this broker has not heard yet."""

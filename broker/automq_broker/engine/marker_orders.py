@@ -67,7 +67,8 @@ class MarkerOrders:
         """Write the marker unless that was done; `told` hears NONE once it is in force, or why it is not.
 
         NOT_LEADER_OR_FOLLOWER: another opening of the partition has to be told. INVALID_PRODUCER_EPOCH and
-        TRANSACTION_COORDINATOR_FENCED: the order was overtaken, and must not be repeated.
+        TRANSACTION_COORDINATOR_FENCED: the order was overtaken, and must not be repeated. After any other
+        refusal it is to be repeated, and may be carried out meanwhile.
         """
         partition = self._open_partitions.by_stream.get(order.stream_id)
         if partition is None or not partition.is_open or partition.stream_epoch != order.stream_epoch:
@@ -76,6 +77,10 @@ class MarkerOrders:
         if not self._is_keeper_ready(partition):
             told(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             return
+        if not partition.log.producers.is_complete:
+            # The marker waits for the bucket. The answer must not: those to all other orders of that broker stand behind it.
+            told(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+            told = _unheard
         orders = self._taken.setdefault(partition, {})
         place = (order.marker.coordinator_epoch, order.number)
         known = orders.get(order.producer_id)
@@ -151,6 +156,10 @@ class MarkerOrders:
 
     def _forget(self, partition: Partition) -> None:
         self._taken.pop(partition, None)
+
+
+def _unheard(_: ErrorCode) -> None:
+    """A repetition of the order will hear how it went."""
 
 
 __all__ = ["Keeper", "MarkerOrder", "MarkerOrders", "Told"]
