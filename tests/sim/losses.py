@@ -1,4 +1,4 @@
-"""Objects that are gone for ever: deleted by hand or by a lifecycle rule, on a disk that died.
+"""Objects that are lost for ever: deleted by hand or by a lifecycle rule, on a disk that died, or damaged where they lie.
 
 What is lost with one is told by the metadata: its records, and what it knew of the producers of its partitions. Readers are
 told KAFKA_STORAGE_ERROR there and go on behind it, groups go on once a person accepts the loss; everything else goes on as if
@@ -15,6 +15,7 @@ from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.state import State
 from automq_broker.objects.keys import data_key
+from twins.memory_bucket import MemoryStore
 
 from sim.history import History, Key
 from sim.process import Gone
@@ -28,6 +29,7 @@ _SHARE = 0.25
 
 _FIRST_S, _LAST_S = 6.0, 25.0
 _OBJECTS_MAX = 3
+_ZEROED_BYTES = 512
 _ALL = 1 << 30
 _PERSON_LOOKS_S, _PERSON_WAITS_S = 5.0, 30.0
 
@@ -37,8 +39,21 @@ def loses_objects(seed: int) -> bool:
     return Random(f"losses {seed}").random() < _SHARE
 
 
+def _lose(store: MemoryStore, key: str, rng: Random) -> str:
+    """Returns how."""
+    how = rng.choice(("gone", "gone", "cut short", "partly zeroed"))
+    data = store.objects.pop(key).data
+    place = rng.randrange(len(data))
+    if how == "cut short":
+        store.plant(key, data[:place])
+    elif how == "partly zeroed":
+        size = min(_ZEROED_BYTES, len(data) - place)
+        store.plant(key, data[:place] + bytes(size) + data[place + size :])
+    return how
+
+
 class Losses:
-    """`objects` holds the keys of what is gone."""
+    """`objects` holds the keys of what is gone or damaged."""
 
     def __init__(self, history: History) -> None:
         self.objects: set[str] = set()
@@ -53,9 +68,8 @@ class Losses:
         some = rng.sample(sorted(stored), min(len(stored), rng.randint(1, _OBJECTS_MAX)))
         for key in some:
             self._history.with_losses.update(stored[key])
-            del world.store.objects[key]
+            world.trace.note("fault", f"{_lose(world.store, key, rng)} for ever: {key}")
         self.objects.update(some)
-        world.trace.note("fault", f"gone for ever: {', '.join(some)}")
         while True:
             await asyncio.sleep(_PERSON_LOOKS_S)
             for host in world.hosts:
