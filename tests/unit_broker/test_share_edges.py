@@ -233,3 +233,27 @@ async def test_deleting_the_offsets_of_one_topic_keeps_those_of_the_others() -> 
         for request in (q.one.alter_offset(0), second.alter_offset(0), second.delete_offsets()):
             assert await q.code(request) == E.NONE
         assert [each.topic_name for each in (await q.ask(q.one.offsets())).groups[0].topics] == ["t"]
+
+
+@story
+async def test_a_withheld_object_costs_the_other_partitions_of_a_queue_little() -> None:
+    world = World()
+    async with queue(world) as q:
+        await q.put(1)
+        await q.engine.uploader.upload_all()
+    async with queue(world) as q:
+        await q.put(*[1] * 20, partition=1)
+        await q.engine.producers.load(q.engine.partition("t", 0))
+        q.engine.outside.bucket.faults.withheld = frozenset(world.store.keys("data/"))
+
+        async def next_records() -> list[tuple[int, int, int]]:
+            return await q.got(q.one.fetch(partitions=(0, 1), max_records=1))
+
+        async with asyncio.timeout(10):
+            while await next_records() != [(19, 19, 1)]:
+                pass
+        q.engine.outside.bucket.faults.withheld = frozenset()
+        async with asyncio.timeout(40):
+            while await next_records() != [(0, 0, 1)]:
+                await q.put(1, 1, partition=1)  # the other one never runs dry
+                await asyncio.sleep(1)

@@ -23,6 +23,8 @@ from automq_broker.wire.codes import ErrorCode
 _READ_BYTES_LEAST, _READ_BYTES_MAX = 16 << 10, 4 << 20
 _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
+_YIELDS_S: Final = 30.0
+"""The store may withhold one object for ever, and each answer with records of other partitions would wait for it first."""
 
 
 class AnswerMemory(Protocol):
@@ -66,6 +68,7 @@ class ShareFetch:
             self.acquisition.bytes_left = min(self.acquisition.bytes_left, self._memory.room())
             is_late = self._loop.time() >= deadline
             ready = [each.leader for each in attachments if self._is_ready(each)]
+            ready.sort(key=lambda leader: leader.yields_until > self._loop.time())
             is_enough = is_late or min_bytes <= 1 or self._has_bytes(ready, min_bytes)
             for leader in ready if is_enough else ():
                 await self._serve(leader)
@@ -145,6 +148,7 @@ class ShareFetch:
                 # The group is one reader to the read-ahead: its members go through the log together.
                 return await reader.read(partition, offset, size, f"share/{leader.group_id}", self._isolation)
         except TimeoutError:
+            leader.yields_until = self._loop.time() + _YIELDS_S
             self._go_last(leader)
             return None
 

@@ -55,6 +55,8 @@ class ShareLeader:
         self.fault = ErrorCode.NONE
         self.record_bytes = _RECORD_BYTES_GUESS
         """The size of the last records that were delivered: tells how much a fetch has to read."""
+        self.yields_until = 0.0
+        """Loop time. The bucket did not hand out its records in time: until then other partitions are served first."""
         self._around = around
         self._loop = asyncio.get_running_loop()
         self._members: dict[str, Callable[[], None]] = {}
