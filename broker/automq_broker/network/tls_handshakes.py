@@ -10,6 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 _READ_BYTES = 16 * 1024
+_NICE = 10
+"""A tenth of a CPU that the loop wants all of: some 150 handshakes a second. At idle priority they would starve, and hold up the
+loop whenever the thread is put aside with the interpreter lock."""
 
 
 class TlsSession(NamedTuple):
@@ -24,7 +27,7 @@ class TlsHandshakes:
     """One thread computes, without the GIL; the loop moves the bytes, so a silent peer holds up no other."""
 
     def __init__(self) -> None:
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="tls", initializer=_schedule_as_batch)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="tls", initializer=_give_way)
         self._turn = asyncio.Lock()
 
     async def run(self, peer: socket.socket, context: ssl.SSLContext) -> TlsSession:
@@ -51,9 +54,11 @@ class TlsHandshakes:
         self._thread.shutdown(cancel_futures=True)
 
 
-def _schedule_as_batch() -> None:
-    """The thread keeps its share of the CPU, but does not preempt the loop that wakes it. Sandboxes may refuse."""
-    if sys.platform == "linux":
+def _give_way() -> None:
+    """The thread does not preempt the loop that wakes it, and the loop preempts it. Sandboxes may refuse."""
+    if sys.platform == "linux":  # elsewhere these calls are missing, or are for the whole process
+        with contextlib.suppress(OSError):
+            os.nice(_NICE)
         with contextlib.suppress(OSError):
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
