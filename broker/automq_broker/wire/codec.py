@@ -7,8 +7,9 @@ the frame's budget of items before anything is allocated; unknown tagged fields 
 
 import operator
 import struct
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
+from itertools import starmap
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
 
@@ -45,6 +46,8 @@ class Codec(NamedTuple):
     size_min: int
     known_tags: Mapping[int, tuple[str, Reader]] = MappingProxyType({})
     write_tags: WriteStep | None = None
+    pack_all: Callable[[Iterable[Message]], bytes] | None = None
+    """Of a struct that has only fixed-width fields: the items of an array, without a call in Python for each."""
 
 
 def decode(message_class: type[M], version: int, view: memoryview, position: int = 0, *, items: int = MAX_ITEMS) -> M:
@@ -111,7 +114,15 @@ def _compile(message_class: type[Message], version: int) -> Codec:
         write_steps.append(write_tags)
     size_min = sum(codecs[field.name].size_min for field in plain) + is_flexible
     read, write = _struct_reader(message_class, read_steps), _struct_writer(write_steps)
-    return Codec(read, write, size_min, known_tags, write_tags)
+    is_flat = len(runs) == 1 and len(plain) > 1 and not tagged
+    return Codec(read, write, size_min, known_tags, write_tags, _packer(plain, is_flexible) if is_flat else None)
+
+
+def _packer(fields: list[Field], is_flexible: bool) -> Callable[[Iterable[Message]], bytes]:
+    no_tags = "x" if is_flexible else ""
+    pack = struct.Struct(_fixed_struct(fields).format + no_tags).pack
+    get = operator.attrgetter(*(field.name for field in fields))
+    return lambda messages: b"".join(starmap(pack, map(get, messages)))
 
 
 def _struct_reader(message_class: type[Message], steps: list[ReadStep]) -> Reader:
@@ -348,9 +359,11 @@ def _array_codec(item: str | type[Message], version: int, is_flexible: bool, is_
         write_length(sink.head, len(values))
         if letter:
             sink.head += struct.pack(f">{len(values)}{letter}", *values)
-            return
-        for value in values:
-            write_item(sink, value)
+        elif inner.pack_all is not None:
+            sink.head += inner.pack_all(values)
+        else:
+            for value in values:
+                write_item(sink, value)
 
     return Codec(read, write, 1 if is_flexible else 4)
 
