@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import random
 import uuid
 from typing import Any
 
@@ -11,6 +12,7 @@ from automq_broker.metadata.commands import CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.cleaning import Cleaning
+from automq_broker.objects.cleaning_plan import CleaningConfig
 from automq_broker.objects.compaction import CompactionConfig, plan_merges
 from automq_broker.wire import batches, records
 from automq_broker.wire.records import Record
@@ -195,5 +197,43 @@ def test_internal_topics_are_left_to_their_own_cleaner() -> None:
         (internal,) = await opened(life, name=name)
         await store(life, internal, b"1", b"2")
         assert await life.running.engine.cleaner.look() == 0
+
+    play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("lag_ms", "after_s", "offsets"),
+    [(100, 16, [1]), (10_000, 32, [1]), (60_000, 59, [0, 1])],
+    ids=["at_the_next_look", "at_the_look_after", "no_upload_for_a_lag_as_long_as_the_interval"],
+)
+def test_a_short_max_compaction_lag_does_not_wait_for_the_upload_interval(
+    lag_ms: int, after_s: int, offsets: list[int]
+) -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        for value in (b"old", b"new"):
+            await put(life, partition, {b"k": value})
+        await asyncio.sleep(after_s)
+        assert list(await read(partition)) == offsets
+        assert bool(life.control.state.objects) == (lag_ms < 60_000)
+
+    defaults = dataclasses.replace(SMALL, upload_interval_s=60.0, cleaning=CleaningConfig())
+    play(scenario, defaults, max_compaction_lag_ms=str(lag_ms))
+
+
+def test_a_pass_reads_nothing_while_a_filling_wal_slows_producers() -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        engine = life.running.engine
+        await store(life, partition, b"old", b"new")
+        (other,) = await opened(life, name="other", cleanup_policy="delete")
+        # Uploads hang, while reads of the bucket would be answered.
+        async with engine.uploader.alone():
+            while not engine.admission.is_slowing:
+                await put(life, other, {b"k": random.Random(1).randbytes(50_000)})
+            look = asyncio.ensure_future(engine.cleaner.look())
+            await asyncio.sleep(60)
+            assert engine.cleaner.bytes_total == 0
+        await upload(life)
+        assert await look == 1
+        assert await read(partition) == {1: (b"k", b"new")}
 
     play(scenario)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from automq_broker.engine.cleaner_pass import CleanerPass
 from automq_broker.engine.cleaner_split import SharedObjects
 from automq_broker.engine.cleaner_survey import CleanerSurvey
+from automq_broker.engine.cleaner_uploads import CleanerUploads
 from automq_broker.engine.object_compaction.reads import Unreadable
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
@@ -50,6 +51,7 @@ class Cleaner:
         self,
         *,
         survey: CleanerSurvey,
+        uploads: CleanerUploads,
         shared: SharedObjects,
         cleaner_pass: CleanerPass,
         helpers: Helpers,
@@ -57,6 +59,7 @@ class Cleaner:
         clock: Clock,
     ) -> None:
         self._survey = survey
+        self._uploads = uploads
         self._shared = shared
         self._pass = cleaner_pass
         self._helpers = helpers
@@ -83,6 +86,7 @@ class Cleaner:
         """For ever, unless it is switched off."""
         while self._config.is_enabled:
             await asyncio.sleep(self._config.interval_s)
+            await self._uploads.upload_short_lags()
             await self.look()
 
     async def look(self, config: CleaningConfig | None = None) -> int:

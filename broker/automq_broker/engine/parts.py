@@ -17,6 +17,7 @@ from automq_broker.engine.cleaner_internal import ROUND, InternalCleaner, intern
 from automq_broker.engine.cleaner_pass import CleanerPass
 from automq_broker.engine.cleaner_split import SharedObjects
 from automq_broker.engine.cleaner_survey import CleanerSurvey, topic_policy
+from automq_broker.engine.cleaner_uploads import CleanerUploads
 from automq_broker.engine.closing import Closer
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
@@ -459,6 +460,9 @@ class Parts:
         )
         return Cleaner(
             survey=survey,
+            uploads=CleanerUploads(
+                survey=survey, uploader=self.uploader, trimmer=self.trimmer, interval_s=self.config.upload_interval_s
+            ),
             shared=SharedObjects(metadata=self.metadata, compactor=self.compactor, config=self.config.compaction),
             cleaner_pass=CleanerPass(
                 metadata=self.metadata,
