@@ -11,17 +11,19 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
-from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.commands import CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.ports import NotFound
 from automq_broker.wire import records
 from automq_broker.wire.markers import read_marker
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
 from twins.moves_world import Cluster, Node, in_cluster, one_batch
 from twins.transactions import committed_only, marker, transactional
-from twins.virtual_time import run_virtual
+from twins.virtual_time import LoopClock, run_virtual
 
 CONFIG = dataclasses.replace(
     ENGINE_CONFIG, compaction=CompactionConfig(own_bytes=1200, force_age_ms=10**12), compaction_interval_s=1e9
@@ -183,6 +185,36 @@ def test_records_that_are_deleted_during_a_fetch_do_not_pass_for_committed() -> 
             await partition.trim(Offset(2))
             with pytest.raises(NotFound):
                 await aborted.among(partition, Offset(0), Offset(2))
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+@pytest.mark.parametrize("has_later_objects", [False, True])
+def test_a_transaction_stays_open_when_retention_takes_its_records(is_commit: bool, has_later_objects: bool) -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            await partition.append(transactional(1, 0, 0, b"expired"))
+            await engine.uploader.upload_round()
+            await asyncio.sleep(100)
+            if has_later_objects:
+                await partition.append(encode_batch([Record(timestamp=LoopClock().now_ms(), value=b"plain")]))
+                await engine.uploader.upload_round()
+            upserts = {"retention.ms": "50000", "segment.ms": "1000"}
+            await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=upserts))
+            await engine.retention.look()
+            assert partition.log.start_offset == 1
+        async with world.life() as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            await partition.append(transactional(1, 0, 1, b"second"))
+            assert await engine.reader.readable_end(partition, Isolation.READ_COMMITTED) == 1
+            await partition.append(marker(1, 0, is_commit=is_commit))
+            wanted = [b"plain"] * has_later_objects + [b"second"] * is_commit
+            assert await committed(engine, partition, 1, 1 << 20) == wanted
 
     run_virtual(scenario())
 

@@ -216,6 +216,20 @@ def test_deleted_records_and_silence_leave_a_transaction_open() -> None:
     assert play.log.last_stable_offset == 5
 
 
+def test_a_crowd_of_producers_pushes_out_none_whose_transaction_is_open() -> None:
+    play = Play()
+    play.log.configure(LogSettings(producers_max=4))
+    play.send(1)
+    for producer in range(2, 20):
+        play.send(producer)
+        play.end(producer, COMMIT)
+    assert play.log.producers.evicted > 0
+    play.end(1, ABORT)
+    play.log.durable_to(play.log.end_offset)
+    assert play.log.last_stable_offset == play.log.end_offset
+    assert play.log.producers.transactions.aborted_among(0, play.log.end_offset) == [Aborted(1, 0, 37)]
+
+
 def test_aborted_transactions_that_the_bucket_tells_of_leave_memory() -> None:
     play = Play()
     for _ in range(3 * ABORTED_KEPT):
