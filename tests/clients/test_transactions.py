@@ -3,6 +3,7 @@
 import asyncio
 import time
 from contextlib import closing
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -159,13 +160,28 @@ def test_franz_go_processes_exactly_once(pipeline: Pipeline) -> None:
     pipeline.check(run(command, timeout_s=300).split())
 
 
+def _kafka_transactions(bootstrap: str, *words: str) -> str:
+    return run(java_command("org.apache.kafka.tools.TransactionsCommand", "--bootstrap-server", bootstrap, *words))
+
+
+@pytest.mark.thorough
+def test_kafka_transactions_terminates_a_transaction_and_fences_its_producer(pipeline: Pipeline) -> None:
+    require_kafka_jars()
+    stuck, other = _confluent_producer(pipeline, 600_000), _confluent_producer(pipeline._replace(name=pipeline.sink))
+    for producer in (stuck, other):
+        producer.begin_transaction()
+        producer.produce(pipeline.sink, b"x", partition=0)
+        producer.flush(30)
+    other.commit_transaction(30)
+    _kafka_transactions(pipeline.bootstrap, "forceTerminateTransaction", "--transactionalId", pipeline.name)
+    assert [each.offset() for each in read_partition(pipeline.bootstrap, pipeline.sink, 0, count=1)] == [1]
+    with pytest.raises(confluent_kafka.KafkaException, match="_FENCED"):
+        stuck.commit_transaction(30)
+
+
 @pytest.mark.thorough
 def test_kafka_transactions_lists_and_aborts_what_blocks_a_partition(pipeline: Pipeline) -> None:
-    def tool(*words: str) -> str:
-        return run(
-            java_command("org.apache.kafka.tools.TransactionsCommand", "--bootstrap-server", pipeline.bootstrap, *words)
-        )
-
+    tool = partial(_kafka_transactions, pipeline.bootstrap)
     require_kafka_jars()
     stuck, other = _confluent_producer(pipeline, 600_000), _confluent_producer(pipeline._replace(name=pipeline.sink))
     for producer in (stuck, other):
