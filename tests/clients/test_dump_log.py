@@ -34,7 +34,9 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         topic, group, producer = world.topic(), world.group(), Producer(world)
         for is_commit in (False, True):
             producer.begun().wrote(topic)
-            world.until(_offset(producer, group, topic), 5, lambda answer: not answer.topics[0].partitions[0].error_code)
+            world.until(
+                _offset(producer, group, topic), 5, lambda answer: not answer.topics[0].partitions[0].error_code
+            )
             producer.ended(is_commit=is_commit, version=5)
         yield world
     broker.stop()

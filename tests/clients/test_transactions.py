@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -13,6 +13,8 @@ import pytest
 from clients.confluent import read_partition
 from clients.pipeline import Pipeline
 from clients.tooling import require, require_kafka_jars, run
+from confluent_kafka.admin import AdminClient
+from twins.broker_process import BrokerProcess
 from twins.kafka_peer import java_command
 
 pytestmark = pytest.mark.clients
@@ -199,3 +201,38 @@ def test_kafka_transactions_lists_and_aborts_what_blocks_a_partition(pipeline: P
     tool("abort", *partition, "--start-offset", "0")
     assert [each.offset() for each in read_partition(pipeline.bootstrap, pipeline.sink, 0)] == [1]
     stuck.abort_transaction(30)
+
+
+@pytest.mark.thorough
+def test_kafka_transactions_finds_and_aborts_what_a_lost_wal_left_hanging(tmp_path: Path) -> None:
+    require_kafka_jars()
+    broker = BrokerProcess(tmp_path, settings={"s3.wal.upload.interval.ms": "3600000"})
+    tool = partial(_kafka_transactions, broker.bootstrap)
+    with ExitStack() as running:
+        broker.start()
+        running.callback(broker.kill)
+        pipeline = Pipeline(broker.bootstrap, "letters", "unused", "lost").prepared()
+        _open_in_the_bucket_alone(pipeline)
+        broker.kill()
+        (tmp_path / "data" / "wal" / "wal.bin").unlink()
+        broker.settings["automq.accept.wal.loss"] = "true"
+        broker.start()
+        plain = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap})
+        plain.produce("letters", b"behind it")
+        assert plain.flush(30) == 0
+        assert read_partition(broker.bootstrap, "letters", 0) == []
+        _, row = tool("find-hanging", "--topic", "letters", "--max-transaction-timeout", "0").splitlines()
+        topic, partition, _, _, _, start_offset, *_ = row.split()
+        tool("abort", "--topic", topic, "--partition", partition, "--start-offset", start_offset)
+        assert [each.value() for each in read_partition(broker.bootstrap, "letters", 0)] == [b"behind it"]
+
+
+def _open_in_the_bucket_alone(pipeline: Pipeline) -> None:
+    """Deleting the letters uploads their partition with the record behind them, but not the coordinator's log."""
+    producer = _confluent_producer(pipeline, 600_000)
+    producer.begin_transaction()
+    producer.produce(pipeline.source, b"hangs")
+    assert producer.flush(30) == 0
+    admin = AdminClient({"bootstrap.servers": pipeline.bootstrap})
+    (deleted,) = admin.delete_records([confluent_kafka.TopicPartition(pipeline.source, 0, 6)]).values()
+    deleted.result(30)
