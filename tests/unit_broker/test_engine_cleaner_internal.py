@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from automq_broker.coordinators.reading import PassedOver, read_latest
 from automq_broker.engine.cleaner_internal import ROUND
-from automq_broker.engine.parts import Parts
+from automq_broker.engine.engine import Engine
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
@@ -26,7 +26,7 @@ BUSY = replace(SMALL, internal_cleaning=InternalCleaningConfig(dirty_bytes_max=2
 LARGE = encode_batch([Record(key=b"k", value=bytes(150_000))])
 
 
-async def compact_now(engine: Parts, *, uploads: bool = True) -> int:
+async def compact_now(engine: Engine, *, uploads: bool = True) -> int:
     """Passes over the coordinators' partitions, however small they are; returns how many."""
     if uploads:
         await engine.uploader.upload_all()

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 
 from automq_broker.engine.append import Done
+from automq_broker.engine.background_parts import BackgroundParts
 from automq_broker.engine.changes import Changes
 from automq_broker.engine.leaders import Leader, Leadership, leadership, reached
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import Parts
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log import epochs
@@ -21,7 +21,7 @@ from automq_broker.wire.markers import Marker
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Engine(Parts):
+class Engine(BackgroundParts):
     """One broker's data path. Every method runs on the loop that owns the partitions."""
 
     def __post_init__(self) -> None:

@@ -1,0 +1,138 @@
+"""The parts that run beside the data path: retention, object compaction, the log cleaners and the sweep.
+
+They are made from the parts of the data path, which know nothing of them.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from automq_broker.engine.cleaner import Cleaner
+from automq_broker.engine.cleaner_internal import ROUND, InternalCleaner, internal_policy, is_coordinators
+from automq_broker.engine.cleaner_pass import CleanerPass
+from automq_broker.engine.cleaner_split import SharedObjects
+from automq_broker.engine.cleaner_survey import CleanerSurvey, topic_policy
+from automq_broker.engine.cleaner_uploads import CleanerUploads
+from automq_broker.engine.compacted_topics import CompactedTopics
+from automq_broker.engine.object_compaction.compactor import Compactor
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.parts import Parts
+from automq_broker.engine.retention import Retention
+from automq_broker.engine.sweep import Sweeper
+from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class BackgroundParts(Parts):
+    """Adds what keeps the bucket small; `engine.start` runs them."""
+
+    @cached_property
+    def retention(self) -> Retention:
+        """What is too old goes."""
+        return Retention(
+            metadata=self.metadata,
+            open_partitions=self.open_partitions,
+            uploader=self.uploader,
+            keep_producers=self.producer_archive.keep,
+            cold=self.cold,
+            config=self.config,
+            clock=self.outside.clock,
+            rng=self.outside.rng,
+        )
+
+    @cached_property
+    def compactor(self) -> Compactor:
+        """Many small objects become few large ones."""
+        return Compactor(
+            store=self.store,
+            metadata=self.metadata,
+            cold=self.cold,
+            compacted=CompactedTopics(self.metadata, self.topics.config_of),
+            ids=self.ids,
+            config=self.config,
+            clock=self.outside.clock,
+            rng=self.outside.rng,
+            node_id=self.node_id,
+            broker_epoch=self.broker_epoch,
+        )
+
+    @cached_property
+    def cleaner(self) -> Cleaner:
+        """Of every key the last value stays, where a topic is compacted."""
+        return self._cleaner(
+            self.config.cleaning,
+            takes=lambda partition: partition.log.settings.is_compacted and not partition.is_internal,
+            policy_of=lambda partition: topic_policy(self.open_partitions, partition),
+            is_pressed=lambda: self.admission.is_slowing,
+        )
+
+    @cached_property
+    def internal_cleaner(self) -> InternalCleaner:
+        """The same for the coordinators' topics."""
+        cleaner = self._cleaner(
+            ROUND,
+            takes=lambda partition: is_coordinators(self.metadata.state, partition),
+            policy_of=internal_policy,
+            is_pressed=lambda: False,
+        )
+        config = self.config.internal_cleaning
+        return InternalCleaner(
+            cleaner=cleaner, uploader=self.uploader, trimmer=self.trimmer, config=config, clock=self.outside.clock
+        )
+
+    def _cleaner(
+        self,
+        config: CleaningConfig,
+        *,
+        takes: Callable[[Partition], bool],
+        policy_of: Callable[[Partition], CleaningPolicy],
+        is_pressed: Callable[[], bool],
+    ) -> Cleaner:
+        survey = CleanerSurvey(
+            takes=takes,
+            policy_of=policy_of,
+            metadata=self.metadata,
+            open_partitions=self.open_partitions,
+            reader=self.reader,
+            reads=self.compactor.reads,
+            clock=self.outside.clock,
+        )
+        return Cleaner(
+            survey=survey,
+            uploads=CleanerUploads(
+                survey=survey, uploader=self.uploader, trimmer=self.trimmer, interval_s=self.config.upload_interval_s
+            ),
+            shared=SharedObjects(metadata=self.metadata, compactor=self.compactor, config=self.config.compaction),
+            cleaner_pass=CleanerPass(
+                metadata=self.metadata,
+                cache=self.cache,
+                reads=self.compactor.reads,
+                compacted=self.compactor.compacted,
+                work=self.compactor.work,
+                aborted=self.reader.aborted,
+                policy_of=survey.policy,
+                workers=self.outside.workers,
+                is_pressed=is_pressed,
+                config=replace(self.config, cleaning=config),
+                clock=self.outside.clock,
+            ),
+            helpers=self.outside.helpers,
+            config=config,
+            clock=self.outside.clock,
+        )
+
+    @cached_property
+    def sweeper(self) -> Sweeper:
+        """What nothing refers to goes."""
+        return Sweeper(
+            store=self.store,
+            bucket=self.outside.bucket,
+            metadata=self.metadata,
+            config=self.config,
+            clock=self.outside.clock,
+            rng=self.outside.rng,
+            forget=self.cold.forget,
+        )
+
+
+__all__ = ["BackgroundParts"]
