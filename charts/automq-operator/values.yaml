@@ -109,7 +109,7 @@ podDisruptionBudget:
   enabled: true
 
 networkPolicy:
-  # -- Nobody connects to the operator but for its health and metrics. What it connects to is not limited.
+  # -- Nothing connects to the operator but for its health and metrics. What it connects to is not limited.
   enabled: true
 
 console:

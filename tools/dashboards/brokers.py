@@ -9,7 +9,7 @@ LAG: Final = (
     " - on (topic, partition) group_right () max by (group, topic, partition)"
     ' (automq_group_committed_offset{job="$cluster"}), 0))'
 )
-"""Of all partitions, whoever serves them and whoever coordinates the group."""
+"""Of all partitions, whichever brokers lead them and coordinate the group."""
 
 BROKERS_PAGE = Dashboard(
     "automq-brokers",

@@ -84,7 +84,7 @@ class MeteredBucket:
 
     @property
     def denial(self) -> str | None:
-        """As `trouble`, where patience will not help: bad credentials, no permission, no such bucket."""
+        """As `trouble`, where retries will not help: bad credentials, no permission, no such bucket."""
         found = (f"{kind}: {error}" for kind, error in self._troubles.items() if isinstance(error, BucketDenied))
         return next(found, None)
 

@@ -30,7 +30,7 @@ class _Heard:
 
 
 class Rates:
-    """One controller's memory of everybody's reports. Times are seconds of the controller's own monotonic clock."""
+    """One controller's memory of all brokers' reports. Times are seconds of the controller's own monotonic clock."""
 
     def __init__(self, window_s: float = WINDOW_S) -> None:
         self._window_s = window_s

@@ -1,7 +1,7 @@
 """Which nodes are alive, as the controller knows it: when each was last heard of, and what it said of its load.
 
 In memory only. A session that runs out decides who is fenced, never who may write: epochs do that (ARCHITECTURE, law 3). A
-new controller begins with fresh sessions for everybody, and one that was stopped for a while gives all of them anew.
+new controller begins with fresh sessions for all brokers, and one that was stopped for a while gives all of them anew.
 """
 
 from collections.abc import Iterable, Mapping
@@ -39,7 +39,7 @@ class _Session:
 
 
 class Sessions:
-    """One controller's view of everybody's heartbeats. Times are seconds of the controller's own monotonic clock."""
+    """One controller's view of all brokers' heartbeats. Times are seconds of the controller's own monotonic clock."""
 
     def __init__(self, session_s: float) -> None:
         self._session_s = session_s
@@ -70,7 +70,7 @@ class Sessions:
         """Those of `nodes` (id, broker epoch) whose session ran out. Call it several times per session.
 
         A node that was never heard of, or registered anew, gets a session that begins now. If the last look was half
-        a session ago or more, this process stood still itself and could not hear anybody: all sessions begin anew.
+        a session ago or more, this process stood still itself and could hear no broker: all sessions begin anew.
         """
         stood_still = self._looked_at is not None and now - self._looked_at >= self._session_s / 2
         self._looked_at = now

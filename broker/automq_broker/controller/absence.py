@@ -23,7 +23,7 @@ from automq_broker.metadata.state import State
 
 
 class Late(NamedTuple):
-    """Whom a proposal is about; `heir` is who is to get something of it, if anybody."""
+    """Whom a proposal is about; `heir` is the node that is to get some of its partitions, if any."""
 
     node_id: int
     epoch: int

@@ -1,4 +1,4 @@
-"""The head object in the bucket: reading it with patience, changing it by compare-and-swap, settling unknown outcomes.
+"""The head object in the bucket: reading it with retries, changing it by compare-and-swap, settling unknown outcomes.
 
 SAFETY: every answer to a PUT of the head other than success is unknown, 412 included: an inner retry may see its own
 first attempt. The head is read back; own nonce = applied; the head that ours was built on = the very same bytes again,

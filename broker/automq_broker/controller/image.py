@@ -116,7 +116,7 @@ class MetadataImage:
         await asyncio.wait([self._news], timeout=timeout_s)
 
     def tell_news(self) -> None:
-        """Let everybody who waits for news look again."""
+        """Let every task that waits for news look again."""
         news, self._news = self._news, None
         if news is not None:
             news.set_result(None)

@@ -23,7 +23,7 @@ from automq_broker.wire.codes import ErrorCode
 class ControllerLink:
     """Calls to the controller. `endpoint` and `epoch` are the highest that were heard of; the node sets them.
 
-    Without `peers` there is no way to anybody, and every call is told so.
+    Without `peers` there is no way to another broker, and every call is told so.
     """
 
     def __init__(self, peers: Peers | None) -> None:
@@ -44,7 +44,7 @@ class ControllerLink:
         self.epoch, self.endpoint = epoch, endpoint
 
     def give_up(self) -> None:
-        """Wait no longer for what was asked: PeerUnavailable to everybody who does."""
+        """Wait no longer for what was asked: every call under way gets PeerUnavailable."""
         for call in self._calls:
             call.cancel()
 

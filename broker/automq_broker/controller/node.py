@@ -3,7 +3,7 @@
 A lone broker is a cluster of one: the same, without a way to others.
 Readers see the copy, commands go to the active controller, here or over the wire, until it has answered. A command that
 met an unknown outcome is sent again unchanged at the next active controller; `submit` returns only after the copy has the
-commit at which the command was true, so everybody reads their own writes.
+commit at which the command was true, so every caller reads its own writes.
 """
 
 import asyncio
@@ -218,7 +218,7 @@ class MetadataNode:
     def _begin_term(self) -> None:
         """The previous leader was silent for its session as a controller, so it is fenced as a broker until it speaks.
 
-        So is everybody from whom nothing can be heard.
+        A lone broker can hear no other node, so it fences them all.
         """
         self.service.begin_term()
         now = self._clock.monotonic()

@@ -101,7 +101,7 @@ class GroupCoordinators:
             self._runtime.opened(handle)
 
     def closed(self, handle: PartitionHandle) -> None:
-        """A partition closed: its groups answer NOT_COORDINATOR, also to everybody who waits."""
+        """A partition closed: its groups answer NOT_COORDINATOR, also to every waiting request."""
         if handle.topic == GROUPS_TOPIC:
             self._runtime.closed(handle)
 
@@ -118,7 +118,7 @@ class GroupCoordinators:
                 self._forget_topics(shard, created)
 
     def close(self) -> None:
-        """Before the process ends: everybody who waits is told."""
+        """Before the process ends: every waiting request is told."""
         self._runtime.close()
 
     async def accept_loss(self, handle: PartitionHandle) -> None:

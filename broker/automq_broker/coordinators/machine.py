@@ -27,7 +27,7 @@ class Machine(Protocol):
         """An append ended: NONE = durable; anything else = it never entered the log, and clients are told `fault`."""
 
     def on_unload(self, now: Now) -> Effects:
-        """The partition goes elsewhere: everybody who waits is told."""
+        """The partition goes elsewhere: every waiting request is told."""
 
     def next_deadline(self) -> int | None:
         """Monotonic ms; None if nothing is pending."""

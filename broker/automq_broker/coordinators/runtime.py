@@ -47,14 +47,14 @@ class CoordinatorRuntime(Generic[M]):
         self._start_task(f"load {self._kind.what} {handle.index}", shard.load(self._progress, self._loaded))
 
     def closed(self, handle: PartitionHandle) -> None:
-        """A partition closed: its shard answers NOT_COORDINATOR, also to everybody who waits."""
+        """A partition closed: its shard answers NOT_COORDINATOR, also to every waiting request."""
         shard = self._shards.get(handle.index)
         if shard is not None and shard.handle is handle:
             del self._shards[handle.index]
             shard.close()
 
     def close(self) -> None:
-        """Before the process ends: everybody who waits is told."""
+        """Before the process ends: every waiting request is told."""
         for shard in self.shards():
             self.closed(shard.handle)
         self._timer.cancel()

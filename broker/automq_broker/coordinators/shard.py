@@ -182,7 +182,7 @@ class Shard(Generic[M]):
             await asyncio.sleep(_ACCEPT_LOOK_S)
 
     def close(self) -> None:
-        """The partition is gone: everybody who waits is told to look for the new coordinator."""
+        """The partition is gone: every waiting request is told to look for the new coordinator."""
         was_active = self.state is ShardState.ACTIVE
         self.state = ShardState.CLOSED
         if was_active:

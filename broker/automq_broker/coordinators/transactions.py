@@ -97,7 +97,7 @@ class TransactionCoordinators:
             self.level_changed()
 
     def closed(self, handle: PartitionHandle) -> None:
-        """A partition closed: its ids answer NOT_COORDINATOR, also to everybody who waits."""
+        """A partition closed: its ids answer NOT_COORDINATOR, also to every waiting request."""
         if handle.topic == TRANSACTIONS_TOPIC:
             self._early.pop(handle.index, None)
             self._runtime.closed(handle)
@@ -118,7 +118,7 @@ class TransactionCoordinators:
                     shard.feed(shard.machine.on_switched_off)
 
     def close(self) -> None:
-        """Before the process ends: everybody who waits is told."""
+        """Before the process ends: every waiting request is told."""
         self._runtime.close()
 
     async def accept_loss(self, handle: PartitionHandle) -> None:

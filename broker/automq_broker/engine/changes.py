@@ -10,7 +10,7 @@ class Changes:
         self._next: asyncio.Future[None] | None = None
 
     def tell(self, _: object) -> None:
-        """Something changed: wake everybody."""
+        """Something changed: wake every waiting task."""
         if self._next is not None:
             self._next.set_result(None)
             self._next = None

@@ -1,4 +1,4 @@
-"""The bucket with patience: every call is tried again, with jitter, for as long as it takes.
+"""The bucket with retries: every call is tried again, with jitter, for as long as it takes.
 
 A store that throttles, times out or denies never ends the process (ARCHITECTURE, law 4): the caller waits, the WAL fills, and
 producers slow down. Reads are tried again as they are. A write of a new object is made idempotent by its name: object

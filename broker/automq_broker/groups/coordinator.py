@@ -241,7 +241,7 @@ class Coordinator:
         return turn.effects
 
     def on_unload(self, now: Now, error: ErrorCode = ErrorCode.NOT_COORDINATOR) -> list[Effect]:
-        """The partition goes elsewhere: everybody who waits is told. Appends on their way are still reported back."""
+        """The partition goes elsewhere: every waiting request is told. Appends on their way are still reported back."""
         turn = self._turn(now)
         for group in self.groups.values():
             kinds.unload(turn, group, error)

@@ -149,7 +149,7 @@ def start_clocks(turn: Turn, group: AnyGroup) -> None:
 
 
 def unload(turn: Turn, group: AnyGroup, error: ErrorCode) -> None:
-    """The partition goes elsewhere: everybody who waits is told."""
+    """The partition goes elsewhere: every waiting request is told."""
     while (waiting := group.writes.take_waiting()) is not None:
         waiting.refuse(turn, error)
     if isinstance(group, ModernGroup):

@@ -93,7 +93,7 @@ class Member:
         return b""
 
     def vote(self, candidates: set[str]) -> str:
-        """The first of its protocols that everybody supports."""
+        """The first of its protocols that all members support."""
         return next(protocol.name for protocol in self.protocols if protocol.name in candidates)
 
     def to_value(self, protocol_name: str | None, assignment: bytes) -> MemberValue:

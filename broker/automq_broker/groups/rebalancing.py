@@ -1,4 +1,4 @@
-"""The rebalance itself: everybody joins again, the join phase closes, assignments are handed out, members are lost."""
+"""The rebalance itself: all members join again, the join phase closes, assignments are handed out, members are lost."""
 
 from collections.abc import Mapping
 
@@ -22,7 +22,7 @@ def rebalance_or_complete(turn: Turn, group: Group) -> None:
 
 
 def prepare(turn: Turn, group: Group) -> None:
-    """Ask everybody to join again. The first rebalance of an empty group waits a little, as more members will come."""
+    """Ask all members to join again. The first rebalance of an empty group waits a little, as more members will come."""
     if group.state is GroupState.COMPLETING_REBALANCE:
         drop_assignments(turn, group, ErrorCode.REBALANCE_IN_PROGRESS)
     group.pending_syncs.clear()
@@ -53,7 +53,7 @@ def resume(turn: Turn, group: Group) -> None:
 
 
 def dissolve(turn: Turn, group: Group, error: ErrorCode) -> None:
-    """The group is known here no more: everybody who waits in it is told."""
+    """The group is known here no more: every member that waits in it is told."""
     for member in group.members.values():
         turn.answer_join(group, member, JoinAnswer(error=error, member_id=member.member_id))
         turn.answer_sync(member, SyncAnswer(error=error))
@@ -127,7 +127,7 @@ def on_sync_deadline(turn: Turn, group: Group) -> None:
 
 
 def hand_out(turn: Turn, group: Group, assignments: Mapping[str, bytes]) -> None:
-    """The assignment is durable: give it to everybody who waits; later syncs read it from the members."""
+    """The assignment is durable: give it to every waiting member; later syncs read it from the members."""
     for member in group.members.values():
         member.assignment = assignments.get(member.member_id, b"")
         answer = SyncAnswer(
@@ -139,7 +139,7 @@ def hand_out(turn: Turn, group: Group, assignments: Mapping[str, bytes]) -> None
 
 
 def drop_assignments(turn: Turn, group: Group, error: ErrorCode) -> None:
-    """The sync phase fails for everybody who waits in it."""
+    """The sync phase fails for every member that waits in it."""
     for member in group.members.values():
         member.assignment = b""
         if turn.answer_sync(member, SyncAnswer(error=error)):

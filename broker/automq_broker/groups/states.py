@@ -18,7 +18,7 @@ class GroupState(StrEnum):
     """A generation exists; syncs wait for the leader's assignment to be durable. Commits are refused."""
 
     STABLE = "Stable"
-    """Everybody has an assignment. Any change of membership leads back to PREPARING_REBALANCE."""
+    """Every member has an assignment. Any change of membership leads back to PREPARING_REBALANCE."""
 
     DEAD = "Dead"
     """Its end is on its way to the log, or its partition is gone: who comes is asked to look for the coordinator and try

@@ -171,7 +171,7 @@ def _is_unstable(ask: _Ask) -> bool:
 
 
 def _has_news(asks: list[_Ask]) -> bool:
-    """Whether more became readable since it was read: such bytes were not counted by anybody who waits."""
+    """Whether more became readable since it was read: such bytes were not counted by any waiting fetch."""
     return any(ask.partition and -1 < ask.readable_end != ask.partition.log.readable_end(ask.isolation) for ask in asks)
 
 

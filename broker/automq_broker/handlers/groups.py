@@ -34,7 +34,7 @@ _LEAVE_MANY_FROM = 3
 def join_group(
     request: JoinGroupRequest, context: "RequestContext"
 ) -> "JoinGroupResponse | asyncio.Future[JoinGroupResponse]":
-    """Waits until everybody joined or the rebalance timeout passed."""
+    """Waits until all members joined or the rebalance timeout passed."""
     groups, version = context.services.groups, context.api_version
     no_name = None if version >= _NULL_PROTOCOL_FROM else ""
     if code := _refused(request.group_id, context):

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from automq_broker.metadata.tables import Stream
 
 SERVING: Final = (frozenset({NodeStatus.ACTIVE}),)
-"""Heirs of a broker that stopped in order: it may be back sooner than anybody who is not there now."""
+"""Heirs of a broker that stopped in order: it may be back sooner than any broker that is away now."""
 
 SERVING_OR_COMING: Final = (*SERVING, frozenset({NodeStatus.RECOVERING, NodeStatus.FENCED}))
 """Heirs of a dead one, the better ones first: whichever of them is not back in time is taken over and inherited from itself."""

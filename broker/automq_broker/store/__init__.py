@@ -1,1 +1,1 @@
-"""What everybody needs who talks to the bucket: calls that are repeated, asked again elsewhere, and judged for damage."""
+"""What every client of the bucket needs: calls that are repeated, asked again elsewhere, and judged for damage."""

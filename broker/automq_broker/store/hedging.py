@@ -22,7 +22,7 @@ _FADE = 0.9
 _AGAIN_S_MAX = 10.0
 _LOOK_S = 0.25
 _ASKED_AGAIN_MAX = 2
-"""Only those that wait longest are asked again: a store that is slow for everybody must not get everything twice."""
+"""Only those that wait longest are asked again: a store that is slow for every call must not get everything twice."""
 
 
 class Hedge:

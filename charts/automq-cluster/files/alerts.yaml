@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Brokers of NAMESPACE/NAME that are {{ $labels.status }}: {{ $value }}"
-          description: The partitions that such a broker has open are served by nobody until it is back or its log is drained.
+          description: The partitions that such a broker has open are served by no broker until it is back or its log is drained.
           runbook_url: RUNBOOKS/AutoMQBrokerFenced.md
       - alert: AutoMQLoopDelayed
         expr: >-

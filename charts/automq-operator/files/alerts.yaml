@@ -25,7 +25,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Nobody looks after {{ $labels.resource }}
+          summary: No operator looks after {{ $labels.resource }}
           description: Its last complete reconcile was {{ $value | humanizeDuration }} ago. Nothing of it is scaled or taken over.
           runbook_url: RUNBOOKS/AutoMQClusterNotLookedAfter.md
       - alert: AutoMQOperatorStepsFail
@@ -94,7 +94,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The volume claim of a running broker of {{ $labels.resource }} was deleted
-          description: The broker's log goes with its pod. Nobody can take its partitions, so it was not given another volume.
+          description: The broker's log goes with its pod. No other broker can take its partitions, so it was not given another volume.
           runbook_url: RUNBOOKS/AutoMQVolumeDeleted.md
   - name: automq-scale-and-disruption
     rules:

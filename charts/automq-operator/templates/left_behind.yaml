@@ -1,5 +1,5 @@
 {{- /*
-An upgrade after which nobody would look after a cluster is refused. Helm shows what exists to a real upgrade alone: `helm template`
+An upgrade after which no operator would look after a cluster is refused. Helm shows what exists to a real upgrade alone: `helm template`
 sees nothing here, and refuses nothing.
 */ -}}
 {{- if and .Release.IsUpgrade .Values.watchNamespaces .Values.uninstallCheck.enabled .Values.rbac.create (.Capabilities.APIVersions.Has "automq.io/v1alpha1/AutoMQCluster") }}

@@ -2,7 +2,7 @@
 
 Whatever comes while an append is on its way waits in the group's inbox, and is then decided in one sitting. So no decision
 rests on what the log may still refuse, and a thousand members that join at once cost a few appends. Answers leave when the
-records they rest on are durable; if those are refused, the group is again what it was, and everybody is told.
+records they rest on are durable; if those are refused, the group is again what it was, and each member that asked is told.
 """
 
 from collections.abc import Callable
@@ -99,7 +99,7 @@ class Sitting(Generic[G]):
             self.group.apply(former)
 
     def tell(self, turn: "Turn", refusal: ClientFault | None = None) -> None:
-        """Answer everybody who asked."""
+        """Answer each member that asked."""
         for event, answer, fault in self._answers:
             if refusal is None:
                 event.tell(turn, answer, fault)
