@@ -5,9 +5,11 @@ TEST_EXPLORE=1 draws fresh examples instead, for finding what nobody thought of.
 
 import gc
 import os
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import settings
+from twins.forked import forking
 
 settings.register_profile("same", derandomize=True)
 settings.register_profile("explore", derandomize=False, print_blob=True)
@@ -29,3 +31,9 @@ def _without_the_shells_settings() -> None:
     """Commands take every AUTOMQ_ variable for a setting, and refuse one that is none, such as AUTOMQ_E2E_CACHE."""
     for name in [each for each in os.environ if each.startswith("AUTOMQ_")]:
         del os.environ[name]
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _commands_are_forked(_without_the_shells_settings: None) -> Iterator[None]:
+    with forking():
+        yield

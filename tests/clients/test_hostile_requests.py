@@ -26,6 +26,7 @@ from clients.differential.world import World, batch
 from twins import hostile_requests
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
+from twins.forked import NOT_FORKED
 
 pytestmark = pytest.mark.clients
 
@@ -90,7 +91,7 @@ class Bystander:
 @pytest.fixture(scope="module")
 def victim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """A broker of this module's own."""
-    broker = BrokerProcess(tmp_path_factory.mktemp("hostile"), settings=SETTINGS)
+    broker = BrokerProcess(tmp_path_factory.mktemp("hostile"), settings=SETTINGS, environment=NOT_FORKED)
     broker.start()
     try:
         yield broker

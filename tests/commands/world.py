@@ -2,12 +2,11 @@
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from twins import forked
 from twins.broker_process import BrokerProcess
 
 SETTINGS = {"num.partitions": "2", "s3.wal.capacity": str(64 << 20)}
@@ -29,14 +28,8 @@ class Ended(NamedTuple):
 def automq(*arguments: object, text: str = "", timeout_s: float = 60) -> Ended:
     """Run `automq` with these arguments and `text` on standard input."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("AUTOMQ_")}
-    ended = subprocess.run(
-        [sys.executable, "-m", "automq_broker", *map(str, arguments)],
-        input=text.encode(),
-        capture_output=True,
-        timeout=timeout_s,
-        env=environment,
-        check=False,
-    )
+    command = [*forked.AUTOMQ, *map(str, arguments)]
+    ended = forked.run(command, environment=environment, data=text.encode(), timeout_s=timeout_s)
     return Ended(ended.returncode, ended.stdout.decode(), ended.stderr.decode())
 
 

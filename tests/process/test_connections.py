@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
+from twins.forked import NOT_FORKED
 
 MIB = 1 << 20
 SETTINGS = {"s3.wal.capacity": str(64 * MIB)}
@@ -27,7 +28,7 @@ def open_files() -> Iterator[None]:
 
 
 def started(directory: Path, **settings: str) -> BrokerProcess:
-    broker = BrokerProcess(directory, settings=SETTINGS | settings)
+    broker = BrokerProcess(directory, settings=SETTINGS | settings, environment=NOT_FORKED)
     broker.start()
     make_topic(broker.bootstrap, "t")
     assert produce(broker.bootstrap, "t", [b"a"] * 100) == [b"a"] * 100

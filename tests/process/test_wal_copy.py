@@ -2,11 +2,11 @@
 
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 from process.load import make_topic, produce, read_back
 from process.refusals import refusal
+from twins import forked
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
 
@@ -25,11 +25,11 @@ def copied(broker: BrokerProcess, tmp_path: Path, name: str) -> BrokerProcess:
 
 
 def accept_copy(broker: BrokerProcess, tmp_path: Path) -> tuple[int, str]:
-    command = [sys.executable, "-m", "automq_broker", "wal", "accept-copy", "--yes"]
+    command = [*forked.AUTOMQ, "wal", "accept-copy", "--yes"]
     command += ["--data", str(broker.directory / "data"), "--bucket", str(tmp_path / "bucket")]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
-    assert "Traceback" not in done.stderr, done.stderr
-    return done.returncode, done.stdout + done.stderr
+    done = forked.run(command, timeout_s=120)
+    assert b"Traceback" not in done.stderr, done.stderr
+    return done.returncode, (done.stdout + done.stderr).decode()
 
 
 def test_a_copy_of_a_dead_brokers_log_serves_with_everything_and_its_original_and_twin_never_again(

@@ -21,6 +21,7 @@ from random import Random
 
 from soak.topic import Tally, TopicLife
 from twins.broker_process import BrokerProcess
+from twins.forked import NOT_FORKED
 from twins.seaweed import seaweed
 
 _MIB = 1 << 20
@@ -78,7 +79,7 @@ def run(directory: Path, *, seed: int, seconds: float) -> Outcome:
     """Everything at once, for so long; what is under way then is read to its end."""
     rng, outcome, is_over = Random(seed), Outcome(), threading.Event()
     with seaweed(directory / "bucket") as store, store.environment():
-        broker = BrokerProcess(directory / "broker", bucket=store.uri(), settings=_SETTINGS)
+        broker = BrokerProcess(directory / "broker", bucket=store.uri(), settings=_SETTINGS, environment=NOT_FORKED)
         broker.start()
         ends_at = time.monotonic() + seconds
         with ThreadPoolExecutor(_SIDE_BY_SIDE + 3) as pool:

@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from twins import forked
+
 _CLOCK_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 _PORTS = tuple(map(int, os.environ.get("TEST_PORTS", "12000-32000").split("-")))
 """Suites that run side by side get a range each (tools/run_tests.py): a port that was free a moment ago is free still."""
@@ -81,13 +83,14 @@ class ChildProcess:
         log_path.parent.mkdir(parents=True, exist_ok=True)
         self._log_start = log_path.stat().st_size if log_path.exists() else 0
         self.started_at = time.monotonic()
+        environment = {**_inherited(), **(environment or {})}
         with log_path.open("ab") as log:
-            self._process = subprocess.Popen(
+            self._process = forked.start(self.command, environment, log) or subprocess.Popen(
                 [*_die_with_parent(), *self.command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                env={**_inherited(), **(environment or {})},
+                env=environment,
                 start_new_session=True,
             )
         atexit.register(self.kill)
@@ -155,6 +158,7 @@ class ChildProcess:
 
     def rss_bytes(self) -> int:
         """Resident memory now."""
+        assert not isinstance(self._process, forked.ForkedProcess), "start it with forked.NOT_FORKED"
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * _PAGE_BYTES
 
     def rss_peak_bytes(self) -> int:

@@ -1,0 +1,67 @@
+"""A forked `automq` is to a test what one in a new interpreter is."""
+
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from twins import forked
+from twins.broker_process import BrokerProcess
+
+SMALL = {"s3.wal.capacity": str(64 << 20)}
+
+
+@pytest.fixture(autouse=True)
+def _forked_in_every_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("TEST_FORK", raising=False)
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
+    broker = BrokerProcess(tmp_path, settings=SMALL)
+    yield broker
+    broker.kill()
+
+
+def is_forked(pid: int) -> bool:
+    return b"fork_server.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
+
+
+@pytest.mark.parametrize("name", forked.COMMANDS)
+def test_each_command_imports_in_a_new_interpreter_and_says_the_same_there(name: str) -> None:
+    command = [*forked.AUTOMQ, name, "--no-such-option"]
+    fork, new = (forked.run(command, environment=os.environ | more) for more in ({}, forked.NOT_FORKED))
+    assert (fork.returncode, fork.stdout, fork.stderr) == (2, new.stdout, new.stderr)
+
+
+def test_it_has_the_environment_and_directory_of_the_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+        monkeypatch.chdir(tmp_path / name)
+        monkeypatch.setenv("AUTOMQ_CONFIG", name)
+        (tmp_path / name / name).write_text(f"num.partitions={name}\n")
+        assert f"num.partitions={name}".encode() in forked.run([*forked.AUTOMQ, "verify"]).stderr
+
+
+def test_it_leads_a_session_and_a_signal_is_its_exit_code(broker: BrokerProcess) -> None:
+    process = broker.spawn()
+    assert (is_forked(process.pid), os.getsid(process.pid), process.exit_code) == (True, process.pid, None)
+    process.kill()
+    assert process.exit_code == -signal.SIGKILL
+
+
+@pytest.mark.parametrize("environment", [forked.NOT_FORKED, {"PYTHONHASHSEED": "77"}])
+def test_a_broker_that_needs_an_interpreter_of_its_own_gets_one(tmp_path: Path, environment: dict[str, str]) -> None:
+    process = BrokerProcess(tmp_path, settings=SMALL, environment=environment).spawn()
+    assert not is_forked(process.pid)
+    process.kill()
+
+
+def test_one_that_outlives_its_time_or_the_tests_is_killed(broker: BrokerProcess) -> None:
+    with forked.forking():
+        with pytest.raises(subprocess.TimeoutExpired):
+            forked.run(broker.command(), timeout_s=0.1)
+        pid = broker.spawn().pid
+    assert not Path(f"/proc/{pid}").exists()
