@@ -4,13 +4,16 @@ Each suite is a pytest of its own, so that one suite's servers, ports and memory
 the cores that it keeps busy are free; what it prints comes when it ends, in one piece. A suite over its budget is
 reported; a run over its own fails with CI=true. A test file that no suite runs fails the run everywhere.
 
+Suites that mostly wait leave pauses on their core. A suite that says that it `fills` uses those, at a lower priority.
+
 A suite may say that it has deadlines on a real clock, which a busy machine can break: up to three of its tests that
 fail are run once more when all suites have ended, alone, and one that passes then is listed as flaky. No other suite
 gets a second run.
 
     python tools/run_tests.py [--part quick|test|rest|all] [--cores N] [SUITE ...] [-- PYTEST ARGUMENTS]
 
-`test` leaves out what is marked thorough, `rest` is nothing but that, and `all` is both.
+`test` leaves out what is marked thorough, `rest` is nothing but that, and `all` is both. `quick` and `test`
+fork brokers and commands (tests/twins/forked.py); the other two start a new interpreter for each.
 """
 
 import argparse
@@ -25,7 +28,7 @@ import tempfile
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -38,6 +41,8 @@ PARTS = {"quick": "not slow and not clients and not thorough", "test": "not thor
 
 _PROGRESS_S = 60.0
 _INTERRUPTED_S = 20.0
+_FILLING_NICENESS = 5
+"""A quarter of a core beside one busy process: suites with deadlines come first, and its own sockets do not starve."""
 _NO_TESTS = 5
 """Pytest's exit code when the markers left nothing to run."""
 _PORTS = range(12_000, 32_000)
@@ -55,6 +60,7 @@ class Suite:
     cores: float
     is_quick: bool
     has_deadlines: bool
+    fills: bool
     ports: range
 
     def files(self) -> list[Path]:
@@ -151,16 +157,23 @@ class Runner:
         is_alone = len(suites) == 1
         while waiting or running:
             for suite in tuple(waiting):
-                if not running or sum(each.cores for each in running.values()) + suite.cores <= self._cores:
+                if (niceness := self._niceness(suite, running.values())) is not None:
                     waiting.remove(suite)
                     self._say(f"{suite.name} begins (budget {suite.minutes:g} min)")
-                    running[asyncio.create_task(self._pytest(suite, is_shown=is_alone))] = suite
+                    running[asyncio.create_task(self._pytest(suite, is_shown=is_alone, niceness=niceness))] = suite
             done, _ = await asyncio.wait(running, timeout=_PROGRESS_S, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 reports[running.pop(task).name] = task.result()
             if not done and not is_alone:
                 self._say(", ".join(f"{suite.name} {self._tests_done(suite)}" for suite in running.values()))
         return [await self._judged(Result(suite=suite, first=reports[suite.name])) for suite in suites]
+
+    def _niceness(self, suite: Suite, running: Collection[Suite]) -> int | None:
+        """With which the suite begins now; None if it must wait."""
+        if not running or sum(each.cores for each in running) + suite.cores <= self._cores:
+            return 0
+        computing = sum(each.cores for each in running if each.cores >= 1)
+        return _FILLING_NICENESS if suite.fills and computing + suite.cores <= self._cores else None
 
     def _rank(self, suite: Suite) -> tuple[bool, bool, float]:
         """Suites that wait go first, so that the others fill their pauses; then those that are longest in this part."""
@@ -173,16 +186,19 @@ class Runner:
         again = await self._pytest(result.suite, "--last-failed", is_shown=True)
         return Result(suite=result.suite, first=result.first, again=again)
 
-    async def _pytest(self, suite: Suite, *more: str, is_shown: bool) -> Report:
+    async def _pytest(self, suite: Suite, *more: str, is_shown: bool, niceness: int = 0) -> Report:
         """One run of pytest. Its output goes to the terminal at once, or in one piece when it ends."""
         directory = self._scratch / suite.name
         directory.mkdir(exist_ok=True)
         report = directory / f"report{len(more)}.xml"
-        command = [*_die_with_parent(), sys.executable, "-m", "pytest", f"--override-ini=cache_dir={directory}/cache"]
+        command = [*_die_with_parent(), *(["nice", "-n", str(niceness)] if niceness else [])]
+        command += [sys.executable, "-m", "pytest", f"--override-ini=cache_dir={directory}/cache"]
         command += [*suite.selection(self._part), f"--junitxml={report}", *more, *self._extra]
         environment = {**os.environ, "TEST_PORTS": f"{suite.ports.start}-{suite.ports.stop}"}
         # COST: many container images set it, and each of hundreds of brokers and commands would compile all its source.
         environment.pop("PYTHONDONTWRITEBYTECODE", None)
+        if self._part in ("rest", "all"):
+            environment.setdefault("TEST_FORK", "0")
         if is_shown:
             return _read(report, *await _run(command, environment, None))
         if sys.stdout.isatty():
@@ -259,6 +275,7 @@ def load_suites() -> tuple[list[Suite], dict[str, float]]:
             cores=float(entry["cores"]),
             is_quick=bool(entry.get("quick", False)),
             has_deadlines=bool(entry.get("deadlines", False)),
+            fills=bool(entry.get("fills", False)),
             ports=_PORTS[number * share : (number + 1) * share],
         )
         for number, (name, entry) in enumerate(table["suite"].items())

@@ -92,6 +92,18 @@ def test_the_rest_is_what_the_short_run_leaves_out(project: Path) -> None:
     assert [line.split()[0] for line in lines[-2:]] == ["right", "all"]
 
 
+def test_a_suite_that_fills_shares_the_core_of_one_that_waits_at_a_lower_priority(project: Path) -> None:
+    budget = BUDGET.replace('["tests/right"]', '["tests/right"]\nfills = true')
+    (project / "tests" / "budget.toml").write_text(budget)
+    test = f"import os\ndef test_a(): assert os.nice(0) == {min(19, os.nice(0) + 5)}\n"
+    (project / "tests" / "right" / "test_right.py").write_text(test)
+    _, lines = run(project, "--cores", "1", "right", "wrong", "crashing")
+    events = [line.split()[2:4] for line in lines if line.startswith("=== ")]
+    assert events[:2] == [["wrong", "begins"], ["right", "begins"]]
+    assert events[-2] == ["crashing", "begins"]
+    assert [line.split()[4:] for line in lines if line.startswith("right ")] == [["1", "0", "0"]]
+
+
 def test_a_test_file_of_no_suite_fails_the_run(project: Path) -> None:
     (project / "tests" / "test_forgotten.py").write_text("")
     assert run(project, "right")[0] == 1
