@@ -10,6 +10,7 @@ the engine decides what is tried again, and a conditional write that a library r
 import ipaddress
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -18,6 +19,7 @@ import boto3
 from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.credentials import Credentials
+from botocore.loaders import Loader, create_loader
 from botocore.session import get_session
 from obstore.store import S3Store
 
@@ -54,6 +56,7 @@ def make_clients(
     """
     with translated(f"s3://{location.bucket}"):
         core = get_session()
+        core.register_component("data_loader", _loader(core.get_config_variable("data_path")))
         session = boto3.session.Session(botocore_session=core, region_name=location.region)
         credentials = RenewedCredentials(lambda: _found_by_chain(location.region))
         core.register_component("credential_provider", credentials)
@@ -70,6 +73,12 @@ def make_clients(
             bulk=_make_bulk(credentials, location, region, bulk_timeout_s),
             credentials=credentials,
         )
+
+
+@cache
+def _loader(data_path: str | None) -> Loader:
+    """COST: a session would parse megabytes of AWS's service descriptions anew, and keep a copy of its own."""
+    return create_loader(data_path)
 
 
 def _found_by_chain(region: str | None) -> Credentials | None:
