@@ -7,6 +7,7 @@ import pytest
 from clients.broker_under_test import BrokerUnderTest, running, running_kafka
 from clients.pipeline import Pipeline
 from clients.tooling import MISSING, require_kafka_jars
+from twins.kafka_peer import share_classes
 
 
 @pytest.fixture(scope="session")
@@ -22,6 +23,13 @@ def kafka_peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerUnder
     require_kafka_jars()
     with running_kafka(tmp_path_factory.mktemp("peer")) as started:
         yield started
+
+
+@pytest.fixture(scope="session")
+def java_tools(broker: BrokerUnderTest, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """For tests that start many of Kafka's tools; skips (fails when CI=true) without a JDK and Maven."""
+    require_kafka_jars()
+    share_classes(broker.bootstrap, tmp_path_factory.mktemp("classes"))
 
 
 @pytest.fixture

@@ -36,7 +36,7 @@ from automq_broker.wire.apis.k60_describe_cluster import DescribeClusterRequest
 from automq_broker.wire.apis.k64_unregister_broker import UnregisterBrokerRequest
 from automq_broker.wire.codes import ErrorCode
 from clients.differential.conversation import Conversation
-from clients.tooling import require_kafka_jars, run
+from clients.tooling import run
 from twins import kafka_peer
 from twins.broker_process import BrokerProcess
 from twins.brokers import cluster_processes
@@ -81,9 +81,8 @@ def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[BrokerPro
 
 
 @pytest.fixture
-def tool(brokers: list[BrokerProcess]) -> Tool:
+def tool(brokers: list[BrokerProcess], java_tools: None) -> Tool:
     """Runs one of Kafka's tools at one broker: `tool(2, "kafka-topics", "--list")`."""
-    require_kafka_jars()
     quiet = {"org.slf4j.simpleLogger.defaultLogLevel": "error"}
 
     def call(node_id: int, name: str, *arguments: str, command: str | None = None) -> str:

@@ -38,9 +38,8 @@ def _command(tool: str, bootstrap: str, *arguments: str) -> list[str]:
 
 
 @pytest.fixture
-def tool(bootstrap: str) -> Tool:
+def tool(bootstrap: str, java_tools: None) -> Tool:
     """Runs one of Kafka's tools under the name of its script: `tool("kafka-topics", "--list")`."""
-    require_kafka_jars()
     return lambda name, *arguments, data=None: run(_command(name, bootstrap, *arguments), data=data, timeout_s=60)
 
 

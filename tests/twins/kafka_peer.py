@@ -15,6 +15,8 @@ from twins.child_process import ChildProcess, ServerFailed, free_ports
 from twins.readiness import speaks_kafka
 
 _ROOT = Path(__file__).resolve().parents[2]
+_SHARING: list[str] = []
+"""The JVM's flags for the archive of `share_classes`, once there is one."""
 
 
 def _fetch_kafka() -> ModuleType:
@@ -43,8 +45,19 @@ def java_command(
     """
     jars = _fetch_kafka().fetch()
     system = [f"-D{key}={value}" for key, value in (properties or {}).items()]
-    java = ["java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
+    java = ["java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", *_SHARING]
     return [*java, *system, "-cp", f"{jars}/*", main_class, *arguments]
+
+
+def share_classes(bootstrap: str, directory: Path) -> None:
+    """Let later Java programs map the classes that one tool loads, which saves each of them a third of its time."""
+    archive = directory / "kafka.jsa"
+    java, *rest = java_command("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", bootstrap, "--describe")
+    # Not checked: a JVM that cannot write or use the archive runs as it does without one.
+    command = [java, f"-XX:ArchiveClassesAtExit={archive}", *rest]
+    subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=120, check=False)
+    if archive.exists():
+        _SHARING[:] = f"-XX:SharedArchiveFile={archive}", "-Xlog:cds*=off"
 
 
 def streams_command(source: Path, *arguments: str) -> list[str]:
