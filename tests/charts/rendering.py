@@ -5,11 +5,13 @@ import os
 import shutil
 import subprocess
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
+from twins.admission import SAFE_LOADER
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 CHARTS = ROOT / "charts"
@@ -47,6 +49,10 @@ def run(*arguments: str, text: str | None = None) -> str:
     return done.stdout
 
 
+_run_once = cache(run)
+"""For the charts as they are shipped: many tests compare with what their defaults give."""
+
+
 class RenderError(Exception):
     """What the program said."""
 
@@ -55,12 +61,13 @@ def render(chart: Path, values: Mapping[str, Any] | None = None, *, release: str
     """`helm template` with values as a user's file has them."""
     name = release or ("orders" if chart == CLUSTER else "automq")
     command = [helm(), "template", name, str(chart), "--namespace", namespace, "--kube-version", KUBERNETES]
-    return run(*command, "--values", "-", text=json.dumps(dict(values or {})))
+    helm_run = _run_once if chart in (OPERATOR, CLUSTER) else run
+    return helm_run(*command, "--values", "-", text=json.dumps(dict(values or {})))
 
 
 def objects(chart: Path, values: Mapping[str, Any] | None = None, **options: Any) -> list[Object]:
     """What is rendered, in order."""
-    return [each for each in yaml.safe_load_all(render(chart, values, **options)) if each]
+    return [each for each in yaml.load_all(render(chart, values, **options), SAFE_LOADER) if each]
 
 
 def one(found: list[Object], kind: str, part: str = "") -> Object:

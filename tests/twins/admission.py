@@ -14,13 +14,15 @@ import jsonschema
 import yaml
 
 CRDS = Path(__file__).resolve().parents[2] / "crds"
+SAFE_LOADER = yaml.CSafeLoader if yaml.__with_libyaml__ else yaml.SafeLoader
+"""The one in C is ten times as fast, and the CRDs have thousands of lines."""
 _SUFFIXES = {"": 1, "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40}
 
 
 @cache
 def definition(kind: str = "AutoMQCluster") -> dict[str, Any]:
     """The CustomResourceDefinition as it is shipped."""
-    return yaml.safe_load((CRDS / f"{kind.lower()}s.yaml").read_text(encoding="utf-8"))
+    return yaml.load((CRDS / f"{kind.lower()}s.yaml").read_text(encoding="utf-8"), SAFE_LOADER)
 
 
 @cache
@@ -46,13 +48,22 @@ def defaulted(value: Any, node: dict[str, Any]) -> Any:
     return value
 
 
+def with_defaults(resource: dict[str, Any]) -> dict[str, Any]:
+    """The resource as it would be stored."""
+    stored: dict[str, Any] = defaulted(resource, _schema_of(resource))
+    return stored
+
+
+def _schema_of(resource: dict[str, Any]) -> dict[str, Any]:
+    return schema(resource["kind"], resource["apiVersion"].rpartition("/")[2])
+
+
 def admit(resource: dict[str, Any], old: dict[str, Any] | None = None) -> tuple[dict[str, Any], list[str]]:
     """The resource as it would be stored, and why it is refused; [] if it is not."""
-    wanted = schema(resource["kind"], resource["apiVersion"].rpartition("/")[2])
-    stored = defaulted(resource, wanted)
+    stored = with_defaults(resource)
     problems = [error.message for error in _validator(resource["kind"]).iter_errors(stored)]
     is_same = old is not None and old["spec"] == stored["spec"]
-    return stored, problems or ([] if is_same else broken_rules(stored, old, wanted))
+    return stored, problems or ([] if is_same else broken_rules(stored, old, _schema_of(resource)))
 
 
 @cache

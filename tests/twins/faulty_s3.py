@@ -25,6 +25,7 @@ FORBIDDEN = (403, "AccessDenied")
 BAD_KEY = (401, "InvalidAccessKeyId")
 NO_BUCKET = (404, "NoSuchBucket")
 _CONDITIONS = ("HTTP_IF_MATCH", "HTTP_IF_NONE_MATCH")
+_SHUTDOWN_POLL_S = 0.05
 _CHUNK_BYTES = 64 * 1024
 _KEY_ID = re.compile(r"Credential=([A-Z0-9]+)/")
 
@@ -129,7 +130,7 @@ def faulty_s3() -> Iterator[FaultyS3]:
     server = FaultyS3(DomainDispatcherApplication(create_backend_app))
     http: BaseWSGIServer = make_server("127.0.0.1", 0, server, threaded=True, request_handler=_Silent)
     server.port = http.server_port
-    thread = threading.Thread(target=http.serve_forever, daemon=True)
+    thread = threading.Thread(target=http.serve_forever, args=(_SHUTDOWN_POLL_S,), daemon=True)
     thread.start()
     try:
         _client(server).create_bucket(Bucket=BUCKET)

@@ -6,6 +6,7 @@ stands in kube_controllers.
 
 import asyncio
 import base64
+import marshal
 import random
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
@@ -23,16 +24,26 @@ from automq_operator.kube import (
     Object,
     UnavailableError,
 )
-from twins.admission import admit
+from twins.admission import admit, with_defaults
 
 Key = tuple[str, str, str]
+
+_WITHOUT_REFERENCES = 2
+"""The version of marshal's format in which a dictionary that stands in two places becomes two, as in JSON."""
 
 
 def copied(value: Any) -> Any:
     """An object of its own; these are dictionaries, lists and what never changes."""
+    try:
+        return marshal.loads(marshal.dumps(value, _WITHOUT_REFERENCES))
+    except ValueError:  # it holds what marshal does not take, such as a member of an enum
+        return _walked(value)
+
+
+def _walked(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: each if type(each) is str else copied(each) for key, each in value.items()}
-    return [copied(each) for each in value] if isinstance(value, list) else value
+        return {key: each if type(each) is str else _walked(each) for key, each in value.items()}
+    return [_walked(each) for each in value] if isinstance(value, list) else value
 
 
 @dataclass(slots=True)
@@ -82,9 +93,8 @@ class KubeTwin:
         labels = dict(each.split("=", 1) for each in selector.split(",") if each)
         return [
             copied(obj)
-            for (name, space, _), obj in sorted(self.objects.items())
-            if name == kind.kind
-            and namespace in ("", space)
+            for obj in self.of(kind.kind)
+            if namespace in ("", obj["metadata"].get("namespace", ""))
             and labels.items() <= obj["metadata"].get("labels", {}).items()
         ]
 
@@ -200,7 +210,7 @@ class KubeTwin:
 
     def of(self, kind: str) -> list[Object]:
         """All objects of a kind, themselves."""
-        return [obj for (name, _, _), obj in sorted(self.objects.items()) if name == kind]
+        return [self.objects[key] for key in sorted([key for key in self.objects if key[0] == kind])]
 
     def stamp(self) -> str:
         """Now, as the API has it."""
@@ -215,12 +225,12 @@ class KubeTwin:
         if live is not None and "uid" not in metadata:
             raise ConflictError(f"{key} exists already")
         if obj["apiVersion"] == kube.CLUSTER.api_version:
-            obj, problems = admit(obj, live)
-            # What was stored before it would be refused stays as long as it is left alone.
-            if problems and (live is None or live["spec"] != obj["spec"]):
-                raise InvalidError("; ".join(problems))
+            obj = with_defaults(obj)
             metadata = obj["metadata"]
             changed = live is None or live["spec"] != obj["spec"]
+            # What was stored before it would be refused stays as long as it is left alone.
+            if changed and (problems := admit(obj, live)[1]):
+                raise InvalidError("; ".join(problems))
             metadata["generation"] = (live["metadata"]["generation"] if live else 0) + changed
         if live is None and metadata.get("namespace") in self.ending_namespaces:
             raise ForbiddenError(f"unable to create new content in namespace {metadata['namespace']}")
