@@ -4,16 +4,16 @@ Each suite is a pytest of its own, so that one suite's servers, ports and memory
 the cores that it keeps busy are free; what it prints comes when it ends, in one piece. A suite over its budget is
 reported; a run over its own fails with CI=true. A test file that no suite runs fails the run everywhere.
 
-Suites that mostly wait leave pauses on their core. A suite that says that it `fills` uses those, at a lower priority.
-
 A suite may say that it has deadlines on a real clock, which a busy machine can break: up to three of its tests that
 fail are run once more when all suites have ended, alone, and one that passes then is listed as flaky. No other suite
 gets a second run.
 
     python tools/run_tests.py [--part quick|test|rest|all] [--cores N] [SUITE ...] [-- PYTEST ARGUMENTS]
 
-`test` leaves out what is marked thorough, `rest` is nothing but that, and `all` is both. `quick` and `test`
-fork brokers and commands (tests/twins/forked.py); the other two start a new interpreter for each.
+`test` leaves out what is marked thorough, `rest` is nothing but that, and `all` is both.
+
+`quick` and `test` save time in two ways. Brokers and commands are forked (tests/twins/forked.py). And suites that mostly
+wait leave pauses on their core, which a suite that `fills` uses at a lower priority.
 """
 
 import argparse
@@ -39,6 +39,7 @@ MOST_RUN_AGAIN = 3
 PARTS = {"quick": "not slow and not clients and not thorough", "test": "not thorough", "rest": "thorough", "all": ""}
 """What each part selects by pytest's markers."""
 
+_SHORT_PARTS = ("quick", "test")
 _PROGRESS_S = 60.0
 _INTERRUPTED_S = 20.0
 _FILLING_NICENESS = 5
@@ -148,6 +149,7 @@ class Runner:
         self._extra = extra
         self._scratch = scratch
         self._start = time.monotonic()
+        self._filling: Suite | None = None
 
     async def run(self, suites: Sequence[Suite]) -> list[Result]:
         """All of them, then few failures of those with deadlines once more, one after the other."""
@@ -159,6 +161,7 @@ class Runner:
             for suite in tuple(waiting):
                 if (niceness := self._niceness(suite, running.values())) is not None:
                     waiting.remove(suite)
+                    self._filling = suite if niceness else self._filling
                     self._say(f"{suite.name} begins (budget {suite.minutes:g} min)")
                     running[asyncio.create_task(self._pytest(suite, is_shown=is_alone, niceness=niceness))] = suite
             done, _ = await asyncio.wait(running, timeout=_PROGRESS_S, return_when=asyncio.FIRST_COMPLETED)
@@ -169,11 +172,16 @@ class Runner:
         return [await self._judged(Result(suite=suite, first=reports[suite.name])) for suite in suites]
 
     def _niceness(self, suite: Suite, running: Collection[Suite]) -> int | None:
-        """With which the suite begins now; None if it must wait."""
-        if not running or sum(each.cores for each in running) + suite.cores <= self._cores:
+        """With which the suite begins now; None if it must wait. One suite at a time fills, and takes no other's place."""
+        if not running:
             return 0
-        computing = sum(each.cores for each in running if each.cores >= 1)
-        return _FILLING_NICENESS if suite.fills and computing + suite.cores <= self._cores else None
+        if sum(each.cores for each in (*running, suite) if each.cores >= 1) > self._cores:
+            return None
+        if sum(each.cores for each in (*running, suite) if each is not self._filling) <= self._cores:
+            return 0
+        if suite.fills and self._part in _SHORT_PARTS and self._filling not in running:
+            return _FILLING_NICENESS
+        return None
 
     def _rank(self, suite: Suite) -> tuple[bool, bool, float]:
         """Suites that wait go first, so that the others fill their pauses; then those that are longest in this part."""
@@ -197,7 +205,7 @@ class Runner:
         environment = {**os.environ, "TEST_PORTS": f"{suite.ports.start}-{suite.ports.stop}"}
         # COST: many container images set it, and each of hundreds of brokers and commands would compile all its source.
         environment.pop("PYTHONDONTWRITEBYTECODE", None)
-        if self._part in ("rest", "all"):
+        if self._part not in _SHORT_PARTS:
             environment.setdefault("TEST_FORK", "0")
         if is_shown:
             return _read(report, *await _run(command, environment, None))

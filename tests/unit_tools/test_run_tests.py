@@ -97,11 +97,25 @@ def test_a_suite_that_fills_shares_the_core_of_one_that_waits_at_a_lower_priorit
     (project / "tests" / "budget.toml").write_text(budget)
     test = f"import os\ndef test_a(): assert os.nice(0) == {min(19, os.nice(0) + 5)}\n"
     (project / "tests" / "right" / "test_right.py").write_text(test)
-    _, lines = run(project, "--cores", "1", "right", "wrong", "crashing")
+    _, lines = run(project, "--part", "test", "--cores", "1", "right", "wrong", "crashing")
     events = [line.split()[2:4] for line in lines if line.startswith("=== ")]
     assert events[:2] == [["wrong", "begins"], ["right", "begins"]]
     assert events[-2] == ["crashing", "begins"]
     assert [line.split()[4:] for line in lines if line.startswith("right ")] == [["1", "0", "0"]]
+
+
+def test_a_suite_that_fills_keeps_no_other_from_its_core(project: Path) -> None:
+    budget = BUDGET.replace('["tests/right"]', '["tests/right"]\nfills = true')
+    budget = budget.replace('["tests/crashing"]\nminutes = 1', '["tests/crashing"]\nminutes = 2')
+    (project / "tests" / "budget.toml").write_text(budget.replace("cores = 0.5", "cores = 0.6"))
+    # It ends only once the other has run, which has room when one of the two that wait has ended.
+    waits = "import os, time\ndef test_a():\n    while not os.path.exists('ran'): time.sleep(0.01)\n"
+    (project / "tests" / "right" / "test_right.py").write_text(waits)
+    (project / "tests" / "busy" / "test_busy.py").write_text(waits)
+    (project / "tests" / "crashing" / "test_crashing.py").write_text("def test_c(): open('ran', 'w').close()\n")
+    _, lines = run(project, "--part", "test", "--cores", "2")
+    events = [line.split()[2] for line in lines if line.startswith("=== ")]
+    assert events[:5] == ["busy", "wrong", "right", "wrong", "crashing"]
 
 
 def test_a_test_file_of_no_suite_fails_the_run(project: Path) -> None:
