@@ -21,9 +21,15 @@ def pytest_sessionstart() -> None:
     gc.set_threshold(20_000, 5, 5)
 
 
+def pytest_collection() -> None:
+    """Imports make much that stays, and little garbage."""
+    gc.disable()
+
+
 def pytest_collection_finish() -> None:
     """Modules and collected tests stay to the end, so no later collection needs to look at them."""
     gc.freeze()
+    gc.enable()
 
 
 @pytest.fixture(scope="session", autouse=True)

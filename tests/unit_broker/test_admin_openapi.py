@@ -11,6 +11,8 @@ from schemathesis.specs.openapi.checks import use_after_free
 from twins.admin_api import TOKEN, serving
 from twins.meta_world import MetaWorld
 
+pytest_plugins = ["schemathesis.pytest.plugin"]
+
 SCHEMA = schemathesis.openapi.from_dict(description())
 # A question may be wrong and too long at once: then its length is told.
 SCHEMA.config.checks.negative_data_rejection.expected_statuses = ["400", "401", "403", "404", "409", "413"]
