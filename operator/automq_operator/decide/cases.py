@@ -27,7 +27,7 @@ class Case:
     stale: tuple[Adopter, ...]
 
     @property
-    def is_rescuing(self) -> bool:
+    def is_being_taken_over(self) -> bool:
         """Whether an adopter is to speak for it."""
         return self.broker is not None and self.broker.status is Status.RESCUING
 

@@ -58,7 +58,7 @@ def _urgency(case: Case) -> tuple[float, int]:
 
 
 def _why_stale(case: Case) -> str:
-    if case.is_rescuing:
+    if case.is_being_taken_over:
         return "another takeover was granted since"
     status = case.broker.status if case.broker else "unknown"
     return f"its work is over: the broker is {status}"
@@ -72,11 +72,11 @@ def _is_unknown(case: Case) -> bool:
 
 
 def _is_closed(case: Case) -> bool:
-    return case.is_rescuing and not case.has_open_partitions
+    return case.is_being_taken_over and not case.has_open_partitions
 
 
 def _has_adopter(case: Case) -> bool:
-    return case.is_rescuing and case.adopter is not None
+    return case.is_being_taken_over and case.adopter is not None
 
 
 def _has_successor(case: Case) -> bool:
@@ -85,7 +85,7 @@ def _has_successor(case: Case) -> bool:
 
 
 def _is_granted(case: Case) -> bool:
-    return case.is_rescuing and not case.is_running
+    return case.is_being_taken_over and not case.is_running
 
 
 def _is_dead_with_partitions(case: Case) -> bool:

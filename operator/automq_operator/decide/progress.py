@@ -40,7 +40,7 @@ def progress_of(case: Case, stage: Stage | None, outcome: Outcome, now: float) -
         before,
         entered=entered(recovery, stage, now),
         reason=outcome.reason or before.reason,
-        granted_epoch=case.broker.broker_epoch if case.is_rescuing and case.broker else before.granted_epoch,
+        granted_epoch=case.broker.broker_epoch if case.is_being_taken_over and case.broker else before.granted_epoch,
         attempts=max(before.attempts, case.adopter.attempt if case.adopter else 0),
         free_since=(before.free_since or now) if is_without_machine(case) else None,
     )

@@ -52,7 +52,7 @@ def round_of(cases: list[Case], now: float, policy: FailoverPolicy) -> Round:
 
 def _drains(case: Case, now: float, policy: FailoverPolicy) -> bool:
     """Whether this log is being drained, or gets its adopter in this very round."""
-    if not case.is_rescuing or not case.has_open_partitions:
+    if not case.is_being_taken_over or not case.has_open_partitions:
         return False
     if case.adopter is not None:
         return is_at_work(case.adopter, now, policy.adopter_pending_max_s)
