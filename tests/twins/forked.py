@@ -105,9 +105,9 @@ class _Server:
         self._requests, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", _PROGRAM, *modules],
-                stdin=theirs,
-                stdout=theirs,  # Python notes at its start whether it can seek there, and in a pipe it cannot
+                [sys.executable, "-P", str(_PROGRAM), *modules],
+                stdin=theirs.fileno(),
+                stdout=theirs.fileno(),  # Python notes at its start whether it can seek there, and in a pipe it cannot
                 env=environment,
                 start_new_session=True,
             )
