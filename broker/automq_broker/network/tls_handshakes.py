@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 _READ_BYTES = 16 * 1024
 _NICE = 10
-"""A tenth of a CPU that the loop wants all of: some 150 handshakes a second. At idle priority they would starve, and hold up the
-loop whenever the thread is put aside with the interpreter lock."""
+"""A tenth of a CPU that the loop wants all of: some 150 handshakes a second. At idle priority they would starve, and hold
+up the loop whenever the thread is put aside with the interpreter lock."""
 
 
 class TlsSession(NamedTuple):
