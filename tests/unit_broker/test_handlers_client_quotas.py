@@ -87,6 +87,20 @@ def test_quotas_are_set_found_and_removed_and_hold_at_once() -> None:
     run_virtual(work())
 
 
+def test_the_quota_of_an_address_is_found_by_the_text_that_set_it() -> None:
+    """kafka-configs looks a quota up before it deletes it."""
+
+    async def work() -> None:
+        async with World().life() as life:
+            await life.start()
+            context, written = context_of(life), "0:0:0:0:0:0:0:1"
+            assert await changed(context, entry((("ip", written),), connection_creation_rate=5.0)) == [0]
+            assert list(shown(context, ("ip", NAMED, written)).values()) == [{Quota.CONNECTION: 5.0}]
+            assert shown(context, ("ip", NAMED, "no address")) == {}
+
+    run_virtual(work())
+
+
 def test_partitions_are_made_and_deleted_within_the_quota(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "automq.audit")
 

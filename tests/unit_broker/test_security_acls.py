@@ -82,6 +82,18 @@ def test_a_rule_that_cannot_be_read_closes_the_door_for_all_but_super_users(text
     assert strange.allows("User:root", HOST, Operation.READ, topic)
 
 
+@pytest.mark.parametrize(
+    ("written", "peer"), [("0:0:0:0:0:0:0:1", "::1"), ("2001:db8:0:0:0:0:0:a", "2001:db8::a"), ("::1", "::1")]
+)
+def test_a_rule_holds_for_an_ipv6_host_that_is_written_as_kafka_needs_it(written: str, peer: str) -> None:
+    topic = Resource(Kind.TOPIC, "t")
+    allowed = authorizer(Acl(2, "t", 3, ANN, written, 3, 3))
+    denied = authorizer(Acl(2, "t", 3, ANN, "*", 3, 3), Acl(2, "t", 3, ANN, written, 3, 2))
+    for host, is_meant in ((peer, True), ("::2", False)):
+        assert allowed.allows(ANN, host, Operation.READ, topic) is is_meant
+        assert denied.allows(ANN, host, Operation.READ, topic) is not is_meant
+
+
 def test_a_decision_is_not_made_twice() -> None:
     ours = authorizer(*(Acl(2, f"{number:05}", 4, ANN, "*", 3, 3) for number in range(2_000)))
     asked = (ANN, HOST, Operation.READ, Resource(Kind.TOPIC, "00007-x"))

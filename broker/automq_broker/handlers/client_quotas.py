@@ -11,6 +11,7 @@ from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.security.addresses import peer_address
 from automq_broker.security.quotas import IP, KINDS, STORED_AS, Entity, Limits, Wish, texts_of
 from automq_broker.wire.apis.k48_describe_client_quotas import (
     ComponentData,
@@ -59,9 +60,15 @@ def _fits(entity: Entity, request: DescribeClientQuotasRequest) -> bool:
     if request.strict and len(names) != len(request.components):
         return False
     return all(
-        each.entity_type in names and (each.match_type == _ANY_NAME or names[each.entity_type] == each.match)
+        each.entity_type in names and (each.match_type == _ANY_NAME or names[each.entity_type] == _stored_name(each))
         for each in request.components
     )
+
+
+def _stored_name(component: ComponentData) -> str | None:
+    if component.entity_type == IP and component.match:
+        return peer_address(component.match) or component.match
+    return component.match
 
 
 async def alter(request: AlterClientQuotasRequest, context: RequestContext) -> AlterClientQuotasResponse:

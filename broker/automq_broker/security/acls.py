@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from automq_broker.security.addresses import peer_address
+
 STORED_AS: Final = "acls"
 """The name of that broker."""
 
@@ -127,7 +129,7 @@ class Rules:
         self._literal: dict[tuple[int, str], list[Acl]] = defaultdict(list)
         self._prefixed: dict[tuple[int, str], list[Acl]] = defaultdict(list)
         self._lengths: dict[int, set[int]] = defaultdict(set)
-        for acl in acls:
+        for acl in map(_with_peer_address, acls):
             if acl.pattern == Pattern.LITERAL:
                 self._literal[acl.kind, acl.name].append(acl)
             else:
@@ -215,6 +217,11 @@ class AclAuthorizer:
             return False
         enough = _IMPLIED_BY.get(operation, {ALL, operation})
         return any(acl.permission == Permission.ALLOW and acl.operation in enough for acl in own)
+
+
+def _with_peer_address(acl: Acl) -> Acl:
+    """A rule that comes from Kafka names an IPv6 host in full: compared as text, it would allow and deny nothing."""
+    return acl._replace(host=peer_address(acl.host) or acl.host) if ":" in acl.host else acl
 
 
 def _is_for(acl: Acl, principal: str, host: str) -> bool:

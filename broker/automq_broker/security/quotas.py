@@ -5,7 +5,6 @@ Each value is a text of its own among the configs of a broker that cannot be, si
 changes one leaves the others alone.
 """
 
-import ipaddress
 import json
 import math
 from collections import defaultdict
@@ -14,6 +13,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.security.addresses import peer_address
 from automq_broker.wire.codes import ErrorCode
 
 STORED_AS: Final = "quotas"
@@ -140,12 +140,10 @@ def _checked_entity(pairs: Sequence[tuple[str, str | None]]) -> Entity:
 
 def _address(text: str) -> str:
     """An address as connections have it. Unlike Kafka no names of hosts: what they stand for may change."""
-    try:
-        found = ipaddress.ip_address(text)
-    except ValueError:
-        raise _refused(f"{text} is not a valid IP") from None
-    mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None
-    return str(mapped or found)
+    found = peer_address(text)
+    if found is None:
+        raise _refused(f"{text} is not a valid IP")
+    return found
 
 
 def _check_value(entity: Entity, key: str, value: float) -> None:
