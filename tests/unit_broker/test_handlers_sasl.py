@@ -39,6 +39,7 @@ OFFERS = {
     "SCRAM": Offer(mechanisms=("SCRAM-SHA-256", "SCRAM-SHA-512")),
     "BOTH": Offer(mechanisms=("SCRAM-SHA-256", "PLAIN")),
     "SHORT": Offer(mechanisms=("PLAIN",), plain_users={"bob": digest("b"), "eve": digest("e")}, session_s=60.0),
+    "BRIEF": Offer(mechanisms=("PLAIN",), plain_users={"bob": digest("b")}, session_s=0.5),
     "FILE": Offer(mechanisms=("PLAIN",), plain_users={"bob": digest("builder")}),
 }
 
@@ -189,6 +190,19 @@ def test_a_session_ends_unless_the_client_logs_in_anew_as_the_same_user() -> Non
             await faithful.answer(12, 0)
             assert await lazy.is_closed()
             assert f.meters.closed == ["login failed", "login expired"]
+
+    asyncio.run(scenario())
+
+
+def test_a_session_of_less_than_a_second_can_be_renewed_before_it_ends() -> None:
+    """As that of a token that is about to expire. Java's client renews after 85 % of it, and gives up if refused."""
+
+    async def scenario() -> None:
+        async with broker("BRIEF") as f:
+            client = await f.client()
+            await plain(client, "bob", "b")
+            f.clock.pushed += 0.425
+            assert (await plain(client, "bob", "b")).session_lifetime_ms == 500
 
     asyncio.run(scenario())
 

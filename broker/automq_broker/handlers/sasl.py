@@ -22,7 +22,7 @@ from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateReques
 from automq_broker.wire.codes import ErrorCode
 
 _RENEWAL_S = 1.0
-"""A client may log in anew as often as this, if its login ends at all."""
+"""A client may log in anew as often as this, if its login ends at all; a shorter session may be renewed in its second half."""
 _LEAST_S = 0.001
 """0 would be for ever."""
 
@@ -83,7 +83,7 @@ async def _answer(token: bytes, login: Login, context: RequestContext) -> SaslAu
     session_s = _session_s(login, context)
     if session_s:
         now = context.services.clock.monotonic()
-        peer.expires_at, peer.renews_from = now + session_s, now + _RENEWAL_S
+        peer.expires_at, peer.renews_from = now + session_s, now + min(_RENEWAL_S, session_s / 2)
     else:
         peer.expires_at = float("inf")
     lifetime_ms = round(session_s * 1000) if context.api_version else 0
