@@ -84,7 +84,7 @@ TABLE: Final[tuple[Row, ...]] = (
     (16, 5, {}, ((O.DESCRIBE, C), (O.DESCRIBE, G)), HIDDEN),
     (19, 7, {"topics": [("CreatableTopic", {"name": SECRET, "num_partitions": 1, "replication_factor": 1})]},
      ((O.CREATE, C), (O.CREATE, T)), T),
-    (20, 6, {"topics": [("DeleteTopicState", {"name": SECRET})], "timeout_ms": 5000}, ((O.DESCRIBE, T),), T),
+    (20, 6, {"topics": [("DeleteTopicState", {"name": SECRET})], "timeout_ms": 5000}, ((O.DELETE, C), (O.DESCRIBE, T)), T),
     (20, 6, {"topics": [("DeleteTopicState", {"name": SECRET})], "timeout_ms": 5000}, ((O.DELETE, C), (O.DELETE, T)), T),
     (21, 2, {"topics": [("DeleteRecordsTopic", {"name": SECRET, "partitions": [("DeleteRecordsPartition", {})]})]},
      ((O.DELETE, T),), T),
@@ -244,6 +244,21 @@ def test_every_api_asks_for_its_right_and_refuses_as_kafka_does() -> None:
                     assert set(codes(answer)) <= {0, REFUSED[row[4]]}, place
                     assert REFUSED[row[4]] in codes(answer), place
             assert life.control.state.topic(SECRET) is not None
+
+    run_virtual(work())
+
+
+def test_who_may_delete_on_the_cluster_needs_no_right_on_the_topic() -> None:
+    async def work() -> None:
+        async with World().life() as life:
+            await life.start()
+            await life.control.submit(CreateTopic(name="t", topic_id=UUID(int=6), partitions=1))
+            await life.control.submit(CreateTopic(name="u", topic_id=UUID(int=7), partitions=1))
+            topics = [("DeleteTopicState", each) for each in ({"name": "t"}, _ID, {"name": "missing"})]
+            lacking = ((O.DESCRIBE, T), (O.DELETE, T))
+            answer, _ = await answered(life, (20, 6, {"topics": topics, "timeout_ms": 5000}, lacking, None))
+            assert list(codes(answer)) == [0, 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+            assert not list(life.control.state.topics())
 
     run_virtual(work())
 

@@ -55,8 +55,7 @@ async def _delete(
             raise ClientFault(ErrorCode.INVALID_REQUEST, "Duplicate topic.")
         topic = _find(name, topic_id, context)
         row.name, row.topic_id = topic.name, topic.topic_id
-        if not context.would_allow(Operation.DELETE, THE_CLUSTER):
-            check_topic(Operation.DELETE, topic.name, context)
+        _check(Operation.DELETE, topic.name, context)
         if not context.services.settings.delete_topic_enable:
             raise ClientFault(ErrorCode.TOPIC_DELETION_DISABLED)
         if topic.name == TRANSACTIONS_TOPIC and has_had_transactions(context.services.metadata.state):
@@ -82,7 +81,7 @@ def _find(name: str | None, topic_id: UUID, context: RequestContext) -> TopicRow
     if name is not None and topic_id != ZERO_UUID:
         raise ClientFault(ErrorCode.INVALID_REQUEST, "You may not specify both topic name and topic id.")
     if name is not None:
-        check_topic(Operation.DESCRIBE, name, context)
+        _check(Operation.DESCRIBE, name, context)
         topic = state.topic(name)
         code, asked = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"name {name!r}"
     else:
@@ -90,8 +89,14 @@ def _find(name: str | None, topic_id: UUID, context: RequestContext) -> TopicRow
         code, asked = ErrorCode.UNKNOWN_TOPIC_ID, f"id {topic_id}"
     if topic is None:
         raise ClientFault(code, f"there is no topic with the {asked}")
-    check_topic(Operation.DESCRIBE, topic.name, context)
+    _check(Operation.DESCRIBE, topic.name, context)
     return topic
+
+
+def _check(operation: Operation, name: str, context: RequestContext) -> None:
+    """DELETE on the cluster stands for every right that a deletion needs on the topic. Raises ClientFault."""
+    if not context.would_allow(Operation.DELETE, THE_CLUSTER):
+        check_topic(operation, name, context)
 
 
 __all__ = ["handle"]

@@ -118,6 +118,7 @@ WITH_SOME_RIGHTS: list[Request] = [
     (39, 2, {"hmac": b"unknown"}),
     (40, 2, {"hmac": b"unknown"}),
 ]
+ON_CLUSTER = {"resource_type": Kind.CLUSTER, "resource_pattern_type": Pattern.LITERAL}
 OVER_QUOTA = [
     _create("within", 3),
     _create("over"),
@@ -167,12 +168,12 @@ async def _connected(server: Secured, user: str | None = None) -> AsyncIterator[
         client.writer.transport.abort()
 
 
-async def _set_up(server: Secured) -> dict[str, Any]:
+async def _change(server: Secured, requests: list[Request], step: str) -> dict[str, Any]:
     admin = Client(*await asyncio.open_connection("127.0.0.1", server.server.port))
-    found = {f"admin {each}": await _outcome(admin, each) for each in SET_UP}
+    found = {f"admin {each}": await _outcome(admin, each) for each in requests}
     # Kafka's broker applies changes later, in order: once it shows a later topic, all before are in force.
     async with asyncio.timeout(PATIENCE_S):
-        for name in ("later", "last"):
+        for name in (f"later-{step}", f"last-{step}"):
             await _ask(admin, _create(name))
             while any(codes(await _ask(admin, _metadata(name)))):
                 await asyncio.sleep(0.05)
@@ -181,12 +182,15 @@ async def _set_up(server: Secured) -> dict[str, Any]:
 
 
 async def _outcomes(server: Secured) -> dict[str, Any]:
-    found = await _set_up(server)
+    found = await _change(server, SET_UP, "set-up")
     for requests in BEFORE_LOGIN:
         async with _connected(server) as client:
             found[str(requests)] = [await _outcome(client, each) for each in requests]
     async with _connected(server, "bob") as client:
         found |= {f"bob {each}": await _outcome(client, each) for each in WITH_SOME_RIGHTS}
+    await _change(server, [_rule("kafka-cluster", Operation.DELETE, **ON_CLUSTER)], "cluster")
+    async with _connected(server, "bob") as client:
+        found |= {f"bob deletes {each}": await _outcome(client, _delete(each)) for each in ("elsewhere", "missing")}
     for each in OVER_QUOTA:
         async with _connected(server, "ann") as client:  # a throttled connection is muted
             found[f"ann {each}"] = await _outcome(client, each)
