@@ -197,6 +197,18 @@ def codes(value: Any) -> Iterator[int]:
             yield from codes(found)
 
 
+def refusals_without_words(value: Any) -> Iterator[str]:
+    """Parts of an answer with an error and an empty message. Clients show their own words for null only."""
+    if isinstance(value, list):
+        for item in value:
+            yield from refusals_without_words(item)
+    elif isinstance(value, Message):
+        if getattr(value, "error_code", 0) and getattr(value, "error_message", None) == "":
+            yield type(value).__name__
+        for entry in type(value).SCHEMA.fields:
+            yield from refusals_without_words(getattr(value, entry[0]))
+
+
 async def answered(life: Life, row: Row) -> tuple[Any, Strict]:
     """The answer of the API's handler to somebody who lacks the rights of the row."""
     key, version, fields, rights, _ = row
@@ -232,8 +244,10 @@ def test_every_api_asks_for_its_right_and_refuses_as_kafka_does() -> None:
             )
             while len(life.running.engine.open_partitions.by_stream) < 5:
                 await asyncio.sleep(0.01)
+            wordless: list[str] = []
             for row in TABLE:
                 answer, strict = await answered(life, row)
+                wordless += refusals_without_words(answer)
                 place = f"{APIS[row[0]].name} without {row[3]}: {answer!r}"
                 assert set(strict.asked) == set(row[3]), place
                 assert row[0] not in DATA or len(strict.asked) == 1, f"{place}: once for all partitions of a topic"
@@ -244,6 +258,7 @@ def test_every_api_asks_for_its_right_and_refuses_as_kafka_does() -> None:
                     assert set(codes(answer)) <= {0, REFUSED[row[4]]}, place
                     assert REFUSED[row[4]] in codes(answer), place
             assert life.control.state.topic(SECRET) is not None
+            assert not wordless, ", ".join(wordless)
 
     run_virtual(work())
 

@@ -38,7 +38,9 @@ _MATCHES = {0: ("MATCH_TYPE_EXACT", True), 1: ("MATCH_TYPE_DEFAULT", False), _AN
 def describe(request: DescribeClientQuotasRequest, context: RequestContext) -> DescribeClientQuotasResponse:
     """The quotas that fit the filter."""
     if not context.allows(Operation.DESCRIBE_CONFIGS, THE_CLUSTER):
-        return DescribeClientQuotasResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, entries=None)
+        return DescribeClientQuotasResponse(
+            error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None, entries=None
+        )
     try:
         _check(request.components)
     except ClientFault as fault:

@@ -105,7 +105,7 @@ def check_rights(operation: Operation, resource_type: int, name: str, context: R
     elif resource_type == ResourceType.GROUP:
         resource, refusal = group_named(name), ErrorCode.GROUP_AUTHORIZATION_FAILED
     if not context.allows(operation, resource):
-        raise ClientFault(refusal)
+        raise ClientFault(refusal, f"{operation.name} on the {resource.kind.name.lower()} is not allowed")
 
 
 def check_broker_name(name: str, context: RequestContext) -> None:

@@ -34,7 +34,7 @@ async def handle(request: DescribeProducersRequest, context: RequestContext) -> 
                 check_topic(Operation.READ, topic.name, context)
                 check_name(topic.name)
             except ClientFault as fault:
-                row.error_code, row.error_message = fault.code, fault.message
+                row.error_code, row.error_message = fault.code, fault.message or None
                 continue
             if context.services.metadata.state.topic(topic.name) is None:
                 row.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -31,7 +31,7 @@ _UNKNOWN = -1
 async def handle(request: DescribeQuorumRequest, context: RequestContext) -> DescribeQuorumResponse:
     """Leadership and who follows it."""
     if not context.allows(Operation.DESCRIBE, THE_CLUSTER):
-        return DescribeQuorumResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return DescribeQuorumResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None)
     asked = [(topic.topic_name, [row.partition_index for row in topic.partitions]) for topic in request.topics]
     if asked != [(_TOPIC, [_PARTITION])]:
         return DescribeQuorumResponse(topics=[_unknown(name, rows) for name, rows in asked])

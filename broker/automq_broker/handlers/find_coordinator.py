@@ -111,7 +111,7 @@ async def create_coordinators_topic(name: str, context: "RequestContext") -> Top
 
 def _coordinator(key: str, kept: _Kept, topic: TopicRow | None, context: "RequestContext") -> Coordinator:
     if not context.allows(Operation.DESCRIBE, kept.resource(key)):
-        return _none(key, kept.refusal)
+        return _none(key, kept.refusal, None)
     leader = None
     if topic is not None:
         index = kept.partition_of(key, context.services)
@@ -121,7 +121,7 @@ def _coordinator(key: str, kept: _Kept, topic: TopicRow | None, context: "Reques
     return Coordinator(key=key, node_id=leader.node_id, host=leader.host, port=leader.port)
 
 
-def _none(key: str, error: ErrorCode, message: str = "") -> Coordinator:
+def _none(key: str, error: ErrorCode, message: str | None = "") -> Coordinator:
     return Coordinator(key=key, node_id=-1, host="", port=-1, error_code=error, error_message=message)
 
 

@@ -40,7 +40,9 @@ async def alter(
 ) -> AlterPartitionReassignmentsResponse:
     """Answered when the new owners are committed; the moves themselves take their time and are listed meanwhile."""
     if not context.allows(Operation.ALTER, THE_CLUSTER):
-        return AlterPartitionReassignmentsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return AlterPartitionReassignmentsResponse(
+            error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None
+        )
     if not request.topics:
         return AlterPartitionReassignmentsResponse()
     response = AlterPartitionReassignmentsResponse(
@@ -145,7 +147,7 @@ def list_ongoing(
 ) -> ListPartitionReassignmentsResponse:
     """Moves whose partition is not closed yet: of all topics (null), or of the partitions asked for."""
     if not context.allows(Operation.DESCRIBE, THE_CLUSTER):
-        return ListPartitionReassignmentsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return ListPartitionReassignmentsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None)
     state = context.services.metadata.state
     if request.topics is None:
         wanted = [(topic, topic.partitions) for topic in sorted(state.topics(), key=lambda topic: topic.name)]

@@ -18,7 +18,7 @@ from automq_broker.wire.codes import ErrorCode
 async def handle(request: UnregisterBrokerRequest, context: RequestContext) -> UnregisterBrokerResponse:
     """Have the controller forget the broker; answered once that is durable."""
     if not context.allows(Operation.ALTER, THE_CLUSTER):
-        return UnregisterBrokerResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return UnregisterBrokerResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None)
     try:
         await context.services.submit(ForgetNode(node_id=NodeId(request.broker_id)))
     except ClientFault as fault:

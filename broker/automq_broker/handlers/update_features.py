@@ -23,7 +23,7 @@ from automq_broker.wire.codes import ErrorCode
 async def handle(request: UpdateFeaturesRequest, context: RequestContext) -> UpdateFeaturesResponse:
     """Finalize other levels; answered once that is durable."""
     if not context.allows(Operation.ALTER, THE_CLUSTER):
-        return UpdateFeaturesResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+        return UpdateFeaturesResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None)
     updates = [_update(row, context.api_version) for row in request.feature_updates]
     services = context.services
     try:
