@@ -68,9 +68,8 @@ def _fits(entity: Entity, request: DescribeClientQuotasRequest) -> bool:
 
 
 def _stored_name(component: ComponentData) -> str | None:
-    if component.entity_type == IP and component.match:
-        return peer_address(component.match) or component.match
-    return component.match
+    name: str | None = component.match
+    return (peer_address(name) or name) if name and component.entity_type == IP else name
 
 
 async def alter(request: AlterClientQuotasRequest, context: RequestContext) -> AlterClientQuotasResponse:
