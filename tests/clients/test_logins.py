@@ -52,6 +52,8 @@ def closed(tmp_path_factory: pytest.TempPathFactory, issuer: Issuer) -> Iterator
     token_file.write_text(ADMIN_TOKEN)
     settings = {
         "automq.admin.token.file": str(token_file),
+        "automq.log.level": "debug",
+        "automq.slow.request.ms": "1",
         "sasl.enabled.mechanisms": ",".join((*BY_PASSWORD, "OAUTHBEARER")),
         "sasl.oauthbearer.jwks.endpoint.url": issuer.url,
         "sasl.oauthbearer.expected.issuer": "https://issuer",
@@ -142,11 +144,25 @@ def test_certificates_that_are_foreign_expired_or_without_a_mapping_rule_get_no_
     assert [asyncio.run(is_answered(each)) for each in shown] == [True, False, False, False]
 
 
-def test_status_names_clients_and_topics_only_with_the_admin_token(closed: Secured) -> None:
-    public = closed.server.status()
+def whole_status(closed: Secured) -> str:
     with closing(http.client.HTTPConnection("127.0.0.1", closed.server.admin_port, timeout=30)) as page:
         page.request("GET", "/status", headers={"Authorization": f"Bearer {ADMIN_TOKEN}"})
-        whole = json.load(page.getresponse())
+        return page.getresponse().read().decode()
+
+
+def test_no_password_or_token_shows_in_errors_log_metrics_or_status(closed: Secured, attempts: Attempts) -> None:
+    mistyped = [Attempt(f"localhost:{closed.sasl_port}", each, PASSWORD, "ann") for each in BY_PASSWORD]
+    errors = [by_librdkafka(each, str(closed.authority.file), TOPIC) for each in (*attempts, *mistyped)]
+    log = closed.server.process.log()
+    assert "login failed" in log
+    told = "\n".join((*errors, log, closed.server.metrics(), whole_status(closed)))
+    signatures = [Path(each.secret).read_text().split(".")[2] for each in attempts if each.mechanism == "OAUTHBEARER"]
+    for secret in (PASSWORD, ADMIN_TOKEN, closed.server.settings["delegation.token.secret.key"], *signatures):
+        assert secret not in told
+
+
+def test_status_names_clients_and_topics_only_with_the_admin_token(closed: Secured) -> None:
+    public, whole = closed.server.status(), json.loads(whole_status(closed))
     assert whole.keys() - public.keys() == {"balancer", "decisions", "connections"}
     assert public["state"] == "serving"
 
@@ -226,3 +242,16 @@ def test_a_delegation_token_logs_in_as_its_owner_until_it_is_removed(closed: Sec
         "ann renews again: DelegationTokenNotFoundException",
         "the token logs in again: SaslAuthenticationException",
     ]
+
+
+@pytest.mark.thorough
+def test_kafkas_tool_makes_shows_and_removes_a_delegation_token(closed: Secured, tmp_path: Path) -> None:
+    secret, file = client_properties(closed, "SASL_SSL"), tmp_path / "client.properties"
+    file.write_text(secret[file.name])
+    place = ("--bootstrap-server", secret["bootstrap.servers"], "--command-config", str(file))
+    tool = java("org.apache.kafka.tools.DelegationTokenCommand", *place)
+    token_id, hmac, owner, *_ = run([*tool, "--create", "--max-life-time-period", "-1"]).splitlines()[-1].split()
+    assert owner == "User:ann"
+    assert token_id in run([*tool, "--describe", "--owner-principal", owner])
+    assert "Completed expire" in run([*tool, "--expire", "--expiry-time-period", "-1", "--hmac", hmac])
+    assert hmac not in closed.server.process.log()

@@ -120,6 +120,24 @@ def test_a_password_that_leaked_ends_at_once(kafka: Users) -> None:
     assert (kafka.logs_in("app", "leaked"), kafka.logs_in("app", "fresh")) == (False, True)
 
 
+def test_passwords_stand_in_secrets_and_nowhere_else(kafka: Users, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG")
+    kafka.apply("made")
+    for own in ("open sesame", "open barley"):
+        kafka.put("mine", password=own)
+        kafka.apply("own", authentication={"passwordSecret": {"name": "mine"}})
+        kafka.world.api.now += 300
+        kafka.reconcile()
+        assert kafka.logs_in("own", own)
+    assert kafka.notes()
+    shown = [each for each in kafka.world.api.objects.values() if each["kind"] != "Secret"]
+    stored = dict(kafka.meta.state.configs(ResourceType.BROKER, credentials.STORED_AS))
+    told = str([shown, stored, [vars(each) for each in caplog.records]])
+    for password in ("open sesame", "open barley", kafka.secret("made")["password"]):
+        assert password not in told
+        assert base64.b64encode(password.encode()).decode() not in told
+
+
 def test_rights_end_also_while_the_password_is_missing(kafka: Users) -> None:
     kafka.put("mine", password="open sesame")
     kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}}, allow=READS)
