@@ -96,6 +96,18 @@ def test_the_log_is_read_once(count, rounds, value_bytes, is_one_by_one, batches
     run_virtual(scenario())
 
 
+def test_a_backlog_that_has_hardly_left_the_cache_stays_one_range_for_each_partition():
+    async def scenario():
+        async with large_world().life(config=CONFIG) as life:
+            streams = await partitions(life, 200)
+            await fill(life, streams, rounds=5, value_bytes=1000)
+            assert life.running.engine.cache.statistics().evicted_blocks
+            await life.running.engine.uploader.upload_all()
+            assert {len(life.control.state.stream(each.stream_id).ranges) for each in streams} == {1}
+
+    run_virtual(scenario())
+
+
 def test_the_next_stretch_is_read_while_the_last_is_on_its_way():
     async def scenario():
         async with large_world().life(config=CONFIG) as life:

@@ -27,6 +27,8 @@ class BatchRun:
         return len(self.base)
 
     def __getitem__(self, part: slice) -> "BatchRun":
+        if part == slice(0, len(self)):  # COST: of thousands of small streams each is one part and one block
+            return self
         return BatchRun(
             self.base[part], self.delta[part], self.lsn[part], self.size[part], self.timestamp[part], self.count[part]
         )

@@ -192,6 +192,10 @@ class TailCache:
         """The blocks from `first_lsn` to the end of the batch at `last_lsn`, as far as they are held."""
         return self._blocks.pinned(first_lsn, last_lsn, last_size)
 
+    def uncommitted_bytes_from(self, size_bytes: int) -> int:
+        """As `uncommitted_bytes`, of the streams that have at least so many."""
+        return sum(size for stream in self._streams.values() if (size := stream.uncommitted_bytes) >= size_bytes)
+
     def uncommitted_streams(self) -> list[Backlog]:
         """The streams that have batches which are not in the bucket yet, the one with the oldest batch first."""
         found = []

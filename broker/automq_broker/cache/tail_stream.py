@@ -66,7 +66,8 @@ class TailStream:
 
     def run(self, start: int, end: int) -> BatchRun:
         """The batches with indexes start .. end-1."""
-        return BatchRun(self.base, self.delta, self.lsn, self.size, self.timestamp, self.count)[start:end]
+        columns = self.base, self.delta, self.lsn, self.size, self.timestamp, self.count
+        return BatchRun(*(column[start:end] for column in columns))
 
     def size_between(self, start: int, end: int) -> int:
         """Bytes of the batches with indexes start .. end-1."""

@@ -2,7 +2,7 @@
 
 A wave is a stretch of the log with the batches of all streams in it. It is cut in two cases:
 - Records come fast (`upload_pace`). They leave while they are in memory, and the ring lets go of one wave after the other.
-- More than a wave waits, and the oldest batches have left the tail cache. Taken stream by stream, each object would read
+- More than a wave waits, and much of it has left the tail cache. Taken stream by stream, each object would read
   the whole log again for the batches that lie between those of the others.
 """
 
@@ -49,6 +49,7 @@ class UploadCutter:
 
     def __init__(self, cache: TailCache, config: EngineConfig) -> None:
         self._cache = cache
+        self._config = config
         self._wave_bytes = config.upload_wave_bytes
 
     def whole(self, waiting: Sequence[Waiting], batches_max: int) -> Cut:
@@ -62,10 +63,19 @@ class UploadCutter:
         start_lsn = min(each.first_lsn for each in waiting)
         if is_fast:
             return self._stretch(waiting, self._wave_bytes, batches_max)
-        if start_lsn >= self._cache.held_from or size_bytes <= self._wave_bytes:
-            return self.whole(waiting, batches_max)
+        whole = self.whole(waiting, batches_max)
+        evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
+        if evicted_bytes <= 0 or size_bytes <= self._wave_bytes or self._reads_little_again(whole, evicted_bytes):
+            return whole
         cut = self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)
         return cut._replace(is_catching_up=cut.is_short)
+
+    def _reads_little_again(self, whole: Cut, evicted_bytes: int) -> bool:
+        """Whether its objects read less of the log a second time than they hold. COST: each wave is a range for every stream."""
+        sizes = [run.size_bytes for run in whole.runs.values()]
+        further = sum(size >= self._config.split_size_bytes for size in sizes)
+        further += sum(sizes) // self._config.object_size_bytes_max
+        return not whole.is_full and evicted_bytes * further <= sum(sizes)
 
     def _from_ring(self, waiting: Sequence[Waiting], log_bytes: int, size_bytes: int, batches_max: int) -> Cut:
         """A stretch with at most a wave of batches in it. It is longer where small writes left the log's blocks half empty."""

@@ -54,8 +54,7 @@ class UploadPace:
         wave_bytes = self._config.upload_wave_bytes
         if bytes_per_s * _FAST_S < wave_bytes or bytes_per_s * _VERY_FAST_S >= wave_bytes:
             return bytes_per_s * _FAST_S >= wave_bytes
-        sizes = [backlog.size_bytes for backlog in self._cache.uncommitted_streams()]
-        return 2 * sum(size for size in sizes if size >= self._config.split_size_bytes) >= sum(sizes)
+        return 2 * self._cache.uncommitted_bytes_from(self._config.split_size_bytes) >= self._cache.uncommitted_bytes
 
 
 __all__ = ["UploadPace"]
