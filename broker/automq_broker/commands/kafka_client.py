@@ -17,8 +17,12 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 15.0
 DEFAULT_BOOTSTRAP = "localhost:9092"
-_JAAS = re.compile(r"""(username|password)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
+_FIRST_LOOK_S = 2.0
+"""The client library repeats a refused login or handshake until its timeout. So long it may, before that is told."""
+_JAAS = re.compile(r"""(username|password|tokenauth)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
 _QUIET = 0
+_AROUND_THE_CAUSE = re.compile(r"^\S+/(?:bootstrap|-?\d+): | \(after \d+ms in state .*\)$")
+"""What librdkafka adds to the error of a connection: its name for the broker, and its own state."""
 _FOR_JAVA_ONLY = ("key.deserializer", "value.deserializer", "key.serializer", "value.serializer", "sasl.jaas.config")
 _INLINE_PEM = {
     "ssl.truststore.certificates": "ssl.ca.pem",
@@ -41,14 +45,49 @@ class Cluster:
         return {"bootstrap.servers": self.bootstrap, "log_level": _QUIET, **own, **self.properties}
 
     def admin(self) -> "AdminClient":
-        """An admin client that has seen a broker. Raises Refused when none answers."""
-        library()
+        """An admin client that has seen a broker. Raises Refused when none answers, or lets it in."""
+        kafka = library()
         from confluent_kafka.admin import AdminClient  # noqa: PLC0415 - an optional extra
 
+        causes: dict[int, str] = {}
+
+        def note(error: Any) -> None:
+            causes[error.code()] = _AROUND_THE_CAUSE.sub("", error.str())
+
         with answers(self):
-            client = AdminClient(self.config())
-            client.list_topics(timeout=TIMEOUT_S)
-        return client
+            client = AdminClient({**self.config(), "error_cb": note})
+            for timeout_s in (_FIRST_LOOK_S, TIMEOUT_S):
+                try:
+                    client.list_topics(timeout=timeout_s)
+                except kafka.KafkaException as error:
+                    if not _is_silence(error.args[0].code()):
+                        raise
+                else:
+                    return client
+                client.poll(0)  # a call that fails tells no cause: those go to error_cb
+                if refusal := self._refusal(causes):
+                    raise Refused(refusal)
+        raise Refused(_no_broker(self, causes.get(kafka.KafkaError._RESOLVE) or self._silence(causes)))
+
+    def _refusal(self, causes: Mapping[int, str]) -> str | None:
+        """Why a broker that answered did not let the client in, if that is what happened."""
+        codes = library().KafkaError
+        if cause := causes.get(codes._AUTHENTICATION):
+            return f"the login at {self.bootstrap} failed: {cause}; check the file of --command-config"
+        if cause := causes.get(codes._SSL):
+            if "certificate verify failed" in cause:
+                cause = (
+                    "certificate verify failed; the broker's certificate must be valid for that name, and its authority "
+                    "be in ssl.truststore.location (with ssl.truststore.type=PEM) or ssl.ca.location"
+                )
+            return f"TLS with {self.bootstrap} failed: {cause}"
+        return None
+
+    def _silence(self, causes: Mapping[int, str]) -> str:
+        """A listener with another protocol hangs up without a word, which the library may not even report."""
+        protocol = self.properties.get("security.protocol", "PLAINTEXT")
+        doubt = f"is security.protocol={protocol} right for that port? --command-config sets it"
+        return causes.get(library().KafkaError._TRANSPORT, doubt)
 
 
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -98,21 +137,42 @@ def answers(cluster: Cluster) -> Iterator[None]:
     except kafka.KafkaException as error:
         reason = error.args[0] if error.args else error
         raise Refused(explain(cluster, reason)) from error
+    except TimeoutError as error:
+        raise Refused(
+            f"a broker did not answer within {TIMEOUT_S:g} s; `automq cluster brokers` shows how each is"
+        ) from error
     except (ValueError, TypeError) as error:
         raise Refused(f"the client refuses its settings: {error}") from error
 
 
 def explain(cluster: Cluster, error: Any) -> str:
     """An error of the client library in words."""
-    kafka = library()
     code = error.code() if hasattr(error, "code") else None
-    if code in (kafka.KafkaError._TRANSPORT, kafka.KafkaError._ALL_BROKERS_DOWN, kafka.KafkaError._TIMED_OUT):
-        return f"no broker answers at {cluster.bootstrap} ({error.str()}); --bootstrap-server names another"
-    if code == kafka.KafkaError._NOENT and "leaders" in error.str():
+    if _is_silence(code):
+        return _no_broker(cluster, error.str())
+    if lacks_leader(error):
         return "the broker of these partitions does not run; `automq topic describe` shows which have no leader"
     if code is not None and hasattr(error, "str"):
         return f"{error.str()} ({error.name()})"
     return str(error)
+
+
+def lacks_leader(error: Any) -> bool:
+    """Whether an error of the client library says that a partition is not served now, as during a move or takeover."""
+    codes = library().KafkaError
+    code = error.code() if hasattr(error, "code") else None
+    return code in (codes.LEADER_NOT_AVAILABLE, codes.NOT_LEADER_FOR_PARTITION) or (
+        code == codes._NOENT and "leaders" in error.str()
+    )
+
+
+def _is_silence(code: int | None) -> bool:
+    codes = library().KafkaError
+    return code in (codes._TRANSPORT, codes._ALL_BROKERS_DOWN, codes._TIMED_OUT)
+
+
+def _no_broker(cluster: Cluster, cause: str) -> str:
+    return f"no broker answers at {cluster.bootstrap} ({cause}); --bootstrap-server names another"
 
 
 def pairs(texts: tuple[str, ...], what: str) -> dict[str, str]:
@@ -135,6 +195,8 @@ def _properties(path: Path | None) -> dict[str, str]:
     given = {_INLINE_PEM.get(each.key, each.key): each.value for each in from_properties(path)}
     for name, plain, quoted, bare in _JAAS.findall(given.get("sasl.jaas.config", "")):
         given[f"sasl.{name}"] = re.sub(r'\\(["\\])', r"\1", plain) or quoted or bare
+    if given.pop("sasl.tokenauth", "").lower() == "true":
+        raise Refused(f"{path}: automq cannot log in with a delegation token (tokenauth=true); Kafka's own tools can")
     if given.get("ssl.truststore.type", "").upper() == "PEM" and "ssl.truststore.location" in given:
         given["ssl.ca.location"] = given["ssl.truststore.location"]
     if given.get("ssl.keystore.type", "").upper() == "PEM" and "ssl.keystore.location" in given:
@@ -146,4 +208,14 @@ def _properties(path: Path | None) -> dict[str, str]:
     }
 
 
-__all__ = ["TIMEOUT_S", "Cluster", "answers", "cluster_of", "cluster_options", "explain", "library", "pairs"]
+__all__ = [
+    "TIMEOUT_S",
+    "Cluster",
+    "answers",
+    "cluster_of",
+    "cluster_options",
+    "explain",
+    "lacks_leader",
+    "library",
+    "pairs",
+]

@@ -1,13 +1,22 @@
 """`automq topic`: topics of a running cluster, through the Kafka protocol."""
 
 import sys
+import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
-from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, cluster_options, explain, pairs
+from automq_broker.commands.kafka_client import (
+    TIMEOUT_S,
+    Cluster,
+    answers,
+    cluster_options,
+    explain,
+    lacks_leader,
+    pairs,
+)
 from automq_broker.commands.output import print_json, print_table
 from automq_broker.kernel.errors import Refused
 
@@ -259,10 +268,25 @@ def offsets_at(cluster: Cluster, admin: Any, topic: str, partitions: Iterable[in
         case _:
             spec = OffsetSpec.for_timestamp(int(where))
     with answers(cluster):
-        asked = admin.list_offsets({TopicPartition(topic, number): spec for number in partitions})
-        found = {each.partition: waiting.result(TIMEOUT_S).offset for each, waiting in asked.items()}
+        found = _listed(admin, {TopicPartition(topic, number): spec for number in partitions})
     unknown = [number for number, offset in found.items() if offset < 0]
     return {**found, **(offsets_at(cluster, admin, topic, unknown, "latest") if unknown else {})}
+
+
+def _listed(admin: Any, wanted: dict[Any, Any]) -> dict[int, int]:
+    """The client library does not wait for a partition between two leaders, and a takeover needs some seconds."""
+    from confluent_kafka import KafkaException  # noqa: PLC0415 - an optional extra
+
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            asked = admin.list_offsets(wanted)
+            return {each.partition: waiting.result(TIMEOUT_S).offset for each, waiting in asked.items()}
+        except KafkaException as error:
+            if not lacks_leader(error.args[0]) or time.monotonic() >= deadline:
+                raise
+        time.sleep(0.5)
+        admin.list_topics(timeout=TIMEOUT_S)  # it would go on with the leaders that it remembers
 
 
 def confirm(deed: str, yes: bool) -> None:

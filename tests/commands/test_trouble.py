@@ -1,0 +1,96 @@
+"""The commands that speak Kafka name the cause when they do not get in, and outlast a takeover."""
+
+import signal
+import time
+from collections.abc import Iterator
+from concurrent.futures import Future
+from pathlib import Path
+
+import pytest
+from automq_broker.commands import kafka_client
+from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers
+from automq_broker.kernel.errors import Refused
+from commands.world import SETTINGS, automq
+from twins.broker_process import BrokerProcess
+from twins.certificates import Authority
+from twins.secured import PASSWORD, Secured, secured
+from twins.up_process import UpProcess
+
+
+@pytest.fixture(scope="module")
+def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+    with secured(BrokerProcess(tmp_path_factory.mktemp("closed"), settings=SETTINGS)) as made:
+        yield made
+
+
+def ann(closed: Secured, changes: dict[str, str]) -> Cluster:
+    """Ann's client properties, but for `changes`."""
+    right = {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "ann",
+        "sasl.password": PASSWORD,
+        "ssl.ca.location": str(closed.authority.file),
+    }
+    return Cluster(f"localhost:{closed.sasl_port}", right | changes)
+
+
+def refusal(cluster: Cluster) -> str:
+    """Why there is no admin client."""
+    with pytest.raises(Refused) as refused:
+        cluster.admin()
+    return str(refused.value)
+
+
+def test_a_wrong_password_is_named_without_waiting_for_the_timeout(closed: Secured) -> None:
+    started = time.monotonic()
+    told = refusal(ann(closed, {"sasl.password": "open barley"}))
+    assert told.startswith(f"the login at localhost:{closed.sasl_port} failed: ")
+    assert ("invalid credentials" in told, "barley" in told, "\n" in told) == (True, False, False)
+    assert time.monotonic() - started < TIMEOUT_S
+
+
+def test_a_mechanism_that_is_not_offered_is_told_with_those_that_are(closed: Secured) -> None:
+    assert "SCRAM-SHA-512" in refusal(ann(closed, {"sasl.mechanism": "PLAIN"}))
+
+
+def test_a_certificate_that_is_not_trusted_is_named(closed: Secured, tmp_path: Path) -> None:
+    told = refusal(ann(closed, {"ssl.ca.location": str(Authority(tmp_path, "other").file)}))
+    assert ("certificate verify failed" in told, "ssl.truststore.location" in told) == (True, True)
+
+
+def test_the_protocol_is_doubted_only_where_something_listens(closed: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kafka_client, "TIMEOUT_S", 0.1)
+    assert "security.protocol=PLAINTEXT" in refusal(Cluster(f"localhost:{closed.sasl_port}", {}))
+    told = refusal(Cluster("127.0.0.1:1", {}))
+    assert ("Connection refused" in told, "security.protocol" in told) == (True, False)
+
+
+def test_a_delegation_token_is_not_tried_as_a_password(tmp_path: Path) -> None:
+    file = tmp_path / "client.properties"
+    file.write_text('sasl.jaas.config=ScramLoginModule required username="id" password="hmac" tokenauth=true;\n')
+    with pytest.raises(Refused, match="delegation token"):
+        kafka_client.cluster_of("127.0.0.1:1", file)
+    file.write_text('sasl.jaas.config=ScramLoginModule required username="ann" password="a tokenauth=true";\n')
+    assert kafka_client.cluster_of("127.0.0.1:1", file).properties["sasl.password"] == "a tokenauth=true"
+
+
+def test_an_answer_that_does_not_come_is_one_line() -> None:
+    with pytest.raises(Refused, match="a broker did not answer"), answers(Cluster("127.0.0.1:1", {})):
+        Future[None]().result(0)
+
+
+@pytest.mark.thorough
+def test_consume_waits_for_the_partitions_of_a_killed_broker(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path)
+    try:
+        up.start()
+        up.wait_told("3 of 3 brokers serve", 30)
+        place = ("--bootstrap-server", up.bootstrap)
+        assert automq("topic", "create", "demo", "--partitions", 4, *place).code == 0
+        assert automq("produce", "demo", *place, text="hello\n").code == 0
+        up.signal(2, signal.SIGKILL)
+        up.wait_told("grant its takeover", 30)
+        assert automq("consume", "demo", "--from-beginning", "--until-end", *place) == (0, "hello\n", "")
+    finally:
+        up.end_leftovers()
