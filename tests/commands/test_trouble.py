@@ -75,6 +75,13 @@ def test_a_delegation_token_is_not_tried_as_a_password(tmp_path: Path) -> None:
     assert kafka_client.cluster_of("127.0.0.1:1", file).properties["sasl.password"] == "a tokenauth=true"
 
 
+def test_client_properties_without_brokers_make_no_user_in_a_new_cluster(tmp_path: Path) -> None:
+    (file := tmp_path / "admin.properties").write_text("security.protocol=SASL_SSL\n")
+    ended = automq("users", "add", "bob", "--command-config", file, "--data", tmp_path / "data", text="secret\n")
+    assert (ended.code, "--command-config needs --bootstrap-server" in ended.err) == (2, True)
+    assert not (tmp_path / "data").exists()
+
+
 def test_an_answer_that_does_not_come_is_one_line() -> None:
     with pytest.raises(Refused, match="a broker did not answer"), answers(Cluster("127.0.0.1:1", {})):
         Future[None]().result(0)

@@ -24,6 +24,8 @@ def brokers_option(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @wraps(command)
     def with_brokers(*, bootstrap_server: str | None, command_config: Path | None, **options: Any) -> Any:
+        if bootstrap_server is None and command_config is not None:
+            raise click.UsageError("--command-config needs --bootstrap-server")
         cluster = None if bootstrap_server is None else cluster_of(bootstrap_server, command_config)
         return command(cluster=cluster, **options)
 
