@@ -59,6 +59,16 @@ def test_a_certificate_that_is_not_trusted_is_named(closed: Secured, tmp_path: P
     assert ("certificate verify failed" in told, "ssl.truststore.location" in told) == (True, True)
 
 
+def test_a_file_of_authorities_that_is_missing_is_named(closed: Secured, tmp_path: Path) -> None:
+    assert str(tmp_path / "absent.pem") in refusal(ann(closed, {"ssl.ca.location": str(tmp_path / "absent.pem")}))
+
+
+def test_blanks_at_the_end_of_a_line_count_only_in_secrets(tmp_path: Path) -> None:
+    (file := tmp_path / "client.properties").write_text("security.protocol=SASL_SSL \nsasl.password=sesame \n")
+    found = kafka_client.cluster_of("127.0.0.1:1", file).properties
+    assert found == {"security.protocol": "SASL_SSL", "sasl.password": "sesame "}
+
+
 def test_the_protocol_is_doubted_only_where_something_listens(closed: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kafka_client, "TIMEOUT_S", 0.1)
     assert "security.protocol=PLAINTEXT" in refusal(Cluster(f"localhost:{closed.sasl_port}", {}))

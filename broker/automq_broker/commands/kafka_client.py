@@ -24,6 +24,8 @@ _QUIET = 0
 _AROUND_THE_CAUSE = re.compile(r"^\S+/(?:bootstrap|-?\d+): | \(after \d+ms in state .*\)$")
 """What librdkafka adds to the error of a connection: its name for the broker, and its own state."""
 _FOR_JAVA_ONLY = ("key.deserializer", "value.deserializer", "key.serializer", "value.serializer", "sasl.jaas.config")
+_SECRETS = ("password", "secret")
+"""Other values lose blanks at their ends, as in Java's clients."""
 _INLINE_PEM = {
     "ssl.truststore.certificates": "ssl.ca.pem",
     "ssl.keystore.key": "ssl.key.pem",
@@ -152,6 +154,8 @@ def explain(cluster: Cluster, error: Any) -> str:
         return _no_broker(cluster, error.str())
     if lacks_leader(error):
         return "the broker of these partitions does not run; `automq topic describe` shows which have no leader"
+    if "ssl.ca.location failed" in str(error) and (file := cluster.properties.get("ssl.ca.location")):
+        return f"{file} cannot be read, or holds no certificate as PEM; the file of --command-config names it"
     if code is not None and hasattr(error, "str"):
         return f"{error.str()} ({error.name()})"
     return str(error)
@@ -192,7 +196,10 @@ def _properties(path: Path | None) -> dict[str, str]:
         return {}
     from automq_broker.settings import from_properties  # noqa: PLC0415 - commands start fast
 
-    given = {_INLINE_PEM.get(each.key, each.key): each.value for each in from_properties(path)}
+    given = {
+        _INLINE_PEM.get(each.key, each.key): each.value.rstrip("" if each.key.endswith(_SECRETS) else " \t")
+        for each in from_properties(path)
+    }
     for name, plain, quoted, bare in _JAAS.findall(given.get("sasl.jaas.config", "")):
         given[f"sasl.{name}"] = re.sub(r'\\(["\\])', r"\1", plain) or quoted or bare
     if given.pop("sasl.tokenauth", "").lower() == "true":
