@@ -149,6 +149,22 @@ def test_denials_are_limited_by_principal_and_in_all_and_the_rest_is_counted(cap
     assert [(each["principal"], each.get("suppressed")) for each in lines] == [*denied, *counts] * 2
 
 
+def test_the_audit_log_tells_changed_rules_in_words(caplog: pytest.LogCaptureFixture) -> None:
+    async def work() -> None:
+        async with World().life() as life:
+            await life.start()
+            wanted = [rule(), rule("g", resource_type=GROUP, permission_type=DENY, operation=2, host=HERE)]
+            await create(CreateAclsRequest(creations=wanted), guarded(life))
+
+    caplog.set_level(logging.INFO)
+    run_virtual(work())
+    (line,) = [vars(each) for each in caplog.records if each.name == "automq.audit"]
+    assert line["added"] == [
+        "ALLOW User:ann from *: READ on PREFIXED TOPIC orders-",
+        "DENY User:ann from 10.0.0.1: ALL on PREFIXED GROUP g",
+    ]
+
+
 def test_without_an_authorizer_tools_are_told_so() -> None:
     async def work() -> None:
         async with World().life() as life:
@@ -167,6 +183,7 @@ def test_without_an_authorizer_tools_are_told_so() -> None:
     ("setting", "words"),
     [
         ("super.users=admin", "User:NAME"),
+        ("super.users=User:admin, User:alice", "with ; between several"),
         ("authorizer.class.name=com.example.Mine", "would open the broker to everybody"),
     ],
 )

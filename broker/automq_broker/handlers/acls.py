@@ -6,7 +6,7 @@ Without an authorizer every question and every rule is answered SECURITY_DISABLE
 and MirrorMaker 2 take it for "this cluster has no ACLs" and go on.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -145,7 +145,11 @@ async def _change(upserts: Mapping[str, str], deletes: tuple[str, ...], context:
     await context.services.submit(
         SetConfigs(resource_type=ResourceType.BROKER, resource_name=STORED_AS, upserts=upserts, deletes=deletes)
     )
-    context.note("access rules changed", added=list(upserts), deleted=list(deletes))
+    context.note("access rules changed", added=_in_words(upserts), deleted=_in_words(deletes))
+
+
+def _in_words(texts: Iterable[str]) -> list[str]:
+    return [acl.words() for acl in stored_acls(dict.fromkeys(texts, ""))]
 
 
 def _rule(creation: AclCreation) -> Acl:

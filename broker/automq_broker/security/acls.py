@@ -100,6 +100,16 @@ class Acl(NamedTuple):
         """The rule as the metadata have it: the same rule is always the same text."""
         return json.dumps(self, ensure_ascii=False, separators=(",", ":"))
 
+    def words(self) -> str:
+        """The rule for the audit log, in the terms of `kafka-acls`."""
+        operation = "ALL" if self.operation == ALL else _name(Operation, self.operation)
+        resource = f"{_name(Pattern, self.pattern)} {_name(Kind, self.kind)} {self.name}"
+        return f"{_name(Permission, self.permission)} {self.principal} from {self.host}: {operation} on {resource}"
+
+
+def _name(names: type[IntEnum], number: int) -> str:
+    return next((each.name for each in names if each == number), str(number))
+
 
 _TYPES: Final = [int, str, int, str, str, int, int]
 

@@ -47,7 +47,7 @@ class AccessSettings(Group):
         """The super users. Raises Refused for one that is not written TYPE:NAME."""
         found = frozenset(each.strip() for each in self.super_users.split(";") if each.strip())
         for each in sorted(found):
-            if ":" not in each:
+            if ":" not in each or ",User:" in each.replace(" ", ""):  # other commas belong to a certificate's name
                 raise Refused(f"super.users: {each!r} is not understood; allowed: User:NAME, with ; between several")
         return found
 
