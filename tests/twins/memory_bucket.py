@@ -55,6 +55,8 @@ class Faults:
     """Every request fails as denied until it is switched off."""
     withheld: frozenset[str] = frozenset()
     """Keys that a GET is denied, while all others are handed out: archived, or encrypted with a key that is off."""
+    spared_bytes: int = 0
+    """So many of the first bytes of those are still handed out: a store may keep an object in chunks on several disks."""
 
 
 @dataclass(slots=True)
@@ -121,7 +123,7 @@ class MemoryBucket:
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """See Bucket.get."""
         await self._enter("get")
-        if key in self.faults.withheld:
+        if key in self.faults.withheld and not (end and end <= self.faults.spared_bytes):
             raise BucketDenied(f"{key} is archived")
         found = self._find(key)
         stop = len(found.data) if end is None else end

@@ -76,6 +76,23 @@ def test_an_object_that_is_archived_between_two_reads_holds_up_no_other_partitio
     play(scenario)
 
 
+@pytest.mark.parametrize("count", [1, 2], ids=["its own", "shared"])
+def test_an_object_whose_end_is_withheld_holds_up_no_other_partition(count: int) -> None:
+    async def scenario(life: Life, _: Partition) -> None:
+        hit, spared = await opened(life, count, "hit"), await opened(life, 1, "spared")
+        for some in (hit, spared):
+            for partition in some * 2:
+                await put(life, partition, {b"k": b"v"})
+            await upload(life)
+        (span,) = life.control.state.stream(hit[0].stream_id).ranges
+        life.bucket.faults.withheld = frozenset({data_key(span.object_id)})
+        life.bucket.faults.spared_bytes = life.control.state.objects[span.object_id].index_position
+        await asyncio.wait_for(life.running.engine.cleaner.look(), 600)
+        assert len(await read(spared[0])) == 1
+
+    play(scenario)
+
+
 def test_retention_passes_over_an_object_of_a_later_format() -> None:
     async def scenario(life: Life, partition: Partition) -> None:
         await put(life, partition, {b"k": b"v"})

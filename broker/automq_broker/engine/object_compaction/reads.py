@@ -149,7 +149,9 @@ class CompactionReads:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_INDEX_S):
                         return await ask(self._row(object_id))
-                await self._handed_out(keys.data_key(object_id), 0, 1)
+                row = self._row(object_id)
+                # The index itself: a store that keeps objects in chunks may withhold their end alone.
+                await self._handed_out(keys.data_key(object_id), row.index_position, row.size)
 
     async def checkpoint_of(self, piece: RangeView) -> Buffer:
         """The checkpoint behind one range."""
