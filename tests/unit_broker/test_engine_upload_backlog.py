@@ -2,6 +2,8 @@
 
 import asyncio
 import dataclasses
+import gc
+import tracemalloc
 from random import Random
 
 import pytest
@@ -104,6 +106,31 @@ def test_a_backlog_that_has_hardly_left_the_cache_stays_one_range_for_each_parti
             assert life.running.engine.cache.statistics().evicted_blocks
             await life.running.engine.uploader.upload_all()
             assert {len(life.control.state.stream(each.stream_id).ranges) for each in streams} == {1}
+
+    run_virtual(scenario())
+
+
+def test_batches_from_half_empty_blocks_take_the_memory_that_is_counted_for_them():
+    config = dataclasses.replace(CONFIG, upload_wave_bytes=4 * WAVE_BYTES, upload_bytes_max=8 * WAVE_BYTES)
+
+    async def scenario():
+        async with large_world().life(config=config) as life:
+            streams = await partitions(life, 16)
+            uploader = life.running.engine.uploader
+            await fill(life, streams, rounds=1, value_bytes=10)
+            await uploader.upload_round()  # leases object ids
+            await fill(life, streams, rounds=35, value_bytes=4500, is_one_by_one=True)
+            life.bucket.faults = Faults(outage=True)
+            tracemalloc.start()
+            try:
+                uploader.press()
+                await asyncio.sleep(5)
+                gc.collect()
+                taken_bytes, _ = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert uploader.memory_bytes > config.upload_wave_bytes
+            assert taken_bytes < 1.6 * uploader.memory_bytes
 
     run_virtual(scenario())
 

@@ -7,9 +7,10 @@ minutes, and died of the system's limit of mappings.
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import accumulate, islice, pairwise
 
 from automq_broker.cache.tail import Entry
+from automq_broker.engine.upload_cut import DENSE
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.ports import WalDevice
 from automq_broker.store.damage import Damage
@@ -74,8 +75,13 @@ class RingReads:
                 whole = await self._read(run)
         wanted = sum(entry.size_bytes for entry in run)
         self.bytes_total += wanted
-        # Views keep the whole run alive: where it is mostly other streams' bytes, copies are smaller.
-        return found if wanted * 2 >= len(whole) else [memoryview(bytes(batch)) for batch in found]
+        # Views keep the whole run alive, with padding and other streams' bytes, and callers count only the batches.
+        return found if wanted >= len(whole) * DENSE else _copies(found)
+
+
+def _copies(batches: Sequence[memoryview]) -> list[memoryview]:
+    joined = memoryview(b"".join(batches))
+    return [joined[start:end] for start, end in pairwise(accumulate(map(len, batches), initial=0))]
 
 
 def _runs(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
