@@ -10,6 +10,7 @@ from automq_broker.log import checkpoint
 from automq_broker.log.checkpoint_set import decode_set, encode_set
 from automq_broker.log.producer import first_sequence_of, last_sequence_of
 from automq_broker.log.producers import ProducerStates
+from automq_broker.log.resends import KEPT_MAX, Resends
 from automq_broker.wire.codes import ErrorCode
 from crc32c import crc32c
 from hypothesis import given, settings
@@ -64,6 +65,14 @@ def test_a_retry_must_match_both_sequences() -> None:
     assert sender.send(idempotent(1, 0, 5)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
     assert sender.send(idempotent(1, 5, 5)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
     assert sender.send(idempotent(1, 0, 11)) == "OUT_OF_ORDER_SEQUENCE_NUMBER"
+
+
+def test_of_ever_new_producers_that_are_refused_only_the_latest_are_remembered() -> None:
+    resends = Resends(opened_at=0)
+    for producer_id in range(KEPT_MAX + 1):
+        resends.skip(idempotent(producer_id, 0), NOW)
+    assert resends.behind_skipped(idempotent(0, 1)) is None
+    assert resends.behind_skipped(idempotent(1, 1)) is not None
 
 
 def test_a_gap_is_out_of_order() -> None:
