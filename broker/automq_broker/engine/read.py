@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
+from automq_broker.engine.overdue_reads import OverdueReads
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.resumable_reads import ResumableReads
 from automq_broker.engine.ring_reads import RingReads
@@ -78,6 +79,7 @@ class Reader:
         self._when_ours = when_ours
         self.ring = RingReads(writer, device)
         self._evicted = ResumableReads(self.ring.batches) if device.waits_out_outages else self.ring
+        self.overdue = OverdueReads()
         self.tail_bytes_total = 0
         self.storage_errors_total = 0
 

@@ -4,21 +4,23 @@ Checked: leader epoch, offset range, isolation level, byte limits of request and
 holds the offset comes even if it starts earlier or is larger than the limits), min_bytes and max_wait by long poll,
 diverging epochs (v12), topic ids (v13), the last stable offset and the transactions that were aborted among what is
 answered. Partitions share an answer in the order in which they are asked for.
-Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). A client on the same
-machine with the usual min_bytes gets at most 2 MiB at once. Where the broker gives less than max_bytes, the next answer
-begins with another partition, as in Kafka's fetch sessions.
+Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). What two answers waited for in
+vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
+most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
+fetch sessions.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
 rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there are no followers.
 """
 
 import asyncio
-from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any
 
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.access import Operation, permitted_topic
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log import epochs
 from automq_broker.log.partition import Isolation
@@ -26,7 +28,6 @@ from automq_broker.wire.apis.k01_fetch import (
     AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
-    FetchPartition,
     FetchRequest,
     FetchResponse,
     FetchTopic,
@@ -38,13 +39,6 @@ from automq_broker.wire.codes import ErrorCode
 
 _NO_SESSION = 0
 _IDS_SINCE = 13
-_BYTES_ON_ONE_MACHINE = 2 << 20
-"""COST: librdkafka takes fresh memory for a large answer, which the system has to clear page by page; up to about 3 MiB it
-gets pages that it just used, and finds them in the CPU's cache. Fetches of 8 MiB from memory cost it 0.6 s of CPU per GB,
-answered by 2 MiB each 0.4 s. Between machines large answers save round trips; here one takes 0.1 ms."""
-
-_ANY_BYTES = 1
-"""The usual min_bytes. Who asks for more is not cut short: whole batches might stay below both, and the answer would wait."""
 
 _COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
@@ -54,60 +48,13 @@ _READS_S = 3.0
 """Longer than a bucket takes that is well. What is not there by then comes with a later fetch, which takes up the same reads:
 meanwhile the client hears of its other partitions, however long the bucket stays away."""
 
+_GLANCE_S = 0.001
+"""Enough for an overdue read to pick up what the bucket has handed out since the last fetch."""
+
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
-
-@dataclass(slots=True)
-class _Ask:
-    """One partition of the request, resolved once: `partition` is None when `row` already carries an error."""
-
-    row: PartitionData
-    want: FetchPartition
-    topic: FetchTopic
-    partition: Partition | None
-    isolation: Isolation
-    size_bytes: int = 0
-    is_short: bool = False
-    """It got less than it may have, for the others' sake."""
-
-    readable_end: int = -1
-    """Where the last read had to stop; -1 if that is not known yet."""
-
-    @property
-    def name(self) -> object:
-        """The same in every request of the client."""
-        return self.topic.topic, self.topic.topic_id, self.want.partition
-
-
-@dataclass(slots=True)
-class _Budget:
-    """Bytes left for the whole answer; the first batch of all may exceed it, so that a consumer always gets on."""
-
-    left: int
-    taken: int = 0
-    room: int = 1 << 31
-    """The largest answer that there is memory for: little while others leave much unread."""
-
-    is_cut: bool = False
-    """The broker gives less than the client asked for."""
-
-    def limit(self, partition_max_bytes: int) -> int:
-        limit = min(partition_max_bytes, self.left)
-        if self.is_cut and limit < partition_max_bytes and self.taken >= self.left:
-            return 0  # a whole share comes with the next answer: rests would always go to the same ones
-        return limit if self.taken else max(1, limit)
-
-    def take(self, answer: ReadAnswer, limit: int) -> bool:
-        """Whether the answer may be sent: within the limit, or the first data of this response."""
-        if answer.size_bytes > limit and self.taken:
-            return False
-        self.spend(answer.size_bytes)
-        return True
-
-    def spend(self, size: int) -> None:
-        """These bytes have their place in the answer."""
-        self.taken += size
-        self.left -= size
+_Reads = dict[int, asyncio.Task[ReadAnswer | ClientFault]]
+"""Of the ring or the bucket, by the partition's place among the asks."""
 
 
 def handle(request: FetchRequest, context: RequestContext) -> Any:
@@ -116,14 +63,15 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     response = FetchResponse()
     asks = _in_turn(_resolve(request, response, context), context)
-    budget = _budget(request, context)
+    _put_overdue_last(asks, context)
+    budget = budget_of(request, context)
     is_complete = [_read_now(ask, budget, context) for ask in asks]
     if all(is_complete) and _is_enough(request, asks, budget):
         return _finished(response, asks, budget, context)
     return _wait_and_read(request, response, asks, context)
 
 
-def _in_turn(asks: list[_Ask], context: RequestContext) -> list[_Ask]:
+def _in_turn(asks: list[Ask], context: RequestContext) -> list[Ask]:
     """The order in which they share the answer: the client's, or one that begins with what was left out of the last one.
 
     Many clients ask in the same order every time, and count on max_bytes being enough for all.
@@ -136,7 +84,16 @@ def _in_turn(asks: list[_Ask], context: RequestContext) -> list[_Ask]:
     return asks
 
 
-def _finished(response: FetchResponse, asks: list[_Ask], budget: _Budget, context: RequestContext) -> FetchResponse:
+def _put_overdue_last(asks: list[Ask], context: RequestContext) -> None:
+    """Their shares will probably stay unused, and might leave none for the others."""
+    overdue = context.services.engine.reader.overdue
+    if overdue.has_any():
+        for ask in asks:
+            ask.is_overdue = overdue.has(ask.position)
+        asks.sort(key=attrgetter("is_overdue"))
+
+
+def _finished(response: FetchResponse, asks: list[Ask], budget: Budget, context: RequestContext) -> FetchResponse:
     for ask in asks:
         if ask.size_bytes and ask.partition is not None:
             ask.partition.bytes_out += ask.size_bytes
@@ -145,12 +102,12 @@ def _finished(response: FetchResponse, asks: list[_Ask], budget: _Budget, contex
 
 
 async def _wait_and_read(
-    request: FetchRequest, response: FetchResponse, asks: list[_Ask], context: RequestContext
+    request: FetchRequest, response: FetchResponse, asks: list[Ask], context: RequestContext
 ) -> FetchResponse:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
     while True:
-        budget, is_whole = await _read_all(request, asks, context)
+        budget, is_whole = await _read_all(request, asks, deadline, context)
         if _is_enough(request, asks, budget) or loop.time() >= deadline:
             for ask in asks:
                 if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
@@ -163,19 +120,21 @@ async def _wait_and_read(
             await context.services.engine.waiters.wait(partitions, missing, deadline)
 
 
-def _is_unstable(ask: _Ask) -> bool:
+def _is_unstable(ask: Ask) -> bool:
     """Whether a transaction keeps durable records from this reader."""
     return (
         ask.partition is not None and ask.partition.log.readable_end(ask.isolation) < ask.partition.log.high_watermark
     )
 
 
-def _has_news(asks: list[_Ask]) -> bool:
+def _has_news(asks: list[Ask]) -> bool:
     """Whether more became readable since it was read: such bytes were not counted by any waiting fetch."""
     return any(ask.partition and -1 < ask.readable_end != ask.partition.log.readable_end(ask.isolation) for ask in asks)
 
 
-async def _read_all(request: FetchRequest, asks: list[_Ask], context: RequestContext) -> tuple[_Budget, bool]:
+async def _read_all(
+    request: FetchRequest, asks: list[Ask], deadline: float, context: RequestContext
+) -> tuple[Budget, bool]:
     """Memory where it has it, the ring or the bucket for all the others at the same time.
 
     Also tells whether all of them were there in time.
@@ -183,7 +142,7 @@ async def _read_all(request: FetchRequest, asks: list[_Ask], context: RequestCon
     One after the other, a consumer of many partitions would wait for the bucket as many times. Each is promised its share
     in its turn, wherever its records are, so that the slow ones are not crowded out; then what really came is shared out.
     """
-    promised = _budget(request, context)
+    promised = budget_of(request, context)
     shares: dict[int, int] = {}
     for place, ask in enumerate(asks):
         share = promised.limit(ask.want.partition_max_bytes)
@@ -195,21 +154,67 @@ async def _read_all(request: FetchRequest, asks: list[_Ask], context: RequestCon
     context.peer.reserve(promised.taken)
     async with asyncio.TaskGroup() as group:
         reads = {place: group.create_task(_read_slowly(asks[place], share, context)) for place, share in shares.items()}
-        late = (await asyncio.wait(reads.values(), timeout=_READS_S))[1]
-        for task in late:
-            task.cancel()
-    budget = _budget(request, context)
-    for place, ask in enumerate(asks):
-        if (read := reads.get(place)) is not None and read not in late:
-            _take(ask, read.result(), budget)
-        elif not _read_now(ask, budget, context):
-            _read_now(ask, _Budget(0, taken=1), context)  # its watermarks alone, until there is more
-    budget.is_cut |= bool(late)  # their shares stay unused, and the store may withhold their objects for ever
+        budget = await _await_reads(request, asks, reads, deadline, context)
+        late = {read for read in reads.values() if not read.done()}
+        for read in reads.values():
+            read.cancel()
+    for place, read in reads.items():
+        _note_outcome(asks[place], read not in late, context)
     context.peer.reserve(budget.taken)
     return budget, not late
 
 
-async def _read_slowly(ask: _Ask, limit: int, context: RequestContext) -> ReadAnswer | ClientFault:
+async def _await_reads(
+    request: FetchRequest, asks: list[Ask], reads: _Reads, deadline: float, context: RequestContext
+) -> Budget:
+    """Overdue reads are waited for only while the answer has nothing better to do, and until other partitions get records."""
+    loop = asyncio.get_running_loop()
+    ends_at = loop.time() + _READS_S
+    awaited = [read for place, read in reads.items() if not asks[place].is_overdue]
+    if awaited:
+        await asyncio.wait(awaited, timeout=_READS_S)
+    if len(awaited) < len(reads):
+        await asyncio.wait(reads.values(), timeout=_GLANCE_S)
+    budget = _share_out(request, asks, reads, context)
+    late = {place: read for place, read in reads.items() if not read.done()}
+    until = min(ends_at, deadline) if budget.taken else ends_at
+    is_ready = _is_enough(request, asks, budget) if budget.taken else _is_urgent(asks)
+    if not late or is_ready or loop.time() >= until or _has_news(asks):
+        return budget
+    others = [ask.partition for place, ask in enumerate(asks) if ask.partition is not None and place not in late]
+    news = context.services.engine.waiters.wait(others, 1, until)
+    served: asyncio.Future[Any] = asyncio.ensure_future(asyncio.wait(late.values()))
+    try:
+        await asyncio.wait([news, served], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        news.cancel()
+        served.cancel()
+    return _share_out(request, asks, reads, context)
+
+
+def _share_out(request: FetchRequest, asks: list[Ask], reads: _Reads, context: RequestContext) -> Budget:
+    """Fill the rows with what is there now."""
+    budget = budget_of(request, context)
+    for place, ask in enumerate(asks):
+        if (read := reads.get(place)) is not None and read.done():
+            _take(ask, read.result(), budget)
+        elif not _read_now(ask, budget, context):
+            _read_now(ask, Budget(0, taken=1), context)  # its watermarks alone, until there is more
+    # The shares of late ones stay unused, and the store may withhold their objects for ever.
+    budget.is_cut |= not all(read.done() for read in reads.values())
+    return budget
+
+
+def _note_outcome(ask: Ask, is_done: bool, context: RequestContext) -> None:
+    overdue = context.services.engine.reader.overdue
+    if is_done or ask.partition is None:
+        overdue.forget(ask.position)
+    elif not ask.is_overdue:
+        overdue.note(ask.position)
+    ask.is_overdue = overdue.has(ask.position)
+
+
+async def _read_slowly(ask: Ask, limit: int, context: RequestContext) -> ReadAnswer | ClientFault:
     assert ask.partition is not None
     reader = f"{context.client_host}/{context.client_id}"
     try:
@@ -220,7 +225,7 @@ async def _read_slowly(ask: _Ask, limit: int, context: RequestContext) -> ReadAn
         return fault
 
 
-def _take(ask: _Ask, outcome: ReadAnswer | ClientFault, budget: _Budget) -> None:
+def _take(ask: Ask, outcome: ReadAnswer | ClientFault, budget: Budget) -> None:
     if isinstance(outcome, ClientFault):
         _refuse(ask, outcome)
         budget.is_cut = True  # its share stays unused, and in the same order would every time
@@ -228,29 +233,23 @@ def _take(ask: _Ask, outcome: ReadAnswer | ClientFault, budget: _Budget) -> None
         _fill(ask, outcome, budget, budget.limit(ask.want.partition_max_bytes))
 
 
-def _budget(request: FetchRequest, context: RequestContext) -> _Budget:
-    limit = min(max(request.max_bytes, 0), context.services.settings.fetch_max_bytes)
-    if context.is_on_this_machine and request.min_bytes <= _ANY_BYTES:
-        limit = min(limit, _BYTES_ON_ONE_MACHINE)
-    room = context.peer.room()
-    limit = min(limit, room)
-    return _Budget(limit, room=room, is_cut=limit < request.max_bytes)
-
-
-def _is_enough(request: FetchRequest, asks: list[_Ask], budget: _Budget) -> bool:
+def _is_enough(request: FetchRequest, asks: list[Ask], budget: Budget) -> bool:
     """Enough bytes, no partition to wait for, or news that must not wait (an error)."""
     return (
         budget.taken >= request.min_bytes
         or (budget.taken > 0 and budget.room < request.min_bytes)
         or request.max_wait_ms <= 0
         or not asks
-        or any(ask.row.error_code for ask in asks)
-        or any(ask.row.diverging_epoch.epoch >= 0 for ask in asks)
+        or _is_urgent(asks)
     )
 
 
-def _resolve(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[_Ask]:
-    asks: list[_Ask] = []
+def _is_urgent(asks: list[Ask]) -> bool:
+    return any(ask.row.error_code or ask.row.diverging_epoch.epoch >= 0 for ask in asks)
+
+
+def _resolve(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[Ask]:
+    asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
     for topic in request.topics:
         if not topic.partitions:
@@ -262,7 +261,7 @@ def _resolve(request: FetchRequest, response: FetchResponse, context: RequestCon
             row = PartitionData(partition_index=want.partition, records=[])
             row.aborted_transactions = [] if isolation is Isolation.READ_COMMITTED else None
             rows.append(row)
-            ask = _Ask(row, want, topic, None, isolation)
+            ask = Ask(row, want, topic, None, isolation)
             asks.append(ask)
             if isinstance(name, ClientFault):
                 _refuse(ask, name)
@@ -285,7 +284,7 @@ def _permitted(topic: FetchTopic, context: RequestContext) -> str | ClientFault:
         return fault
 
 
-def _read_now(ask: _Ask, budget: _Budget, context: RequestContext) -> bool:
+def _read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     """Fill the row from memory; False if that needs the ring or the bucket."""
     if ask.partition is None or _is_still_at_the_end(ask, ask.partition):
         return True
@@ -306,7 +305,7 @@ def _read_now(ask: _Ask, budget: _Budget, context: RequestContext) -> bool:
     return True
 
 
-def _is_still_at_the_end(ask: _Ask, partition: Partition) -> bool:
+def _is_still_at_the_end(ask: Ask, partition: Partition) -> bool:
     """COST: one partition wakes a fetch at the tail, and the empty rows of all others are still true."""
     return (
         ask.readable_end == ask.want.fetch_offset == partition.log.high_watermark
@@ -315,7 +314,7 @@ def _is_still_at_the_end(ask: _Ask, partition: Partition) -> bool:
     )
 
 
-def _why_closed(ask: _Ask, context: RequestContext) -> ClientFault:
+def _why_closed(ask: Ask, context: RequestContext) -> ClientFault:
     """Its topic was deleted while the fetch waited, or it moved away; if it is open again, the client looks anew, too."""
     name = _permitted(ask.topic, context)
     if isinstance(name, ClientFault):
@@ -328,7 +327,7 @@ def _why_closed(ask: _Ask, context: RequestContext) -> ClientFault:
     return ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
-def _fill(ask: _Ask, answer: ReadAnswer, budget: _Budget, limit: int) -> None:
+def _fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     row = ask.row
     row.error_code = ErrorCode.NONE
     row.high_watermark = answer.high_watermark
@@ -353,7 +352,7 @@ def _fill(ask: _Ask, answer: ReadAnswer, budget: _Budget, limit: int) -> None:
         ask.size_bytes = 0
 
 
-def _diverges(ask: _Ask, context: RequestContext) -> bool:
+def _diverges(ask: Ask, context: RequestContext) -> bool:
     """Whether the reader's last epoch ended before its offset here (v12): then it must truncate, not read."""
     partition = ask.partition
     if ask.want.last_fetched_epoch < 0 or partition is None:
@@ -372,7 +371,7 @@ def _diverges(ask: _Ask, context: RequestContext) -> bool:
     return True
 
 
-def _refuse(ask: _Ask, fault: ClientFault) -> None:
+def _refuse(ask: Ask, fault: ClientFault) -> None:
     row = ask.row
     row.error_code = fault.code
     row.records = []
@@ -382,7 +381,7 @@ def _refuse(ask: _Ask, fault: ClientFault) -> None:
     ask.partition = None
 
 
-def _point_to_leader(ask: _Ask, response: FetchResponse, context: RequestContext) -> None:
+def _point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) -> None:
     """From v12 on the row names the leader it knows; from v16 on its endpoint too (KIP-951)."""
     if ask.row.error_code not in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH):
         return
