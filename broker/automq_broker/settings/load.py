@@ -63,6 +63,7 @@ SPECS: dict[str, Spec] = {spec.name: spec for group in GROUPS.values() for _, sp
 ALIASES: dict[str, str] = {"broker.id": "node.id", "queued.max.requests.size.bytes": "queued.max.request.bytes"}
 
 _PER_LISTENER = re.compile(r"listener[.]name[.](?P<listener>[^.]+)[.](?P<key>.+)")
+_WATCHED_FILES = ("ssl.keystore.location", "ssl.truststore.location")
 _OF_ONE_LISTENER = frozenset(
     {
         PLAIN_JAAS,
@@ -109,6 +110,8 @@ def check_dynamic(cluster: Mapping[str, str], broker: Mapping[str, str]) -> None
     """
     for key, value in (*cluster.items(), *broker.items()):
         foreign = foreign_keys().get(key)
+        if key.endswith(_WATCHED_FILES):
+            raise Refused(f"{key} cannot change at run time; replace the file that it names, which reloads by itself")
         if _update_of(key) is Update.READ_ONLY or key.endswith(PLAIN_JAAS):
             raise Refused(f"{key} cannot change at run time; set it in the configuration and restart")
         if foreign is not None and foreign.kind is ConfigType.PASSWORD:
