@@ -25,6 +25,7 @@ TESTS = (
     "tests/unit_broker/test_admin_metrics.py",
     "tests/unit_broker/test_admin_api.py",
     "tests/unit_broker/test_console_decoder.py",
+    "tests/unit_broker/test_network_key_stores.py",
     "tests/unit_broker/test_network_tls_transport.py",
     "tests/unit_broker/test_security_oauth.py",
     "tests/unit_broker/test_settings_load.py",

@@ -90,7 +90,7 @@ def test_every_value_knows_where_it_came_from(tmp_path: Path) -> None:
         ("listeners=INTERNAL://:9092", "INTERNAL has no security protocol"),
         ("listeners=SASL_SSL://:9092", "sasl.enabled.mechanisms is GSSAPI; allowed: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN"),
         ("listeners=PLAINTEXT://:1,SSL://:1", "cannot share port 1"),
-        ("listeners=SSL://:9093", "ssl.keystore.location must name a PEM file"),
+        ("listeners=SSL://:9093", "ssl.keystore.location must name a file"),
         ("listeners=", "at least one listener"),
         ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", "must name a host that clients can reach"),
         ("advertised.listeners=OTHER://h:1", "OTHER is not in listeners"),
@@ -104,7 +104,7 @@ def test_every_value_knows_where_it_came_from(tmp_path: Path) -> None:
         ("group.consumer.assignors=ours", "allowed: any of uniform, range"),
         ("authorizer.class.name=kafka.Authorizer", "would open the broker to everybody"),
         ("process.roles=controller", "there is no separate controller"),
-        ("ssl.keystore.type=JKS", "allowed: one of PEM"),
+        ("ssl.keystore.type=JCEKS", "allowed: one of PEM, PKCS12, JKS"),
         ("noequals", "allowed is --set key=value"),
     ],
 )  # fmt: skip

@@ -4,6 +4,7 @@ import ssl
 from collections.abc import Callable, Mapping, Sequence
 
 from automq_broker.admin.token import Token
+from automq_broker.assembly.listeners import tls_files
 from automq_broker.console.guard import is_loopback
 from automq_broker.console.kafka.client import Client, Target
 from automq_broker.console.kafka.sasl import MECHANISMS
@@ -11,6 +12,7 @@ from automq_broker.console.sessions import Access
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.network.tls import ReloadingContext, build_console_context
 from automq_broker.ports import Metadata
 from automq_broker.security import acls
 from automq_broker.security.oauth import OAUTHBEARER
@@ -80,18 +82,7 @@ def _target(settings: Settings, metadata: Metadata, listener: Listener) -> Targe
 
 
 def _tls(settings: Settings, listener: Listener) -> Callable[[], ssl.SSLContext]:
-    """Trusts the listener's own chain and truststore. It never shows the broker's certificate, which may be a super user's."""
-    tls = settings.tls_of(listener.name)
-
-    def context() -> ssl.SSLContext:
-        made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        made.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        made.load_verify_locations(cafile=tls.keystore_location, cadata=tls.keystore_certificate_chain)
-        if tls.truststore_location or tls.truststore_certificates:
-            made.load_verify_locations(cafile=tls.truststore_location, cadata=tls.truststore_certificates)
-        return made
-
-    return context
+    return ReloadingContext(listener.name, tls_files(settings, listener.name), build_console_context).newest
 
 
 class _HostRules:

@@ -8,7 +8,7 @@ from typing import Any
 
 from automq_broker.adapters.peers import WirePeers
 from automq_broker.adapters.secret_files import SecretFiles
-from automq_broker.assembly.listeners import inter_broker_listeners, limits
+from automq_broker.assembly.listeners import inter_broker_listeners, limits, tls_files
 from automq_broker.controller.balancer import Balancer, BalancerConfig
 from automq_broker.controller.decisions import Decisions
 from automq_broker.controller.heartbeat import heartbeats
@@ -20,6 +20,7 @@ from automq_broker.engine.supervise import Supervisor
 from automq_broker.handlers.private_apis import ACCEPTED, BEFORE_PROOF, WAITING, MustProve, PrivateServices
 from automq_broker.kernel.ids import NodeId
 from automq_broker.network.server import Server
+from automq_broker.network.tls import ReloadingContext, build_caller_context
 from automq_broker.network.values import Bound, Limits
 from automq_broker.network.view import ConnectionView
 from automq_broker.ports import Bucket, Clock, PeerUnavailable, Workers
@@ -148,19 +149,12 @@ def _limits(settings: Settings) -> Limits:
 
 
 def caller_tls(settings: Settings) -> Callable[[], ssl.SSLContext] | None:
-    """How to call the others' listeners, which are secured like our own; None without TLS."""
+    """How to call the others' listeners, which are secured like our own; None without TLS. Raises Refused."""
     (listener,) = inter_broker_listeners(settings)
     if listener.tls is None:
         return None
-    tls = settings.tls_of(listener.name)
-
-    def context() -> ssl.SSLContext:
-        made = ssl.create_default_context(cafile=tls.truststore_location, cadata=tls.truststore_certificates)
-        if tls.keystore_location:
-            made.load_cert_chain(tls.keystore_location, password=tls.key_password)
-        return made
-
-    return context
+    # Kept between calls: opening a key store takes long enough to be felt on the event loop.
+    return ReloadingContext(listener.name, tls_files(settings, listener.name), build_caller_context).newest
 
 
 __all__ = ["InterBroker", "caller_tls", "cluster_config"]

@@ -86,20 +86,24 @@ def admin_tls(settings: Settings) -> ssl.SSLContext | None:
 
 
 def _tls(settings: Settings, name: str) -> ReloadingContext:
+    return ReloadingContext(name, tls_files(settings, name))
+
+
+def tls_files(settings: Settings, name: str) -> TlsFiles:
+    """The keys and certificates of one listener."""
     tls = settings.tls_of(name)
-    return ReloadingContext(
-        name,
-        TlsFiles(
-            key_file=tls.keystore_location,
-            key_text=tls.keystore_key,
-            chain_text=tls.keystore_certificate_chain,
-            key_password=tls.key_password,
-            trust_file=tls.truststore_location,
-            trust_text=tls.truststore_certificates,
-            client_auth=tls.client_auth,
-            versions=tls.enabled_protocols,
-            ciphers=tls.cipher_suites,
-        ),
+    return TlsFiles(
+        key_file=tls.keystore_location,
+        key_text=tls.keystore_key,
+        chain_text=tls.keystore_certificate_chain,
+        key_password=tls.key_password,
+        keystore_password=tls.keystore_password,
+        trust_file=tls.truststore_location,
+        trust_text=tls.truststore_certificates,
+        truststore_password=tls.truststore_password,
+        client_auth=tls.client_auth,
+        versions=tls.enabled_protocols,
+        ciphers=tls.cipher_suites,
     )
 
 
@@ -123,4 +127,4 @@ def _is_guarded(settings: Settings, listener: str) -> bool:
     return settings.access.is_enforced and listener != settings.inter_broker_listener
 
 
-__all__ = ["admin_tls", "client_listeners", "endpoints", "inter_broker_listeners", "limits"]
+__all__ = ["admin_tls", "client_listeners", "endpoints", "inter_broker_listeners", "limits", "tls_files"]

@@ -33,20 +33,20 @@ Element = tuple[int, bytes, bytes]
 
 def subject_of(certificate: bytes) -> str:
     """The subject's name of a certificate in DER."""
-    _, body, _ = next(_elements(certificate))
-    _, signed, _ = next(_elements(body))
-    parts = [each for each in _elements(signed) if each[0] != _VERSION_TAG]
+    _, body, _ = next(der_elements(certificate))
+    _, signed, _ = next(der_elements(body))
+    parts = [each for each in der_elements(signed) if each[0] != _VERSION_TAG]
     return name_of(parts[_BEFORE_SUBJECT][1])
 
 
 def name_of(sequence: bytes) -> str:
     """A distinguished name, given as the content of its SEQUENCE."""
-    groups = [group for _, group, _ in _elements(sequence)]
-    return ",".join("+".join(_attribute(pair) for _, pair, _ in _elements(group)) for group in reversed(groups))
+    groups = [group for _, group, _ in der_elements(sequence)]
+    return ",".join("+".join(_attribute(pair) for _, pair, _ in der_elements(group)) for group in reversed(groups))
 
 
 def _attribute(pair: bytes) -> str:
-    (_, number, _), (tag, text, whole) = _elements(pair)
+    (_, number, _), (tag, text, whole) = der_elements(pair)
     identifier = _dotted(number)
     keyword = _KEYWORDS.get(identifier)
     if keyword is None or tag not in _ENCODINGS:
@@ -54,7 +54,7 @@ def _attribute(pair: bytes) -> str:
     return f"{keyword}={_escaped(text.decode(_ENCODINGS[tag], 'replace'))}"
 
 
-def _elements(data: bytes) -> Iterator[Element]:
+def der_elements(data: bytes) -> Iterator[Element]:
     """The elements that stand one behind the other (X.690)."""
     position = 0
     while position < len(data):
@@ -90,4 +90,4 @@ def _blanks(text: str) -> str:
     return "".join("\\" + each for each in text)
 
 
-__all__ = ["name_of", "subject_of"]
+__all__ = ["der_elements", "name_of", "subject_of"]

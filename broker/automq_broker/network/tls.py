@@ -1,34 +1,43 @@
-"""TLS contexts from PEM files that may change at any time: a new handshake uses the files as they are then."""
+"""TLS contexts from files that may change at any time: a new handshake uses the files as they are then."""
 
 import contextlib
 import logging
 import os
+import re
+import secrets
 import ssl
 import tempfile
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.text import is_utf16
+from automq_broker.network import jks
 
 log = logging.getLogger("automq.front.tls")
 
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _CLIENT_AUTH = {"required": ssl.CERT_REQUIRED, "requested": ssl.CERT_OPTIONAL, "none": ssl.CERT_NONE}
+_JCEKS = b"\xce\xce\xce\xce"
+_PKCS12 = re.compile(rb"\x30[\x80-\x84].{0,4}\x02\x01\x03", re.DOTALL)
+"""A SEQUENCE, its length, and the version 3."""
+_OPEN_FILES = "/proc/self/fd"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """Where keys and certificates are: paths of PEM files, or PEM text. Either `key_file` or the two texts are set."""
+    """Where keys and certificates are: files in PEM, PKCS12 or JKS, or PEM text. `key_file` or the two texts are set."""
 
     key_file: str | None = None
-    key_text: str | None = None
+    key_text: str | None = field(default=None, repr=False)
     chain_text: str | None = None
-    key_password: str | None = None
+    key_password: str | None = field(default=None, repr=False)
+    keystore_password: str | None = field(default=None, repr=False)
     trust_file: str | None = None
     trust_text: str | None = None
+    truststore_password: str | None = field(default=None, repr=False)
     client_auth: Literal["required", "requested", "none"] = "none"
     versions: tuple[str, ...] = ("TLSv1.2", "TLSv1.3")
     ciphers: tuple[str, ...] = ()
@@ -40,15 +49,23 @@ class ReloadingContext:
     A changed file that cannot be used is reported once and the old context stays. Raises Refused at construction only.
     """
 
-    def __init__(self, listener: str, files: TlsFiles) -> None:
+    def __init__(
+        self, listener: str, files: TlsFiles, build: Callable[[str, TlsFiles], ssl.SSLContext] | None = None
+    ) -> None:
+        self._build = build or build_context
         self._listener = listener
         self._files = files
         self._seen = self._stamps()
-        self._context = build_context(listener, files)
+        self._context = self._build(listener, files)
         self.reloads_total = 0
         self.failures_total = 0
 
     def __call__(self) -> ssl.SSLContext:
+        return self._context
+
+    def newest(self) -> ssl.SSLContext:
+        """The context after a look at the files."""
+        self.look()
         return self._context
 
     def look(self) -> bool:
@@ -58,7 +75,7 @@ class ReloadingContext:
             return False
         self._seen = stamps
         try:
-            self._context = build_context(self._listener, self._files)
+            self._context = self._build(self._listener, self._files)
         except Refused as error:
             self.failures_total += 1
             log.error("changed TLS files cannot be used, the old ones stay", extra={"reason": str(error)})
@@ -90,20 +107,69 @@ def build_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
     _load(
         listener, "ssl.cipher.suites", lambda: context.set_ciphers(":".join(files.ciphers)) if files.ciphers else None
     )
-    with _key_path(files) as path:
-        # Without a password OpenSSL would ask the terminal; an empty one makes it fail instead.
-        _load(
-            listener,
-            files.key_file or "ssl.keystore.key",
-            lambda: context.load_cert_chain(path, password=files.key_password or ""),
-        )
+    _load(listener, files.key_file or "ssl.keystore.key", lambda: _show_own_certificate(context, files))
     context.verify_mode = _CLIENT_AUTH[files.client_auth]
     if files.client_auth != "none":
-        trusted = files.trust_file or "ssl.truststore.certificates"
-        _load(
-            listener, trusted, lambda: context.load_verify_locations(cafile=files.trust_file, cadata=files.trust_text)
-        )
+        _load_truststore(listener, context, files)
     return context
+
+
+def build_caller_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
+    """For calls to this listener of other brokers. Without a truststore it trusts what the system does. Raises Refused."""
+    if files.trust_file or files.trust_text:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        _load_truststore(listener, context, files)
+    else:
+        context = ssl.create_default_context()
+    if files.key_file or files.client_auth == "required":
+        _load(listener, files.key_file or "ssl.keystore.key", lambda: _show_own_certificate(context, files))
+    return context
+
+
+def build_console_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
+    """Trusts the listener's own chain and truststore. It never shows the broker's certificate, which may be a super user's."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    _load(listener, files.key_file or "ssl.keystore.certificate.chain", lambda: _trust_own_chain(context, files))
+    if files.trust_file or files.trust_text:
+        _load_truststore(listener, context, files)
+    return context
+
+
+def _show_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
+    with _key_as_pem(files) as (path, password):
+        context.load_cert_chain(path, password=password)
+
+
+def _trust_own_chain(context: ssl.SSLContext, files: TlsFiles) -> None:
+    with _key_as_pem(files) as (path, _):
+        context.load_verify_locations(cafile=path, cadata=files.chain_text)
+
+
+def _load_truststore(listener: str, context: ssl.SSLContext, files: TlsFiles) -> None:
+    _load(listener, files.trust_file or "ssl.truststore.certificates", lambda: _trust(context, files))
+
+
+def _trust(context: ssl.SSLContext, files: TlsFiles) -> None:
+    if (store := _store_in(files.trust_file)) is None:
+        context.load_verify_locations(cafile=files.trust_file, cadata=files.trust_text)
+        return
+    from automq_broker.network.key_stores import trusted_certificates  # noqa: PLC0415
+
+    # In Java a chain may end at any certificate of the store, not only at a root.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(
+        cadata=trusted_certificates(store, files.truststore_password) + (files.trust_text or "")
+    )
+
+
+def _store_in(path: str | None) -> bytes | None:
+    """The bytes of a file in PKCS12 or JKS; None for any other. Names and ssl.*.type often say the one for the other."""
+    data = b"" if path is None else Path(path).read_bytes()
+    if data.startswith(_JCEKS):
+        raise ValueError("JCEKS is not supported: convert it with keytool -importkeystore -deststoretype PKCS12")
+    return data if data.startswith(jks.MAGIC) or _PKCS12.match(data) else None
 
 
 def _load(listener: str, what: str, step: Callable[[], None]) -> None:
@@ -122,15 +188,34 @@ def _load(listener: str, what: str, step: Callable[[], None]) -> None:
 
 
 @contextlib.contextmanager
-def _key_path(files: TlsFiles) -> Iterator[str]:
-    """The key file, or one that exists only as long as it is read: OpenSSL takes keys from files alone."""
-    if files.key_file is not None:
-        yield files.key_file
+def _key_as_pem(files: TlsFiles) -> Iterator[tuple[str, str]]:
+    """Path and password of a PEM file with the key and its chain: OpenSSL takes keys from files alone."""
+    # Without a password OpenSSL would ask the terminal; an empty one makes it fail instead.
+    password = files.key_password or ""
+    if files.key_file is None:
+        text = f"{files.key_text}\n{files.chain_text}\n"
+    elif (store := _store_in(files.key_file)) is not None:
+        from automq_broker.network.key_stores import key_and_chain  # noqa: PLC0415
+
+        password = secrets.token_hex(32)
+        text = key_and_chain(store, files.keystore_password, files.key_password, encrypt_with=password)
+    else:
+        yield files.key_file, password
         return
-    with tempfile.NamedTemporaryFile("w", suffix=".pem") as file:
-        file.write(f"{files.key_text}\n{files.chain_text}\n")
-        file.flush()
-        yield file.name
+    with _passing_file() as path:
+        Path(path).write_text(text)
+        yield path, password
 
 
-__all__ = ["ReloadingContext", "TlsFiles", "build_context"]
+@contextlib.contextmanager
+def _passing_file() -> Iterator[str]:
+    """The path of an empty file that is gone afterwards; on Linux it is in memory alone."""
+    if hasattr(os, "memfd_create") and os.path.isdir(_OPEN_FILES):
+        with open(os.memfd_create("tls"), "rb") as memory:
+            yield f"{_OPEN_FILES}/{memory.fileno()}"
+    else:
+        with tempfile.NamedTemporaryFile(suffix=".pem") as file:
+            yield file.name
+
+
+__all__ = ["ReloadingContext", "TlsFiles", "build_caller_context", "build_console_context", "build_context"]

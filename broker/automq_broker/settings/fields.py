@@ -44,6 +44,7 @@ class Spec:
     low: float | None = None
     high: float | None = None
     choices: tuple[str, ...] = ()
+    is_any_case: bool = False
     update: Update = Update.READ_ONLY
     is_sensitive: bool = False
     synonyms: tuple[str, ...] = ()

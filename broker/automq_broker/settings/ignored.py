@@ -142,7 +142,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
     (
         "this is about Java's own TLS and class loading",
         "ssl.allow.* ssl.endpoint.* ssl.keymanager.* ssl.trustmanager.* ssl.protocol ssl.provider ssl.secure.* "
-        "ssl.engine.* ssl.keystore.password ssl.truststore.password listener.name.*.ssl.* security.providers "
+        "ssl.engine.* listener.name.*.ssl.* security.providers "
         "principal.builder.class listener.name.*.principal.builder.class config.providers",
     ),
     (
@@ -210,7 +210,7 @@ _REFUSED: dict[str, tuple[Callable[[str], bool], str]] = {
     "create.topic.policy.class.name": (_is_set, "Java policies cannot run here, and ignoring one lifts its limits"),
     "alter.config.policy.class.name": (_is_set, "Java policies cannot run here, and ignoring one lifts its limits"),
     "process.roles": (_is_controller_only, "this program is a broker; there is no separate controller to start"),
-    "ssl.engine.factory.class": (_is_set, "Java classes cannot run here; give PEM files instead"),
+    "ssl.engine.factory.class": (_is_set, "Java classes cannot run here; give files in PEM, PKCS12 or JKS instead"),
     "config.providers": (_is_set, "Java classes cannot run here, so ${...} would stay unresolved; write the values"),
 }
 

@@ -212,12 +212,10 @@ ssl.allow.san.changes BOOLEAN false
 ssl.endpoint.identification.algorithm STRING https
 ssl.engine.factory.class CLASS null
 ssl.keymanager.algorithm STRING SunX509
-ssl.keystore.password PASSWORD null
 ssl.protocol STRING TLSv1.3
 ssl.provider STRING null
 ssl.secure.random.implementation STRING null
 ssl.trustmanager.algorithm STRING PKIX
-ssl.truststore.password PASSWORD null
 transaction.abort.timed.out.transaction.cleanup.interval.ms INT 10000
 transaction.partition.verification.enable BOOLEAN true
 transaction.state.log.load.buffer.size INT 5242880
@@ -254,8 +252,8 @@ sasl.kerberos.min.time.before.relogin sasl.kerberos.principal.to.local.rules sas
 sasl.kerberos.ticket.renew.jitter sasl.kerberos.ticket.renew.window.factor sasl.login.refresh.buffer.seconds
 sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor sasl.login.refresh.window.jitter
 sasl.mechanism.inter.broker.protocol ssl.endpoint.identification.algorithm ssl.engine.factory.class
-ssl.keymanager.algorithm ssl.keystore.password ssl.protocol ssl.provider ssl.secure.random.implementation
-ssl.trustmanager.algorithm ssl.truststore.password
+ssl.keymanager.algorithm ssl.protocol ssl.provider ssl.secure.random.implementation
+ssl.trustmanager.algorithm
 """
 """Those that Kafka changes at run time for one broker alone."""
 

@@ -376,9 +376,7 @@ def _check_tls(settings: Settings) -> None:
     for name in secured:
         tls = settings.tls_of(name)
         if not tls.keystore_location and not (tls.keystore_key and tls.keystore_certificate_chain):
-            raise Refused(
-                f"listener {name} is SSL: ssl.keystore.location must name a PEM file with key and certificates"
-            )
+            raise Refused(f"listener {name} is SSL: ssl.keystore.location must name a file with key and certificates")
         if tls.client_auth != "none" and not (tls.truststore_location or tls.truststore_certificates):
             raise Refused(f"ssl.client.auth={tls.client_auth} on listener {name} needs ssl.truststore.location")
 

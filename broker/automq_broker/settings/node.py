@@ -5,6 +5,7 @@ from typing import Literal
 from automq_broker.settings.fields import INT_MAX, Group, Update, boolean, integer, names, secret, text
 
 LogLevel = Literal["debug", "info", "warning", "error"]
+StoreType = Literal["PEM", "PKCS12", "JKS"]
 
 
 class NodeSettings(Group):
@@ -96,20 +97,24 @@ class NodeSettings(Group):
 
 
 class TlsSettings(Group):
-    """TLS of the SSL listeners, by PEM files; `listener.name.<name>.` before a key overrides it for one listener."""
+    """TLS of the SSL listeners; `listener.name.<name>.` before a key overrides it for one listener."""
 
-    keystore_type: Literal["PEM"] = text(
+    keystore_type: StoreType = text(
         "ssl.keystore.type",
         "PEM",
-        choices=("PEM",),
-        meaning="Format of the key and its certificates.",
-        why="PEM, which every issuer writes; Java's own store formats are not read.",
+        choices=("PEM", "PKCS12", "JKS"),
+        is_any_case=True,
+        meaning="Format of ssl.keystore.location. The file's content decides, whichever is named here.",
+        why="PEM, which every issuer writes.",
     )
     keystore_location: str | None = text(
         "ssl.keystore.location",
         None,
-        meaning="PEM file with the private key and the certificate chain; watched, new handshakes use a changed file.",
+        meaning="File with one private key and its certificate chain; watched, new handshakes use a changed file.",
         why="Unset: needed only where a listener is SSL.",
+    )
+    keystore_password: str | None = secret(
+        "ssl.keystore.password", meaning="Password of a key store in PKCS12 or JKS.", why="Unset: PEM has none."
     )
     keystore_key: str | None = secret(
         "ssl.keystore.key",
@@ -122,20 +127,28 @@ class TlsSettings(Group):
         why="Unset: a mounted file can change without a restart.",
     )
     key_password: str | None = secret(
-        "ssl.key.password", meaning="Password of an encrypted private key.", why="Unset: the key is not encrypted."
+        "ssl.key.password",
+        meaning="Password of an encrypted private key in PEM or JKS. In PKCS12 the key has the store's password.",
+        why="Unset: a key in PEM is not encrypted, and one in JKS has the store's password.",
     )
-    truststore_type: Literal["PEM"] = text(
+    truststore_type: StoreType = text(
         "ssl.truststore.type",
         "PEM",
-        choices=("PEM",),
-        meaning="Format of the trusted certificates.",
-        why="PEM; Java's own store formats are not read.",
+        choices=("PEM", "PKCS12", "JKS"),
+        is_any_case=True,
+        meaning="Format of ssl.truststore.location. The file's content decides, whichever is named here.",
+        why="PEM, which every issuer writes.",
     )
     truststore_location: str | None = text(
         "ssl.truststore.location",
         None,
-        meaning="PEM file with the authorities that client certificates must come from; watched like the key.",
-        why="Unset: needed only with ssl.client.auth.",
+        meaning="File with the authorities of the certificates of clients and other brokers; watched like the key.",
+        why="Unset: needed with ssl.client.auth, and where the system does not trust the other brokers' authority.",
+    )
+    truststore_password: str | None = secret(
+        "ssl.truststore.password",
+        meaning="Password of a trust store in PKCS12 or JKS.",
+        why="Unset: PEM has none, and JKS is then read without its integrity check.",
     )
     truststore_certificates: str | None = secret(
         "ssl.truststore.certificates",

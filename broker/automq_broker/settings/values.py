@@ -21,7 +21,7 @@ def parse_value(spec: Spec, text: str) -> Any:
         return float(trimmed)
     if spec.kind is ConfigType.LIST:
         return _list(spec, trimmed)
-    return _chosen(spec, trimmed)
+    return _chosen(spec, trimmed.upper() if spec.is_any_case else trimmed)
 
 
 def _boolean(text: str) -> bool:
