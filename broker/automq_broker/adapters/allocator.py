@@ -2,6 +2,7 @@
 
 import ctypes
 import sys
+from functools import cache
 from typing import Final
 
 _M_ARENA_MAX: Final = -8
@@ -16,8 +17,19 @@ def use_one_arena() -> bool:
     """Whether the allocator took it: glibc does, others (musl, macOS) are left as they are. Before any thread starts."""
     if not sys.platform.startswith("linux"):
         return False
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = getattr(_libc(), "mallopt", None)
     return mallopt is not None and bool(mallopt(_M_ARENA_MAX, _ARENAS))
 
 
-__all__ = ["use_one_arena"]
+def release_free_pages() -> None:
+    """Hand free pages back to the system. By itself glibc gives back only the heap's end, which one small block can hold."""
+    if sys.platform.startswith("linux") and (trim := getattr(_libc(), "malloc_trim", None)) is not None:
+        trim(0)
+
+
+@cache
+def _libc() -> ctypes.CDLL:
+    return ctypes.CDLL(None)
+
+
+__all__ = ["release_free_pages", "use_one_arena"]

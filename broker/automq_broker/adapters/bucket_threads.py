@@ -50,6 +50,8 @@ class BucketThreads:
         except asyncio.CancelledError:
             await self._wait_done(future)
             raise
+        finally:
+            del future  # COST: with its error, which refers to this frame, it would keep the buffers in a cycle
 
     def close(self) -> None:
         """Let running calls end, drop those that wait, and free the threads without waiting for them."""

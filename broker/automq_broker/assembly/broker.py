@@ -15,6 +15,7 @@ from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.helper import HelperProcesses
 from automq_broker.adapters.logging_setup import set_level
 from automq_broker.adapters.loop import settle_collector
+from automq_broker.adapters.memory_care import give_back_memory
 from automq_broker.adapters.metered_bucket import MeteredBucket
 from automq_broker.adapters.slabs import SlabPool
 from automq_broker.adapters.wal_bulks import BulkWal
@@ -59,8 +60,6 @@ log = logging.getLogger("automq.broker")
 
 _WORKER_THREADS = 2
 _FLUSH_REPORT_INTERVAL_S = 1.0
-_MEMORY_REST_S = 30.0
-"""Memory that no write and no upload needed for so long goes back to the system."""
 _HAND_OVER_SHARE = 0.5
 """Of the time that a stop may take; the rest is for closing what no other broker took."""
 _CLIENTS_SHARE = 0.5
@@ -95,7 +94,7 @@ class Broker:
         balancer = self._join_others(running)
         if isinstance(self._device, FileWal):
             self._device.start_zeroing(running.engine.zeroing_from)
-        self._supervisor.start("memory", self._give_back_memory())
+        self._supervisor.start("memory", give_back_memory(self._slabs))
         self._open_handlers(running)
         cost = build_cost(
             self._settings, running.engine, self._bucket, self._wal_bucket, self._inter_broker, self._supervisor
@@ -246,11 +245,6 @@ class Broker:
         if self._inter_broker is not None:
             await self._inter_broker.stop()
         self._workers.close()
-
-    async def _give_back_memory(self) -> None:
-        while True:
-            await asyncio.sleep(_MEMORY_REST_S)
-            self._slabs.give_back()
 
     async def _report_flush(self) -> None:
         """Say every second how much there is still to upload; a quick stop says nothing."""

@@ -41,11 +41,21 @@ class Hedge:
 
     async def ask(self, call: Callable[[], Awaitable[T]], size_bytes: int = 0) -> T:
         """The first answer, whatever it is; later ones are dropped, and their buffers stay in use until they come."""
+        share = 1 + size_bytes / _BYTES_PER_S
+        since, first = await self._first_done(call, share)
+        try:
+            answer = first.result()
+        finally:
+            del first  # COST: with its error, which refers to this frame, it would keep the call's buffers in a cycle
+        self._slowest_s = max((asyncio.get_running_loop().time() - since) / share, _FADE * self._slowest_s)
+        return answer
+
+    async def _first_done(self, call: Callable[[], Awaitable[T]], share: float) -> tuple[float, "asyncio.Future[T]"]:
+        """The attempt that ended first, and when it began."""
         loop = asyncio.get_running_loop()
         me = object()
         self._waiting[me] = None
         asked = [(loop.time(), asyncio.ensure_future(call()))]
-        share = 1 + size_bytes / _BYTES_PER_S
         again_s = share * min(max(OVERDUE_S, _OVERDUE_FACTOR * self._slowest_s), _AGAIN_S_MAX)
         try:
             while not any(each.done() for _, each in asked):
@@ -66,10 +76,7 @@ class Hedge:
             del self._waiting[me]
             for _, each in asked:
                 self._leave(each)
-        since, first = next(found for found in asked if found[1].done())
-        answer = first.result()
-        self._slowest_s = max((loop.time() - since) / share, _FADE * self._slowest_s)
-        return answer
+        return next(found for found in asked if found[1].done())
 
     def _is_among_the_oldest(self, me: object) -> bool:
         return any(each is me for each, _ in zip(self._waiting, range(_ASKED_AGAIN_MAX), strict=False))

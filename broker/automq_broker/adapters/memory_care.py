@@ -1,0 +1,33 @@
+"""Gives back, now and then, memory that no budget counts any more."""
+
+import asyncio
+import gc
+import time
+from typing import Final
+
+from automq_broker.adapters.allocator import release_free_pages
+from automq_broker.adapters.slabs import SlabPool
+
+_REST_S: Final = 10.0
+_REST_PER_PAUSE: Final = 2000
+"""A collection stops the loop, the longer the more partitions and groups there are: it gets a 2000th of the time at most."""
+
+
+async def give_back_memory(slabs: SlabPool, rest_s: float = _REST_S) -> None:
+    """For ever: unreachable cycles, slabs that rest, and free pages of the C heap.
+
+    Python collects by the number of objects, not by their size. An error that a task or future keeps is a cycle of a few objects,
+    and its frames may hold a whole upload: a broker would reach its memory limit long before a collection is due.
+    """
+    collect_at = 0.0
+    while True:
+        await asyncio.sleep(rest_s)
+        if time.monotonic() >= collect_at:
+            began_s = time.thread_time()
+            gc.collect()
+            collect_at = time.monotonic() + _REST_PER_PAUSE * (time.thread_time() - began_s)
+        slabs.give_back()
+        await asyncio.to_thread(release_free_pages)
+
+
+__all__ = ["give_back_memory"]

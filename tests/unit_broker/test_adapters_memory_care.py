@@ -1,0 +1,56 @@
+"""Memory of failed calls comes back without waiting for Python to count enough objects."""
+
+import asyncio
+import gc
+import weakref
+
+import pytest
+from automq_broker.adapters.directory_bucket import DirectoryBucket
+from automq_broker.adapters.memory_care import give_back_memory
+from automq_broker.adapters.slabs import SlabPool
+from automq_broker.ports import PreconditionFailed
+from automq_broker.store.hedging import Hedge
+
+
+@pytest.fixture(autouse=True)
+def _without_collections():
+    gc.disable()
+    yield
+    gc.enable()
+
+
+async def until_gone(seen):
+    async with asyncio.timeout(20):
+        while seen() is not None:
+            await asyncio.sleep(0.01)
+
+
+def test_a_put_that_is_refused_lets_go_of_its_buffers_at_once(tmp_path):
+    async def refused(bucket):
+        segment = memoryview(bytearray(1000))
+        try:
+            await Hedge().ask(lambda: bucket.put("data/a", [segment], if_absent=True))
+        except PreconditionFailed:
+            return weakref.ref(segment)
+
+    async def scenario():
+        bucket = DirectoryBucket(tmp_path)
+        await bucket.put("data/a", [b"first"])
+        await until_gone(await refused(bucket))
+        await bucket.close()
+
+    asyncio.run(scenario())
+
+
+def test_slabs_that_only_a_cycle_holds_go_back_to_the_system():
+    async def scenario():
+        slabs = SlabPool(size_bytes=4096)
+        cycle = [slabs.take()]
+        cycle.append(cycle)
+        seen = weakref.ref(cycle[0].obj)
+        del cycle
+        care = asyncio.create_task(give_back_memory(slabs, rest_s=0.01))
+        await until_gone(seen)
+        care.cancel()
+
+    asyncio.run(scenario())
