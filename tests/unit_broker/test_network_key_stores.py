@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import ssl
 import subprocess
@@ -105,6 +106,25 @@ def test_one_file_may_be_key_store_and_trust_store(stores: Stores) -> None:
     for name, shown in (("rsa.jks", "rsa"), ("key.jks", "broker"), ("legacy.p12", "broker")):
         files = replace(_files(stores, name, name), truststore_password=STORE_PASSWORD)
         assert _handshake(build_context("SSL", files), build_caller_context("SSL", files)) == (shown, shown)
+
+
+@pytest.mark.parametrize("name", ["key.jks", "pkcs12.jks"])
+def test_the_issuer_of_a_key_is_trusted_only_once_it_was_imported_by_itself(stores: Stores, name: str) -> None:
+    stores.authority.issue("sibling")
+    shutil.copy(stores[name], stores[both := f"both-{name}"])
+    files = replace(_files(stores, both, both), truststore_password=STORE_PASSWORD)
+    sibling = build_caller_context("SSL", _files(stores, "sibling.pem"))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        _handshake(build_context("SSL", files), sibling)
+    stores.keytool(f"-importcert -file ca.pem -alias ca -keystore {both} -storepass {STORE_PASSWORD}")
+    assert _handshake(build_context("SSL", files), sibling) == ("broker", "sibling")
+
+
+@pytest.mark.parametrize(("kept", "missing"), [("PRIVATE KEY", "certificate"), ("CERTIFICATE", "private key")])
+def test_a_pem_file_with_one_half_names_the_other(stores: Stores, tmp_path: Path, kept: str, missing: str) -> None:
+    blocks = re.findall(r"-----BEGIN.*?-----END.*?-----\n", Path(stores["broker.pem"]).read_text(), re.DOTALL)
+    (tmp_path / "half.pem").write_text("".join(block for block in blocks if kept in block))
+    assert f"it holds no {missing}" in _refusal(TlsFiles(key_file=str(tmp_path / "half.pem")))
 
 
 def test_a_jks_trust_store_needs_no_password(stores: Stores) -> None:

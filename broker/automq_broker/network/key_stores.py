@@ -29,12 +29,14 @@ def key_and_chain(data: bytes, password: str | None, key_password: str | None, *
 
 
 def trusted_certificates(data: bytes, password: str | None) -> str:
-    """The certificates of a trust store. As in Java, the certificate of a private key counts among them."""
+    """The certificates of a trust store. As in Java, that of a private key counts among them, and its issuers do not."""
     if data.startswith(jks.MAGIC):
         entries = jks.read_entries(data, password, _TRUSTSTORE_PASSWORD)
         found = [der for entry in entries for der in entry.certificates[:1]]
     else:
         _, own, others = _open_pkcs12(data, password, _TRUSTSTORE_PASSWORD)
+        for issuer in _chain(own, others)[1:] if own is not None else ():
+            others.remove(issuer)  # one that is also trusted by itself stands in the store a second time
         found = [each.public_bytes(Encoding.DER) for each in (own, *others) if each is not None]
     if not found:
         raise ValueError("it holds no certificate")

@@ -139,7 +139,19 @@ def build_console_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
 
 def _show_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
     with _key_as_pem(files) as (path, password):
-        context.load_cert_chain(path, password=password)
+        try:
+            context.load_cert_chain(path, password=password)
+        except ssl.SSLError:
+            _check_halves(Path(path).read_bytes())
+            raise
+
+
+def _check_halves(pem: bytes) -> None:
+    """OpenSSL says only "PEM lib" of a file with one of the two."""
+    has_key, has_certificate = b"PRIVATE KEY-----" in pem, b"CERTIFICATE-----" in pem
+    if has_key != has_certificate:
+        missing = "certificate" if has_key else "private key"
+        raise ValueError(f"it holds no {missing}: key and certificate chain belong in one file")
 
 
 def _trust_own_chain(context: ssl.SSLContext, files: TlsFiles) -> None:
