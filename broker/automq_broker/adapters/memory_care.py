@@ -16,8 +16,8 @@ _REST_PER_PAUSE: Final = 2000
 async def give_back_memory(slabs: SlabPool, rest_s: float = _REST_S) -> None:
     """For ever: unreachable cycles, slabs that rest, and free pages of the C heap.
 
-    Python collects by the number of objects, not by their size. An error that a task or future keeps is a cycle of a few objects,
-    and its frames may hold a whole upload: a broker would reach its memory limit long before a collection is due.
+    Python collects by the number of objects, not by their size. An error that a task or future keeps is a cycle of a few
+    objects, and its frames may hold a whole upload: a broker would reach its memory limit long before a collection is due.
     """
     collect_at = 0.0
     while True:

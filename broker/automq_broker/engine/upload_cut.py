@@ -71,7 +71,7 @@ class UploadCutter:
         return cut._replace(is_catching_up=cut.is_short)
 
     def _reads_little_again(self, whole: Cut, evicted_bytes: int) -> bool:
-        """Whether its objects read less of the log a second time than they hold. COST: each wave is a range for every stream."""
+        """Whether its objects read less of the log a second time than they hold. COST: a wave adds a range per stream."""
         sizes = [run.size_bytes for run in whole.runs.values()]
         further = sum(size >= self._config.split_size_bytes for size in sizes)
         further += sum(sizes) // self._config.object_size_bytes_max
