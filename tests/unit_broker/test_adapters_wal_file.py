@@ -360,8 +360,10 @@ def test_what_no_writer_comes_near_is_not_zero_filled(path, monkeypatch):
         device.start_zeroing(6 * MIB)
         await written(device, 7 * MIB, page(3))
         assert bytes(await device.read(2 * MIB - 4096, 4096)) == b"\2" * 4096
+        while device.zeroed_bytes <= 11 * MIB:
+            await asyncio.sleep(0)
         await device.close()
-        assert 7 * MIB + 4096 <= device.zeroed_bytes <= 11 * MIB + 4096
+        assert device.zeroed_bytes == 11 * MIB + 4096
 
     asyncio.run(main())
 

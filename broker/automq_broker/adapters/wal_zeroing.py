@@ -108,7 +108,7 @@ class Zeroing:
             return not self._is_stopped
 
     def _zero_chunk(self) -> None:
-        size = min(_CHUNK_BYTES, self._end - self.mark)
+        size = min(_CHUNK_BYTES, self._end - self.mark, self._goal - self.mark)
         self._io.write(self.mark, [self._zeros[:size]])
         self.mark += size
 
