@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from statistics import mean
 
 from soak.topic import Tally, TopicLife
 from twins.broker_process import BrokerProcess
@@ -141,6 +142,11 @@ def show(outcome: Outcome) -> None:
         f"longest wait for an acknowledgement {tally.longest_ack_s:.2f} s; memory at most "
         f"{max(outcome.memory) // _MIB} MiB, {outcome.growth(max(1, len(outcome.memory) // 3)):.2f} times the first third's"
     )
+    if len(outcome.memory) > _GROWTH_FROM_S:
+        early, late = mean(outcome.memory[300:900]), mean(outcome.memory[-600:])
+        print(
+            f"mean memory in minutes 5 to 15 {early / _MIB:.0f} MiB, in the last ten {late / _MIB:.0f}: {late / early:.2f} times"
+        )
     for problem in tally.problems[:20]:
         print("PROBLEM", problem)
     print("clean" if not tally.problems else f"NOT CLEAN: {len(tally.problems)} problems")

@@ -392,9 +392,9 @@ def test_reads_of_neighbouring_streams_are_one_request():
     for _ in range(8):
         world.upload({1: 9, 2: 8, 3: 1}, split_bytes=1000)
     plan = plan_stream_sets(world.objects.values(), world.views(), now_ms=0, config=small)
-    reads = plan_reads(plan.outputs, gap_bytes_max=0)
+    reads = plan_reads(plan.outputs, gap_bytes_max=0, bytes_max=128)
     assert [(read.object_id, read.position, read.length) for read in reads] == [(n, 0, 18) for n in range(1, 9)]
-    assert len(plan_reads([plan.outputs[0], plan.outputs[2]], gap_bytes_max=0)) == 16
+    assert len(plan_reads([plan.outputs[0], plan.outputs[2]], gap_bytes_max=0, bytes_max=128)) == 16
 
 
 def test_every_epoch_of_a_joined_range_is_covered_by_the_newest():

@@ -48,7 +48,7 @@ def engine_config(settings: Settings) -> EngineConfig:
             own_bytes=settings.bucket.set_compaction_split_size,
             force_age_ms=settings.bucket.set_compaction_force_split_minutes * 60_000,
             inputs_max=settings.bucket.set_compaction_max_num,
-        ),
+        ).within(settings.compaction_memory_bytes),
         cleaning=cleaning_config(settings),
         internal_cleaning=InternalCleaningConfig(
             dirty_bytes_max=settings.groups.snapshot_bytes, interval_s=settings.groups.snapshot_interval_ms / 1000

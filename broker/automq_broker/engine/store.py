@@ -47,8 +47,10 @@ class Store:
         """The bytes [start, end) of an object; raises NotFound."""
         return await self.until_answered(lambda: self.get_once(key, start, end))
 
-    async def get_once(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
+    async def get_once(self, key: str, start: int = 0, end: int | None = None, *, is_hedged: bool = True) -> Buffer:
         """One attempt of `get`; raises BucketUnavailable and BucketDenied, too."""
+        if not is_hedged:
+            return await self._bucket.get(key, start, end)
         size = 0 if end is None else end - start
         return await self._reads.ask(lambda: self._bucket.get(key, start, end), size)
 
@@ -56,7 +58,7 @@ class Store:
         """Repeat an attempt that takes and gives back what others need, too: a store may withhold one object for ever."""
         return await self._retries.until_answered(attempt)
 
-    async def put_new(self, key: str, encoded: EncodedObject) -> None:
+    async def put_new(self, key: str, encoded: EncodedObject, *, is_hedged: bool = True) -> None:
         """Store a new object durably; success also if an earlier attempt of ours had arrived after all."""
 
         def put() -> Awaitable[str]:
@@ -64,7 +66,7 @@ class Store:
 
         while True:
             try:
-                await self._retries.until_answered(lambda: self._writes.ask(put, encoded.size))
+                await self._retries.until_answered(lambda: self._writes.ask(put, encoded.size, is_hedged=is_hedged))
             except PreconditionFailed:
                 try:
                     await self._compare(key, encoded)

@@ -20,7 +20,7 @@ Requests at 1000 partitions and 50 MB/s, per GB (10^9 bytes), 20 s each:
 - so 16 to 18 without object compaction (27.7 with parts);
 - every stream gathers 64 MiB in 22 min: 14.9 PUTs, one each, since 64 MiB and a bit is still a single PUT; together 31
   to 33 (42.6 with parts). Those objects are large, so no merge follows. Joining to 512 MiB costs 18.6 more and is done
-  only when the number of live objects presses (`objects_pressing`).
+  only when the number of live objects presses (`objects_pressing`) and memory allows (`CompactionConfig.within`).
 GETs: the outputs of a plan are in stream order, as are the inputs; outputs of 128 MiB together are read at a time, each input
 in one request per run of neighbouring streams: about 1500 GETs per GB where each stream's 64 MiB lie in 190 objects.
 """

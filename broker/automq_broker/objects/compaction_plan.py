@@ -1,7 +1,7 @@
 """An object compaction as a value, and the few ways to build one that both kinds of plans share."""
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.objects.values import ObjectKind
@@ -31,6 +31,18 @@ class CompactionConfig:
     """Objects that one plan may take."""
     gap_bytes_max: int = 64 * 1024
     """Bytes between two pieces of one object that are rather read than asked around."""
+
+    def within(self, memory_bytes: int) -> "CompactionConfig":
+        """These limits where no output may be larger than `memory_bytes`: an output is in memory as a whole.
+
+        A stream's own object ends with the range that takes it past `own_bytes`, and that range may be nearly as large.
+        """
+        return replace(
+            self,
+            own_bytes=min(self.own_bytes, memory_bytes // 2),
+            object_bytes_max=min(self.object_bytes_max, memory_bytes),
+            major_bytes_max=min(self.major_bytes_max, memory_bytes),
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,20 +89,23 @@ class PlannedRead:
     length: int
 
 
-def plan_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int) -> list[PlannedRead]:
+def plan_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int, bytes_max: int) -> list[PlannedRead]:
     """The ranged GETs that bring everything `outputs` are made of, with near neighbours in one.
 
+    What lies between neighbours takes memory too: fewer of them are joined where the reads would exceed `bytes_max`.
     Bytes of checkpoints are not among them: a slice's checkpoint is its last piece's.
     """
-    return _near_ones_joined(
-        (
-            (piece.object_id, piece.position, piece.length)
-            for output in outputs
-            for planned in output.slices
-            for piece in planned.pieces
-        ),
-        gap_bytes_max,
-    )
+    pieces = [
+        (piece.object_id, piece.position, piece.length)
+        for output in outputs
+        for planned in output.slices
+        for piece in planned.pieces
+    ]
+    while True:
+        reads = _near_ones_joined(pieces, gap_bytes_max)
+        if not gap_bytes_max or sum(read.length for read in reads) <= bytes_max:
+            return reads
+        gap_bytes_max //= 16
 
 
 def plan_checkpoint_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int) -> list[PlannedRead]:

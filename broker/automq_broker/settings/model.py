@@ -29,7 +29,7 @@ from automq_broker.settings.sasl import PLAIN_JAAS, ListenerLogins, SaslSettings
 from automq_broker.settings.schema_registry import SchemaRegistrySettings, check_registry_url
 from automq_broker.settings.share_groups import ShareGroupSettings, check_share_groups
 from automq_broker.settings.sources import Given, from_dynamic, from_environment, from_properties
-from automq_broker.settings.storage import BucketSettings, CacheSettings, WalSettings
+from automq_broker.settings.storage import COMPACTION_SPLIT_BYTES, BucketSettings, CacheSettings, WalSettings
 from automq_broker.settings.streams_groups import StreamsGroupSettings
 from automq_broker.settings.topics import TopicSettings
 from automq_broker.settings.transactions import TransactionSettings
@@ -175,6 +175,15 @@ class Settings:
         if given > 0:
             return given
         return min(500 * MIB, self.wal.capacity // 3) if self.wal.capacity != WHOLE_VOLUME else 500 * MIB
+
+    @property
+    def compaction_memory_bytes(self) -> int:
+        """The effective automq.compaction.memory.size."""
+        size, split = self.cache.compaction_memory_size, self.bucket.set_compaction_split_size
+        if size < 0:
+            raised = 2 * split if split > COMPACTION_SPLIT_BYTES else 0
+            size = max(self.cache.upload_memory_size, self.cache.block_cache_size, raised)
+        return max(size, 32 * MIB)
 
     def tls_of(self, listener: str) -> TlsSettings:
         """TLS settings of one listener: the common ones, and what `listener.name.<name>.ssl...` says otherwise."""

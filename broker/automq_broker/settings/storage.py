@@ -3,6 +3,7 @@
 from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer, long, text
 
 _AUTOMQ = "AutoMQ's default."
+COMPACTION_SPLIT_BYTES = 64 * MIB
 
 
 class BucketSettings(Group):
@@ -66,7 +67,7 @@ class BucketSettings(Group):
     )
     set_compaction_split_size: int = integer(
         "s3.stream.set.object.compaction.stream.split.size",
-        64 * MIB,
+        COMPACTION_SPLIT_BYTES,
         low=MIB,
         high=128 * MIB,
         unit="bytes",
@@ -171,6 +172,15 @@ class CacheSettings(Group):
         meaning="Memory for objects on their way to the bucket; an object larger than this travels alone.",
         why="128 MiB: two objects of s3.object.part.size at a time.",
     )
+    compaction_memory_size: int = long(
+        "automq.compaction.memory.size",
+        -1,
+        low=-1,
+        unit="bytes",
+        meaning="Memory for object compaction, at least 32 MiB, and so the size of the largest object that it writes. Half of it "
+        "caps s3.stream.set.object.compaction.stream.split.size. Less memory means more objects and requests.",
+        why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, and twice a split size that was raised.",
+    )
 
 
-__all__ = ["BucketSettings", "CacheSettings", "WalSettings"]
+__all__ = ["COMPACTION_SPLIT_BYTES", "BucketSettings", "CacheSettings", "WalSettings"]

@@ -34,14 +34,15 @@ class Uplink:
         self._turn = asyncio.Lock()
         self._congested_until = -math.inf
 
-    async def ask(self, put: Callable[[], Awaitable[T]], size_bytes: int) -> T:
+    async def ask(self, put: Callable[[], Awaitable[T]], size_bytes: int, *, is_hedged: bool = True) -> T:
         """One attempt; see Hedge.ask."""
+        hedge = self._hedge if is_hedged else self._unhedged
         if size_bytes < _LARGE_BYTES:
-            return await self._hedge.ask(put, size_bytes)
+            return await hedge.ask(put, size_bytes)
         async with self._turn:
             if asyncio.get_running_loop().time() < self._congested_until:
                 return await self._timed(self._unhedged.ask(put, size_bytes), size_bytes)
-        return await self._timed(self._hedge.ask(put, size_bytes), size_bytes)
+        return await self._timed(hedge.ask(put, size_bytes), size_bytes)
 
     async def _timed(self, attempt: Awaitable[T], size_bytes: int) -> T:
         now = asyncio.get_running_loop().time

@@ -36,6 +36,9 @@ _SURE_READS = 8
 _INDEX_S = 10.0
 """An index that takes longer is a reason to find out whether its object is withheld."""
 
+HEDGED_BYTES_MAX = 1 << 20
+"""Larger calls are not asked twice at once: no client waits for them, and each copy would take memory outside the budget."""
+
 PATIENCE_S = 60.0
 """For reads that repeat themselves without end: the store may withhold one object for ever, and other partitions wait."""
 
@@ -51,9 +54,9 @@ class Unreadable(AutomqError):
 class Pieces:
     """The bytes of some outputs' pieces, and where in their objects they lie."""
 
-    def __init__(self, reads: Sequence[PlannedRead], bodies: Sequence[Buffer]) -> None:
+    def __init__(self, bodies: Mapping[PlannedRead, Buffer]) -> None:
         self._found: dict[ObjectId, list[tuple[PlannedRead, Buffer]]] = {}
-        for read, body in zip(reads, bodies, strict=True):
+        for read, body in bodies.items():
             self._found.setdefault(read.object_id, []).append((read, body))
 
     def around(self, piece: RangeView) -> tuple[Buffer, int]:
@@ -112,19 +115,23 @@ class CompactionReads:
 
     async def pieces(self, group: Sequence[PlannedObject]) -> Pieces:
         """Everything that the outputs of a group are made of; their length is what it takes of memory."""
-        reads = plan_reads(group, gap_bytes_max=self._limits.gap_bytes_max)
+        reads = plan_reads(group, gap_bytes_max=self._limits.gap_bytes_max, bytes_max=self._limits.object_bytes_max)
         streams = {one.stream_id for output in group for one in output.slices}
         if has_transactions(self._metadata.state) or self._compacted.among(streams):
             reads += plan_checkpoint_reads(group, gap_bytes_max=self._limits.gap_bytes_max)
         lost: dict[ObjectId, str] = {}
+        bodies: dict[PlannedRead, Buffer] = {}
         try:
             async with asyncio.TaskGroup() as tasks:
-                bodies = [tasks.create_task(self._get(read, lost), name=f"get {read.object_id}") for read in reads]
+                for read in reads:
+                    tasks.create_task(self._get(read, bodies, lost), name=f"get {read.object_id}")
+            if lost:
+                raise Unreadable(lost)
+            return Pieces(bodies)
         except BaseExceptionGroup as failed:
             raise failed.exceptions[0] from failed
-        if lost:
-            raise Unreadable(lost)
-        return Pieces(reads, [body.result() for body in bodies])
+        finally:
+            bodies.clear()  # COST: an error keeps this frame until the next collection
 
     async def batches(self, piece: RangeView, pieces: Pieces) -> list[Batch]:
         """The blocks of a piece, their CRCs checked."""
@@ -209,13 +216,12 @@ class CompactionReads:
             for entry in decode_index(await self._handed_out(key, row.index_position, row.size, tries=1)).entries:
                 check_block(entry, await self._handed_out(key, entry.position, entry.position + entry.length))
 
-    async def _get(self, read: PlannedRead, lost: dict[ObjectId, str]) -> Buffer:
+    async def _get(self, read: PlannedRead, bodies: dict[PlannedRead, Buffer], lost: dict[ObjectId, str]) -> None:
         """All that are missing are noted in one go: a plan made anew for each of them would not come to an end."""
         try:
-            return await self.get(read)
+            bodies[read] = await self.get(read)
         except Unreadable as missing:
             lost.update(missing.objects)
-            return b""
 
     async def get(self, read: PlannedRead) -> Buffer:
         """Bytes of a live object."""
@@ -230,7 +236,7 @@ class CompactionReads:
         backoff = Backoff(self._rng)
         while True:
             try:
-                return await self._store.get_once(key, start, end)
+                return await self._store.get_once(key, start, end, is_hedged=end - start < HEDGED_BYTES_MAX)
             except (BucketUnavailable, BucketDenied):
                 await self._store.get(keys.HEAD_KEY, 0, 1)
                 tries -= 1
@@ -253,4 +259,4 @@ class CompactionReads:
         return row
 
 
-__all__ = ["PATIENCE_S", "CompactionReads", "Pieces", "Unreadable"]
+__all__ = ["HEDGED_BYTES_MAX", "PATIENCE_S", "CompactionReads", "Pieces", "Unreadable"]

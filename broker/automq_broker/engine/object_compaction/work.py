@@ -14,7 +14,7 @@ from itertools import islice
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.object_compaction.reads import CompactionReads, Pieces, Unreadable
+from automq_broker.engine.object_compaction.reads import HEDGED_BYTES_MAX, CompactionReads, Pieces, Unreadable
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
@@ -40,7 +40,7 @@ class _Output:
 
 
 class CompactionWork:
-    """One plan at a time, the bytes of one large output object in memory at a time."""
+    """One plan at a time, and in memory no more than the largest output may have."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class CompactionWork:
         """Returns the bytes that were committed, 0 if nothing was left to do. Raises NotMine if the plan cannot be saved."""
         outputs = [_Output(planned) for planned in plan.outputs]
         lost: set[ObjectId] = set()
-        refusal: NotMine | None = None
+        refusal: str | None = None  # COST: the error itself would keep what its frames have read
         for _ in range(_PASSES_MAX):
             outputs = self._renewed(outputs, lost)
             missing = [output for output in outputs if output.row is None]
@@ -90,8 +90,8 @@ class CompactionWork:
                 self._aside.add(found.objects)
                 lost.update(found.objects)
             except NotMine as late:
-                refusal = late
-        raise refusal or NotMine("its inputs expire faster than they are written again")
+                refusal = str(late)
+        raise NotMine(refusal or "its inputs expire faster than they are written again")
 
     def _renewed(self, outputs: Sequence[_Output], lost: Collection[ObjectId]) -> list[_Output]:
         """What is to be written now that some ranges expired and some inputs turned out to be unreadable."""
@@ -114,6 +114,7 @@ class CompactionWork:
             ids = await self._ids.take(len(group))
             for output, object_id in zip(islice(waiting, len(group)), ids, strict=True):
                 output.row = await self._write(output.planned, object_id, pieces)
+            del pieces  # COST: else two groups would be in memory while the next is read
 
     async def _replace(self, inputs: Iterable[ObjectId], rows: Sequence[ObjectRow]) -> None:
         live = self._metadata.state.objects
@@ -168,7 +169,7 @@ class CompactionWork:
         return objects.encode_object(header, slices, block_bytes=self._config.block_size_bytes)
 
     async def _put(self, header: objects.ObjectHeader, encoded: objects.EncodedObject) -> ObjectRow:
-        await self._store.put_new(keys.data_key(header.object_id), encoded)
+        await self._store.put_new(keys.data_key(header.object_id), encoded, is_hedged=encoded.size < HEDGED_BYTES_MAX)
         return object_row(header, encoded)
 
     async def _slice(self, planned: PlannedSlice, pieces: Pieces) -> objects.StreamSlice:
