@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from uuid import UUID
@@ -319,7 +320,7 @@ def test_a_directory_that_cannot_be_written_is_refused(tmp_path):
         open_file_wal(str(tmp_path / "file" / "wal"), capacity_bytes=2 * MIB)
 
 
-def test_the_background_filling_stays_ahead_of_the_writer_and_never_touches_what_was_written(path, monkeypatch):
+def test_the_background_filling_never_touches_what_was_written(path, monkeypatch):
     monkeypatch.setattr("automq_broker.adapters.wal_file.AHEAD_BYTES", 2 * MIB)
 
     async def main():
@@ -368,19 +369,60 @@ def test_what_no_writer_comes_near_is_not_zero_filled(path, monkeypatch):
     asyncio.run(main())
 
 
-def test_a_failed_zero_filling_fails_the_writes(path, monkeypatch):
+def test_a_writer_faster_than_the_pace_does_not_share_the_disk_with_zeros(path, monkeypatch):
+    monkeypatch.setattr("automq_broker.adapters.wal_file.AHEAD_BYTES", MIB)
+    monkeypatch.setattr("automq_broker.adapters.wal_zeroing.PACE_BYTES_PER_S", 1024)
+    monkeypatch.setattr("automq_broker.adapters.wal_zeroing._DEBT_S_MAX", 1e6)
+
+    async def main():
+        device = open_file_wal(path, capacity_bytes=24 * MIB)
+        real, sizes = device._io.write, []
+
+        def counted(position, parts):
+            sizes.extend(map(len, parts))
+            real(position, parts)
+
+        device._io.write = counted
+        device.start_zeroing(device.zeroed_bytes)
+        for position in range(0, 24 * MIB, MIB):
+            await written(device, position, page(5, MIB))
+        await device.close()
+        assert 24 * MIB <= sum(sizes) <= 24 * MIB + 256 * 1024, "the records, and one chunk at most"
+        assert device.zeroed_bytes == 24 * MIB
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_write_waits_for_the_zeros_that_are_on_their_way_to_its_place_and_fails_with_them(path, monkeypatch, fails):
     monkeypatch.setattr("automq_broker.adapters.wal_file.AHEAD_BYTES", MIB)
 
     async def main():
         device = open_file_wal(path, capacity_bytes=24 * MIB)
+        real, begun, may_end = device._io.write, threading.Event(), threading.Event()
 
-        def fails(position, parts):
-            raise OSError(errno.EIO, "Input/output error")
+        def held(position, parts):
+            if threading.current_thread().name == "wal-zeroing":
+                begun.set()
+                may_end.wait()
+                if fails:
+                    raise OSError(errno.EIO, "Input/output error")
+            real(position, parts)
 
-        device._io.write = fails
+        device._io.write = held
         device.start_zeroing(device.zeroed_bytes)
-        with pytest.raises(WalWriteFailed, match="zero-filling failed: EIO"):
-            await written(device, 20 * MIB, page())
+        await asyncio.to_thread(begun.wait)
+        write = asyncio.ensure_future(written(device, MIB, page(7)))
+        await asyncio.wait([write], timeout=0.2)
+        may_end.set()
+        if fails:
+            with pytest.raises(WalWriteFailed, match="zero-filling failed: EIO"):
+                await write
+        else:
+            await write
+            while device.zeroed_bytes <= MIB + 4096:
+                await asyncio.sleep(0)
+            assert await device.read(MIB, 4096) == page(7)
         await device.close()
 
     asyncio.run(main())

@@ -208,7 +208,7 @@ class DirectWal:
         size = sum(map(len, parts))
         started = time.monotonic()
         try:
-            self._zeroing.wait_for(position + size)
+            self._zeroing.claim(position + size)
             if self._failure is None:
                 self._io.write(position, parts)
         except OSError as error:

@@ -1,4 +1,8 @@
-"""Zero-fills a WAL file ahead of its writer, since first writes to a hole cost twice the latency; never what is idle."""
+"""Zero-fills a WAL file ahead of its writer, since first writes to a hole cost twice the latency; never what is idle.
+
+Zeros take the disk's bandwidth as records do. So they get only what the writer leaves of a modest pace, and a writer that is
+faster passes them and writes to holes: its writes are large, and the file system's extra work is a small part of each.
+"""
 
 import mmap
 import threading
@@ -8,7 +12,7 @@ from collections.abc import Callable
 from automq_broker.adapters.wal_io import WalIo
 
 AHEAD_BYTES = 64 << 20
-"""Zeroed before a new WAL is used, and kept ahead of the writer without pacing."""
+"""Zeroed before a new WAL is used."""
 
 _NEAR_BYTES = AHEAD_BYTES // 2
 """The next stretch begins when the writer has come this near to the mark. A log that is not filled takes no more space."""
@@ -22,12 +26,16 @@ _CHUNK_BYTES = 256 * 1024
 _FIRST_CHUNK_BYTES = 4 << 20
 
 PACE_BYTES_PER_S = 64 << 20
+"""Of zeros and records together: half of what a gp3 volume takes."""
+
+_DEBT_S_MAX = 0.1
+"""Zero-filling goes on so soon after a burst."""
 
 
 class Zeroing:
-    """Zeroes [mark, end) in a thread of its own. SAFETY: no other thread may write above `mark`; the writer calls `wait_for`.
+    """Zeroes [mark, end) in a thread of its own. SAFETY: no other thread may write above `mark`; the writer calls `claim`.
 
-    `mark` only grows; `_wanted` is the writer's alone. Both are read without a lock (integers). `_turn` wakes who waits.
+    `mark` only grows, under `_turn`; `_wanted` is the writer's alone. Both are read without a lock (integers).
     """
 
     def __init__(self, io: WalIo, *, mark: int, end: int, fail: Callable[[OSError], None]) -> None:
@@ -38,6 +46,9 @@ class Zeroing:
         self._turn = threading.Condition()
         self._wanted = 0
         self._goal = 0
+        self._is_in_chunk = False
+        self._paid = 0
+        self._due_s = 0.0
         self._is_stopped = False
         self._thread: threading.Thread | None = None
         self.mark = mark
@@ -53,24 +64,25 @@ class Zeroing:
             self.mark += chunk
 
     def start(self, mark: int) -> None:
-        """Go on from `mark` in the background as the writer advances; from now on writes above the mark wait."""
+        """Go on from `mark` in the background as the writer advances; from now on writes must `claim` their place."""
         self.mark = max(self.mark, mark)
         if self._thread is not None or self.mark >= self._end:
             return
         self._thread = threading.Thread(target=self._run, name="wal-zeroing", daemon=True)
         self._thread.start()
 
-    def wait_for(self, end: int) -> None:
-        """Called by the writer before a write that ends there; returns when the zeroing is past it."""
+    def claim(self, end: int) -> None:
+        """Called by the writer before a write that ends there: nothing below is zeroed any more. Waits for one chunk at most."""
         if self._thread is None or self.mark >= self._end:
             return
         self._wanted = max(self._wanted, end)
         if self.mark - end >= _NEAR_BYTES:
             return
         with self._turn:
-            self._turn.notify_all()
-            while self.mark < end and not self._is_stopped:
+            while self.mark < end and self._is_in_chunk:
                 self._turn.wait()
+            self.mark = max(self.mark, end)
+            self._turn.notify_all()
 
     def stop(self) -> None:
         """End the thread after its current chunk."""
@@ -81,36 +93,39 @@ class Zeroing:
             self._thread.join()
 
     def _run(self) -> None:
-        try:
-            while self.mark < self._end and self._await_writer():
-                is_behind = self.mark < self._wanted + AHEAD_BYTES
-                started = time.monotonic()
-                self._zero_chunk()
-                with self._turn:
-                    self._turn.notify_all()
-                    if not is_behind and not self._is_stopped:
-                        rest = _CHUNK_BYTES / PACE_BYTES_PER_S - (time.monotonic() - started)
-                        self._turn.wait(max(0.0, rest))
-        except OSError as error:
-            self._fail(error)
+        while size := self._next_chunk():
+            try:
+                self._io.write(self.mark, [self._zeros[:size]])
+            except OSError as error:
+                self._fail(error)
+                self._is_stopped, size = True, 0
             with self._turn:
-                self._is_stopped = True
+                self.mark += size
+                self._is_in_chunk = False
                 self._turn.notify_all()
 
-    def _await_writer(self) -> bool:
-        """Rest between two stretches until the writer comes near; False when the thread is to end."""
+    def _next_chunk(self) -> int:
+        """Wait until zeros are wanted and the pace has room for them; their size, or 0 when the thread is to end."""
         with self._turn:
-            while self.mark >= self._goal and not self._is_stopped:
-                if self.mark - self._wanted < _NEAR_BYTES:
-                    self._goal = self._wanted + _STRETCH_BYTES
-                else:
+            while self.mark < self._end and not self._is_stopped:
+                if self.mark >= self._goal and self.mark - self._wanted >= _NEAR_BYTES:
                     self._turn.wait()
-            return not self._is_stopped
+                elif (rest_s := self._rest_s()) > 0:
+                    self._turn.wait_for(lambda: self._is_stopped, rest_s)
+                else:
+                    if self.mark >= self._goal:
+                        self._goal = self._wanted + _STRETCH_BYTES
+                    self._is_in_chunk = True
+                    self._due_s = time.monotonic() + _CHUNK_BYTES / PACE_BYTES_PER_S
+                    return min(_CHUNK_BYTES, self._end - self.mark, self._goal - self.mark)
+            return 0
 
-    def _zero_chunk(self) -> None:
-        size = min(_CHUNK_BYTES, self._end - self.mark, self._goal - self.mark)
-        self._io.write(self.mark, [self._zeros[:size]])
-        self.mark += size
+    def _rest_s(self) -> float:
+        """Until the pace has paid for the last chunk and for what the writer wrote since."""
+        now, wanted = time.monotonic(), self._wanted
+        written, self._paid = wanted - self._paid, wanted
+        self._due_s = min(self._due_s + written / PACE_BYTES_PER_S, now + _DEBT_S_MAX)
+        return self._due_s - now
 
 
 __all__ = ["AHEAD_BYTES", "PACE_BYTES_PER_S", "Zeroing"]
