@@ -8,6 +8,7 @@ from automq_broker.cache.tail import TailCache
 from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.ring_reads import RingReads
 from automq_broker.engine.upload_bodies import UploadBodies
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
@@ -32,6 +33,7 @@ def test_what_an_upload_gathered_keeps_no_buffer_of_the_cache_alive() -> None:
         bodies = UploadBodies(
             cache=cache,
             ring=RingReads(fresh_writer(device), device),
+            turns=UploadTurns(lambda: True),
             allocate=lambda size: memoryview(bytearray(64)),  # smaller than a batch: it lies in two
             block_bytes=1000,
         )

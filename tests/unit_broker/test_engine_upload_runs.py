@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from automq_broker.engine.upload_bodies import UploadBodies
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.handlers import list_offsets
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from twins.engine_world import ENGINE_CONFIG, World
@@ -50,7 +51,11 @@ def test_batches_that_leave_the_cache_after_their_wave_was_cut_come_from_the_rin
             await fill(life, [partition], rounds=30, value_bytes=50_000)
             run = engine.cache.run(partition.stream_id, 0, 30, engine.cache.end_lsn, 30)
             bodies = UploadBodies(
-                cache=engine.cache, ring=engine.reader.ring, allocate=engine.outside.allocate, block_bytes=4 << 20
+                cache=engine.cache,
+                ring=engine.reader.ring,
+                turns=UploadTurns(lambda: True),
+                allocate=engine.outside.allocate,
+                block_bytes=4 << 20,
             )
             stretch, held_from = bodies.stretch([run], is_pinned=False), engine.cache.held_from
             await fill(life, [other], rounds=5, value_bytes=50_000)

@@ -23,15 +23,19 @@ def check_key(key: str) -> None:
 
 def write_all(descriptor: int, segments: Sequence[Buffer]) -> None:
     """Write the segments one behind the other, without joining them."""
-    pending: list[memoryview] = [memoryview(segment) for segment in segments if len(segment)]
-    pending.reverse()
-    while pending:
-        group = pending[: -_VECTORS_MAX - 1 : -1]
-        written = os.writev(descriptor, group)
-        while pending and written >= len(pending[-1]):
-            written -= len(pending.pop())
-        if written:
-            pending[-1] = pending[-1][written:]
+    for start in range(0, len(segments), _VECTORS_MAX):  # COST: a pass over all at once would hold the interpreter lock
+        pending = [segment for segment in segments[start : start + _VECTORS_MAX] if len(segment)]
+        while pending:
+            pending = _behind(pending, os.writev(descriptor, pending))
+
+
+def _behind(segments: list[Buffer], size: int) -> list[Buffer]:
+    """What is left of them after their first `size` bytes."""
+    for place, segment in enumerate(segments):
+        if size < len(segment):
+            return [memoryview(segment)[size:], *segments[place + 1 :]]
+        size -= len(segment)
+    return []
 
 
 def remove_abandoned(directory: Path, older_than_s: float, now_s: float) -> None:

@@ -34,6 +34,7 @@ from automq_broker.engine.upload import Uploader
 from automq_broker.engine.upload_bodies import UploadBodies
 from automq_broker.engine.upload_objects import ObjectWriter
 from automq_broker.engine.upload_pace import UploadPace
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.engine.validation import Validator
 from automq_broker.engine.waiting import Waiters
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
@@ -318,6 +319,7 @@ class Parts:
     @cached_property
     def uploader(self) -> Uploader:
         """From the log to the bucket."""
+        turns = UploadTurns(lambda: self.uploader.is_hurried)
         return Uploader(
             writer=ObjectWriter(
                 store=self.store,
@@ -325,9 +327,11 @@ class Parts:
                 bodies=UploadBodies(
                     cache=self.cache,
                     ring=self.reader.ring,
+                    turns=turns,
                     allocate=self.outside.allocate,
                     block_bytes=self.config.block_size_bytes,
                 ),
+                turns=turns,
                 config=self.config,
                 clock=self.outside.clock,
                 node_id=self.node_id,

@@ -72,10 +72,12 @@ class Uploader:
         self._partition_of = partition_of
         self._prepare_producers = prepare_producers
         self._on_committed = on_committed
+        self._is_room_needed = is_room_needed
         self.trigger = UploadTrigger(cache=cache, pace=pace, config=config, is_room_needed=is_room_needed)
         self._cutter = UploadCutter(cache, config)
         self._round = asyncio.Lock()
         self._waiting_for_round = 0
+        self._is_alone = False
         self._taken: dict[StreamId, Offset] = {}
         """Up to where each stream is on its way already; the next wave begins there."""
         self._taken_bytes = self._taken_batches = 0
@@ -103,6 +105,12 @@ class Uploader:
     def memory_bytes(self) -> int:
         """Memory that objects on their way to the bucket hold; its limit is EngineConfig.upload_bytes_max."""
         return self.writer.gate.used_bytes
+
+    @property
+    def is_hurried(self) -> bool:
+        """Whether a stop, a move or an append waits for uploads, or appends soon would."""
+        is_awaited = self.is_draining or self._is_alone or self._waiting_for_round > 0 or self._is_room_needed()
+        return is_awaited or self._is_catching_up or self._pace.is_very_fast
 
     def waiting_bytes_of(self, stream_id: StreamId) -> int:
         """As `waiting_bytes`, of one stream."""
@@ -145,9 +153,11 @@ class Uploader:
             await self._round.acquire()
         finally:
             self._waiting_for_round -= 1
+        self._is_alone = True
         try:
             yield self._upload
         finally:
+            self._is_alone = False
             self._round.release()
 
     async def _upload(self, only: Collection[StreamId] | None) -> None:

@@ -14,17 +14,12 @@ from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import Entry, TailCache
 from automq_broker.cache.tail_blocks import PinnedBlocks
 from automq_broker.engine.ring_reads import RingReads
+from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
 from automq_broker.kernel.ids import Offset
 from automq_broker.objects.objects import Batch
 from automq_broker.objects.upload_plan import block_ends
 
 _SLAB_BYTES = 4 << 20
-
-TURN_BATCHES = 500
-"""COST: handled in one turn of the loop, in about half a millisecond. An ack needs several turns."""
-
-_TURN_BYTES = 1 << 20
-"""Copied in one turn of the loop: about 0.1 ms."""
 
 _JOINED_FROM = 16
 """COST: so many pieces are joined in C before they are copied, which is quicker than copying each."""
@@ -36,10 +31,13 @@ _Found = dict[int, memoryview]
 class Stretch:
     """Of a wave: the cache's blocks if it keeps them, and the batches that only the ring has, read once for all its objects."""
 
-    def __init__(self, pinned: PinnedBlocks | None, evicted: Sequence[BatchRun], ring: RingReads) -> None:
+    def __init__(
+        self, pinned: PinnedBlocks | None, evicted: Sequence[BatchRun], ring: RingReads, turns: UploadTurns
+    ) -> None:
         self.pinned = pinned
         self._evicted = evicted
         self._ring = ring
+        self._turns = turns
         self._found: _Found | None = None
         self._reading = asyncio.Lock()
 
@@ -47,7 +45,7 @@ class Stretch:
         """Raises as RingReads.batches does."""
         async with self._reading:
             if self._found is None:
-                self._found = await _read(self._ring, self._evicted)
+                self._found = await _read(self._ring, self._turns, self._evicted)
             return self._found
 
 
@@ -55,10 +53,17 @@ class UploadBodies:
     """Copies out of the tail cache what it still has, and reads the rest from the ring."""
 
     def __init__(
-        self, *, cache: TailCache, ring: RingReads, allocate: Callable[[int], memoryview], block_bytes: int
+        self,
+        *,
+        cache: TailCache,
+        ring: RingReads,
+        turns: UploadTurns,
+        allocate: Callable[[int], memoryview],
+        block_bytes: int,
     ) -> None:
         self._cache = cache
         self._ring = ring
+        self._turns = turns
         self._allocate = allocate
         self._block_bytes = block_bytes
 
@@ -73,7 +78,7 @@ class UploadBodies:
         pinned = self._cache.pinned(first_lsn, last.lsn[-1], last.size[-1]) if is_pinned else None
         held_from = self._cache.held_from
         evicted = [run[: bisect_left(run.lsn, held_from)] for run in runs if run.lsn[0] < held_from]
-        return Stretch(pinned, evicted, self._ring)
+        return Stretch(pinned, evicted, self._ring, self._turns)
 
     async def gather(self, runs: Sequence[BatchRun], stretch: Stretch | None = None) -> list[list[Batch]]:
         """The data blocks of each run. Raises as RingReads.batches does."""
@@ -81,7 +86,6 @@ class UploadBodies:
         copies = None if pinned is not None else _Copies(self._allocate, sum(run.size_bytes for run in runs))
         gaps: list[tuple[BatchRun, list[memoryview]]] = []
         blocks: list[list[Batch]] = [[] for _ in runs]
-        turn = _Turn()
         for run, of_run in zip(runs, blocks, strict=True):
             for block in self._blocks(run):
                 # Looked up when its turn comes: the cache may have let go of more meanwhile.
@@ -89,7 +93,7 @@ class UploadBodies:
                 if evicted:
                     gaps.append((block[:evicted], segments))
                 of_run.append(_as_batch(block, segments))
-                await turn.after(len(block), 0 if copies is None else block.size_bytes)
+                await self._turns.after(len(block), 0 if copies is None else block.size_bytes)
         await self._fill(gaps, {} if stretch is None else await stretch.from_ring())
         return blocks
 
@@ -114,41 +118,25 @@ class UploadBodies:
     async def _fill(self, gaps: Sequence[tuple[BatchRun, list[memoryview]]], found: _Found) -> None:
         """Put the batches that only the ring has before the rest of their blocks. It is read once, in its own order."""
         missing = [run for run, _ in gaps if run.lsn[-1] not in found]
-        read = await _read(self._ring, missing)
-        turn = _Turn()
+        read = await _read(self._ring, self._turns, missing)
         for run, segments in gaps:
             segments[:0] = map((found if run.lsn[-1] in found else read).__getitem__, run.lsn)
-            await turn.after(len(run) // 8, 0)
+            await self._turns.after(len(run) // 8)
 
 
 def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:
     return Batch(block.start_offset, Offset(block.end_offset - 1), sum(block.count), max(block.timestamp), segments)
 
 
-async def _read(ring: RingReads, runs: Sequence[BatchRun]) -> _Found:
+async def _read(ring: RingReads, turns: UploadTurns, runs: Sequence[BatchRun]) -> _Found:
     entries: list[Entry] = []
-    turn = _Turn()
     for run in runs:
         for start in range(0, len(run), TURN_BATCHES):
             some = run[start : start + TURN_BATCHES]
             entries += some.entries()
-            await turn.after(len(some), 0)
+            await turns.after(len(some))
     entries.sort(key=attrgetter("lsn"))
     return dict(zip(map(attrgetter("lsn"), entries), await ring.batches(entries), strict=True))
-
-
-class _Turn:
-    """Lets requests run whenever a turn's share of work is done."""
-
-    def __init__(self) -> None:
-        self._batches = self._bytes = 0
-
-    async def after(self, batches: int, copied_bytes: int) -> None:
-        self._batches += batches
-        self._bytes += copied_bytes
-        if self._batches >= TURN_BATCHES or self._bytes >= _TURN_BYTES:
-            self._batches = self._bytes = 0
-            await asyncio.sleep(0)
 
 
 class _Copies:
@@ -180,4 +168,4 @@ class _Copies:
         return pieces
 
 
-__all__ = ["TURN_BATCHES", "Stretch", "UploadBodies"]
+__all__ = ["Stretch", "UploadBodies"]

@@ -10,8 +10,9 @@ from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
-from automq_broker.engine.upload_bodies import TURN_BATCHES, Stretch, UploadBodies
+from automq_broker.engine.upload_bodies import Stretch, UploadBodies
 from automq_broker.engine.upload_cut import DENSE
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId
 from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.objects import keys, objects
@@ -55,6 +56,7 @@ class ObjectWriter:
         store: Store,
         metadata: Metadata,
         bodies: UploadBodies,
+        turns: UploadTurns,
         config: EngineConfig,
         clock: Clock,
         node_id: NodeId,
@@ -63,6 +65,7 @@ class ObjectWriter:
         self._store = store
         self._metadata = metadata
         self._bodies = bodies
+        self._turns = turns
         self._config = config
         self._clock = clock
         self._node_id = node_id
@@ -122,16 +125,13 @@ class ObjectWriter:
         self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice]
     ) -> objects.EncodedObject:
         steps = objects.encode_in_steps(header, slices, block_bytes=self._config.block_size_bytes)
-        segments = 0
         while True:
             try:
-                segments += next(steps)
+                segments, size_bytes = next(steps)
             except StopIteration as end:
                 encoded: objects.EncodedObject = end.value
                 return encoded
-            if segments >= TURN_BATCHES:
-                segments = 0
-                await asyncio.sleep(0)
+            await self._turns.after(segments, summed_bytes=size_bytes)
 
 
 async def _slices(parts: Sequence[Part], blocks: Sequence[Sequence[objects.Batch]]) -> list[objects.StreamSlice]:

@@ -34,6 +34,8 @@ class UploadPace:
         self._appended_bytes = appended_bytes
         self._judged_at = clock.monotonic(), 0
         self._is_fast = False
+        self.is_very_fast = False
+        """Whether a wave came within a second, when it was last judged."""
         self.look_s = _LOOK_S
         """How often it is to be seen, while much waits, whether the next wave is there."""
 
@@ -47,6 +49,7 @@ class UploadPace:
             bytes_per_s = (total - before) / (now - since)
             self._is_fast = self._are_waves_better(bytes_per_s)
             wave_s = self._config.upload_wave_bytes / max(bytes_per_s, 1.0)
+            self.is_very_fast = wave_s <= _VERY_FAST_S
             self.look_s = min(_LOOK_S, max(_LOOK_S_MIN, wave_s / _LOOKS_PER_WAVE))
         return self._is_fast
 

@@ -71,15 +71,15 @@ def encode_object(
 
 def encode_in_steps(
     header: ObjectHeader, slices: Sequence[StreamSlice], *, block_bytes: int
-) -> Generator[int, None, EncodedObject]:
-    """As `encode_object`, one block at a time; yields in how many segments the block lies."""
+) -> Generator[tuple[int, int], None, EncodedObject]:
+    """As `encode_object`, one block at a time; yields in how many segments the block lies, and its size."""
     writer = _Writer(block_bytes=block_bytes)
     _check_order(header, slices)
     blocks_of: list[list[IndexEntry]] = [[] for _ in slices]
     for piece, blocks in zip(slices, blocks_of, strict=True):
         for block, segments in writer.add_blocks(piece):
             blocks.append(block)
-            yield segments
+            yield segments, block.length
     checkpoints = [writer.add_checkpoint(piece.checkpoint) for piece in slices]
     index_position = writer.position
     tail = _encode_tail(header, slices, blocks_of, checkpoints, index_position)

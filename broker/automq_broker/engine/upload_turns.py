@@ -1,0 +1,45 @@
+"""When the work of uploads on the loop makes way for requests.
+
+An ack needs several turns of the loop, and each turn takes a share of every object that is being laid out. That is right
+while uploads are what producers wait for. Otherwise shares are small, with a rest behind each, one object at a time.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+TURN_BATCHES = 500
+"""COST: handled in one turn of the loop, in about half a millisecond."""
+
+_TURN_BYTES = 1 << 20
+"""Copied in one turn of the loop: about 0.1 ms."""
+
+_CALM_SHARE = 4
+_REST_S = 0.001
+"""With blocks of 512 KiB that leaves uploads some 150 MB/s, twice what comes in before they count as hurried."""
+
+
+class UploadTurns:
+    """Shared by all objects of one uploader."""
+
+    def __init__(self, is_hurried: Callable[[], bool]) -> None:
+        self._is_hurried = is_hurried
+        self._resting = asyncio.Lock()
+        self._batches = self._bytes = 0
+
+    async def after(self, batches: int, copied_bytes: int = 0, *, summed_bytes: int = 0) -> None:
+        """So much was done. Checksums end no turn in a hurry: with a turn for each block, producers would outrun the upload."""
+        is_hurried = self._is_hurried()
+        self._batches += batches
+        self._bytes += copied_bytes if is_hurried else copied_bytes + summed_bytes
+        share = 1 if is_hurried else _CALM_SHARE
+        if self._batches * share < TURN_BATCHES and self._bytes * share < _TURN_BYTES:
+            return
+        self._batches = self._bytes = 0
+        if is_hurried:
+            await asyncio.sleep(0)
+            return
+        async with self._resting:
+            await asyncio.sleep(_REST_S)
+
+
+__all__ = ["TURN_BATCHES", "UploadTurns"]

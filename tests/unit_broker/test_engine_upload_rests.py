@@ -1,0 +1,51 @@
+"""Uploads rest between their shares of work while nothing waits for them, and only then."""
+
+import asyncio
+
+import pytest
+from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
+from twins.producing import partitions
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_upload_backlog import fill, large_world
+
+
+def test_calm_objects_are_laid_out_one_share_at_a_time():
+    async def scenario():
+        loop, turns, moments = asyncio.get_running_loop(), UploadTurns(lambda: False), []
+
+        async def lay_out():
+            for _ in range(5):
+                await turns.after(TURN_BATCHES)
+                moments.append(loop.time())
+
+        await asyncio.gather(*(lay_out() for _ in range(4)))
+        assert len(set(moments)) == 20
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("waiting", ["nothing", "a stop", "a move"])
+def test_an_upload_rests_only_while_nothing_waits_for_it(waiting):
+    async def scenario():
+        async with large_world().life() as life:
+            (partition,) = await partitions(life)
+            uploader, loop = life.running.engine.uploader, asyncio.get_running_loop()
+            await fill(life, [partition], rounds=2, value_bytes=300_000)
+            await asyncio.sleep(3)
+            assert uploader.waiting_bytes
+            began, put, stored_at = loop.time(), life.bucket.put, []
+
+            async def noted(key, *rest, **named):
+                stored_at.append(loop.time())
+                return await put(key, *rest, **named)
+
+            life.bucket.put = noted
+            if waiting == "a move":
+                async with uploader.alone() as upload:
+                    await upload([partition.stream_id])
+            else:
+                await (uploader.upload_all() if waiting == "a stop" else uploader.upload_round())
+            assert not uploader.waiting_bytes
+            assert (stored_at[0] > began) == (waiting == "nothing")
+
+    run_virtual(scenario())
