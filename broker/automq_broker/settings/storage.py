@@ -177,8 +177,8 @@ class CacheSettings(Group):
         -1,
         low=-1,
         unit="bytes",
-        meaning="Memory for object compaction, at least 32 MiB, and so the size of the largest object that it writes. Half of it "
-        "caps s3.stream.set.object.compaction.stream.split.size. Less memory means more objects and requests.",
+        meaning="Memory for object compaction, at least 32 MiB, and so the size of the largest object that it writes. Half "
+        "of it caps s3.stream.set.object.compaction.stream.split.size. Less memory means more objects and requests.",
         why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, and twice a split size that was raised.",
     )
 
