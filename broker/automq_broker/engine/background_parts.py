@@ -10,6 +10,7 @@ from functools import cached_property
 from automq_broker.engine.cleaner import Cleaner
 from automq_broker.engine.cleaner_internal import ROUND, InternalCleaner, internal_policy, is_coordinators
 from automq_broker.engine.cleaner_pass import CleanerPass
+from automq_broker.engine.cleaner_rests import CleanerRests
 from automq_broker.engine.cleaner_split import SharedObjects
 from automq_broker.engine.cleaner_survey import CleanerSurvey, topic_policy
 from automq_broker.engine.cleaner_uploads import CleanerUploads
@@ -113,6 +114,7 @@ class BackgroundParts(Parts):
                 policy_of=survey.policy,
                 workers=self.outside.workers,
                 is_pressed=is_pressed,
+                rests=CleanerRests(self.outside.clock, lambda: self.appender.bytes_total),
                 config=replace(self.config, cleaning=config),
                 clock=self.outside.clock,
             ),

@@ -9,12 +9,14 @@ Memory here: one object to be, and two pieces of an old one. The keys are in a p
 """
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
+from automq_broker.engine.cleaner_rests import CleanerRests
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads
@@ -75,6 +77,7 @@ class CleanerPass:
         aborted: AbortedTransactions,
         policy_of: Callable[[Partition], CleaningPolicy],
         is_pressed: Callable[[], bool],
+        rests: CleanerRests,
         workers: Workers,
         config: EngineConfig,
         clock: Clock,
@@ -87,6 +90,7 @@ class CleanerPass:
         self._aborted = aborted
         self._policy_of = policy_of
         self._is_pressed = is_pressed
+        self._rests = rests
         self._workers = workers
         self._limits = config
         self.config = config.cleaning
@@ -204,16 +208,25 @@ class CleanerPass:
             return await self._aborted.among(partition, first, Offset(last + 1))
 
     async def _pieces(self, span: RangeRow, start: Offset) -> AsyncGenerator[Piece, None]:
-        """The range's blocks from `start` on, some megabytes at a time; the next are on their way while these are worked on."""
+        """The range's blocks from `start` on, some megabytes at a time.
+
+        The next are on their way while these are worked on; beside producers, during the rest that follows.
+        """
         entries = await self._reads.entries(span)
-        runs = _runs([each for each in entries if each.last_offset >= start], self.config.piece_bytes)
-        following = asyncio.ensure_future(self._piece(span, runs[0]))
+        runs = deque(_runs([each for each in entries if each.last_offset >= start], self.config.piece_bytes))
+        following = asyncio.ensure_future(self._piece(span, runs.popleft()))
         try:
-            for number, _ in enumerate(runs, 1):
-                piece = await following
-                if number < len(runs):
-                    following = asyncio.ensure_future(self._piece(span, runs[number]))
+            while True:
+                piece, is_last, is_ahead = await following, not runs, not self._rests.is_making_way
+                if is_ahead and not is_last:
+                    following = asyncio.ensure_future(self._piece(span, runs.popleft()))
+                began = self._clock.monotonic()
                 yield piece
+                if not is_ahead and not is_last:
+                    following = asyncio.ensure_future(self._piece(span, runs.popleft()))
+                await asyncio.sleep(self._rests.after(len(piece.data), self._clock.monotonic() - began))
+                if is_last:
+                    return
         finally:
             following.cancel()
             await asyncio.gather(following, return_exceptions=True)
