@@ -48,6 +48,7 @@ ROWS: dict[str, Measure] = {
     "produce_1kb": rows_throughput.produce_1kb,
     "sustained": rows_sustained.sustained,
     "paced": rows_sustained.paced,
+    "one_disk": rows_sustained.one_disk,
     "steady": rows_steady.steady,
     "produce_100b": rows_throughput.produce_100b,
     "small_requests": rows_throughput.small_requests,
