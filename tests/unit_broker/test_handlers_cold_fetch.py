@@ -530,3 +530,26 @@ def test_a_deleted_wal_claim_that_is_restored_after_a_refused_start_loses_no_rec
             assert [sum(map(len, row.records)) for row in await fetched(life, 1 << 30)] == [len(BATCH)] * PARTITIONS
 
     run_virtual(scenario())
+
+
+def test_a_damaged_block_takes_no_record_from_the_blocks_that_are_read_with_it() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=replace(ENGINE_CONFIG, block_size_bytes=len(BATCH))) as life:
+            partition = (await start(life))[0]
+            for _ in range(5):
+                await partition.append(BATCH)
+            await life.running.engine.uploader.upload_round()
+            (span,) = life.control.state.ranges_from(partition.stream_id, Offset(0), 1)
+        data = bytearray(world.store.data(keys.data_key(span.object_id)))
+        data[span.position + 4 * len(BATCH) - 1] ^= 1
+        world.store.plant(keys.data_key(span.object_id), bytes(data))
+        async with world.life() as life:
+            partition = (await start(life))[0]
+            assert sum(map(len, await partition.read(Offset(0), 1 << 20))) == 3 * len(BATCH)
+            with pytest.raises(ClientFault) as refusal:
+                await partition.read(Offset(3), 1 << 20)
+            assert refusal.value.code == ErrorCode.KAFKA_STORAGE_ERROR
+            assert sum(map(len, await partition.read(Offset(4), 1 << 20))) == len(BATCH)
+
+    run_virtual(scenario())

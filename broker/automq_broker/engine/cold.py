@@ -269,8 +269,8 @@ class ColdReader:
             self._start_task(f"get {row.object_id}@{run[0].position}", self._get(row, run, reader))
         return waits
 
-    async def _load(self, row: ObjectRow, run: StreamEntries, reader: CacheReader) -> list[tuple[int, Buffer]]:
-        """One attempt: the blocks of a run by position, checked. While they are on their way they have room in the cache."""
+    async def _load(self, row: ObjectRow, run: StreamEntries, reader: CacheReader) -> list[Buffer | Corrupt]:
+        """One attempt: the blocks of a run, checked. While they are on their way they have room in the cache."""
         start, end = run[0].position, run[-1].position + run[-1].length
         async with self._attempt():
             reserved = self._cache.reserve(end - start, reader)
@@ -287,15 +287,14 @@ class ColdReader:
         futures = [self._loading[row.object_id, entry.position] for entry in run]
         try:
             blocks = await self._store.until_answered(lambda: self._load(row, run, reader))
-            self._cache.put(row.object_id, blocks, reader)
-            for (_, block), future in zip(blocks, futures, strict=True):
-                if not future.done():
-                    future.set_result(block)
+            placed = zip(run, blocks, strict=True)
+            if sound := [(entry.position, block) for entry, block in placed if not isinstance(block, Corrupt)]:
+                self._cache.put(row.object_id, sound, reader)
+            for block, future in zip(blocks, futures, strict=True):
+                _settle(future, block)
         except (asyncio.CancelledError, AutomqError) as error:
             for future in futures:
-                if not future.done():
-                    future.set_exception(error)
-                    future.exception()  # read-ahead blocks may have no waiting reader
+                _settle(future, error)
             if isinstance(error, asyncio.CancelledError):
                 raise
         finally:
@@ -303,14 +302,31 @@ class ColdReader:
                 self._loading.pop((row.object_id, entry.position), None)
 
 
-async def _checked(data: memoryview, run: StreamEntries) -> list[tuple[int, Buffer]]:
-    """The blocks by position; a checksum of all of them in one turn of the loop would be felt by producers."""
+def _settle(future: asyncio.Future[Buffer], outcome: Buffer | BaseException) -> None:
+    if future.done():
+        return
+    if isinstance(outcome, BaseException):
+        future.set_exception(outcome)
+        future.exception()  # read-ahead blocks may have no waiting reader
+    else:
+        future.set_result(outcome)
+
+
+async def _checked(data: memoryview, run: StreamEntries) -> list[Buffer | Corrupt]:
+    """Each block, or its damage, which takes nothing from those that came with it.
+
+    COST: a checksum of all of them in one turn of the loop would be felt by producers.
+    """
     start, turn = run[0].position, 0
-    blocks: list[tuple[int, Buffer]] = []
+    blocks: list[Buffer | Corrupt] = []
     for entry in run:
         block = data[entry.position - start : entry.position - start + entry.length]
-        objects.check_block(entry, block)
-        blocks.append((entry.position, block))
+        try:
+            objects.check_block(entry, block)
+        except Corrupt as damage:
+            blocks.append(damage.with_traceback(None))  # its frames would keep `data` in a cycle
+        else:
+            blocks.append(block)
         turn += entry.length
         if turn > _TURN_BYTES:
             turn = 0
