@@ -553,3 +553,29 @@ def test_a_damaged_block_takes_no_record_from_the_blocks_that_are_read_with_it()
             assert sum(map(len, await partition.read(Offset(4), 1 << 20))) == len(BATCH)
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_index_known", [False, True])
+def test_a_withheld_object_is_asked_for_only_while_a_reader_waits(is_index_known: bool) -> None:
+    async def scenario() -> None:
+        world = World()
+        for _ in range(2):
+            await stored(world)
+        async with world.life() as life:
+            left, waited_for, read_ahead, _ = partitions = await start(life)
+            spans = [life.control.state.ranges_from(each.stream_id, Offset(1), 1)[0] for each in partitions]
+            for span in spans if is_index_known else ():
+                await life.running.engine.cold.streams(life.control.state.objects[span.object_id])
+            life.bucket.faults = Faults(withheld=frozenset(keys.data_key(span.object_id) for span in spans))
+            waiting = asyncio.ensure_future(waited_for.read(Offset(1), 1))
+            assert await read_ahead.read(Offset(0), 1)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(left.read(Offset(1), 1), 3)
+            await asyncio.sleep(200)
+            life.bucket.faults.withheld -= {keys.data_key(spans[1].object_id)}
+            assert await asyncio.wait_for(waiting, 6)
+            gets = life.bucket.requests["get"]
+            await asyncio.sleep(30)
+            assert life.bucket.requests["get"] == gets
+
+    run_virtual(scenario())

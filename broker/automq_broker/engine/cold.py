@@ -8,8 +8,8 @@ import asyncio
 import contextlib
 from bisect import bisect_right
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from typing import Any, NamedTuple
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from typing import Any, NamedTuple, TypeVar
 
 from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
@@ -21,6 +21,8 @@ from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects import keys, objects
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
+
+T = TypeVar("T")
 
 _GET_BYTES = 8 << 20
 """Adjacent blocks are fetched together, about this many bytes: a store was seen to spend 0.7 s of CPU per GB on GETs of
@@ -46,8 +48,15 @@ again every few seconds."""
 _REST_S = 1.0
 """What was read is delivered without what takes so much longer: the store may withhold the next object for ever."""
 
+_REPEATED_S = 60.0
+"""A failing GET outlives its readers, but not by more than this: those of withheld objects would add up and fill the lane."""
+
 CacheReader = tuple[StreamId, str]
 """Whose share of the block cache a block takes: each stream of a consumer reads ahead for itself."""
+
+
+class _Lapsed(AutomqError):
+    """A GET is not repeated any more; a reader that still waits asks anew."""
 
 
 class Piece(NamedTuple):
@@ -93,6 +102,11 @@ class ColdReader:
         Trouble with later ones only ends the answer: what lies before a lost object is delivered, and a slow reader gets on
         although object compaction replaces what is ahead of it.
         """
+        while True:
+            with contextlib.suppress(_Lapsed):
+                return await self._read(stream_id, offset, max_bytes, reader)
+
+    async def _read(self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str) -> list[Piece]:
         places = whole(await self._places(stream_id, offset, max_bytes), max_bytes)
         if not places:
             raise NotFound(f"no committed range of stream {stream_id} holds offset {offset}")
@@ -113,7 +127,7 @@ class ColdReader:
                     async with asyncio.timeout(_REST_S if pieces else None):
                         pieces.append(Piece(entry, await asyncio.shield(wait)))
                     self._cache.taken(row.object_id, entry.position, (stream_id, reader))
-            except _TROUBLES:
+            except (_Lapsed, *_TROUBLES):
                 if not pieces:
                     raise
                 break
@@ -154,8 +168,10 @@ class ColdReader:
 
     async def _load_ahead(self, stream_id: StreamId, offset: Offset, size_bytes: int, reader: str) -> None:
         """Best effort: what cannot be read now is met again, with its error, by the reader itself."""
-        with contextlib.suppress(NotFound, Corrupt, Refused), self._planning(stream_id, reader):
-            places = without_rest(await self._places(stream_id, offset, size_bytes), self._get_bytes // _RESTS_IN_GET)
+        with contextlib.suppress(*_TROUBLES), self._planning(stream_id, reader):
+            async with asyncio.timeout(_REPEATED_S):
+                ahead = await self._places(stream_id, offset, size_bytes)
+            places = without_rest(ahead, self._get_bytes // _RESTS_IN_GET)
             if places:
                 self._request([place for place in places if not self._is_at_hand(*place)], (stream_id, reader))
                 size = sum(entry.length for _, entry in places)
@@ -215,15 +231,21 @@ class ColdReader:
         if (index := self._indexes.get(row.object_id)) is not None:
             self._indexes.move_to_end(row.object_id)
             return index
+        while True:
+            with contextlib.suppress(_Lapsed):
+                return await asyncio.shield(self._index_task(row))
+
+    def _index_task(self, row: ObjectRow) -> asyncio.Task[dict[StreamId, StreamEntries]]:
         task = self._index_loading.get(row.object_id)
         if task is None:
             task = asyncio.get_running_loop().create_task(self._load_index(row), name=f"index {row.object_id}")
             self._index_loading[row.object_id] = task
             task.add_done_callback(lambda _: self._index_loading.pop(row.object_id, None))
-        return await asyncio.shield(task)
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())  # its readers may have left
+        return task
 
     async def _load_index(self, row: ObjectRow) -> dict[StreamId, StreamEntries]:
-        decoded = objects.decode_index(await self._store.until_answered(lambda: self._index_bytes(row)))
+        decoded = objects.decode_index(await self._for_a_while(lambda: self._index_bytes(row)))
         index: dict[StreamId, StreamEntries] = {}
         for entry in decoded.entries:
             index.setdefault(entry.stream_id, []).append(entry)
@@ -233,6 +255,18 @@ class ColdReader:
             _, old = self._indexes.popitem(last=False)
             self._index_entries -= sum(map(len, old.values()))
         return index
+
+    async def _for_a_while(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """The first answer; raises _Lapsed. No attempt is cut short, so a bucket that is merely slow still delivers."""
+        now = asyncio.get_running_loop().time
+        ends_at = now() + _REPEATED_S
+
+        async def unless_lapsed() -> T:
+            if now() >= ends_at:
+                raise _Lapsed("the bucket does not hand it out")
+            return await attempt()
+
+        return await self._store.until_answered(unless_lapsed)
 
     @contextlib.asynccontextmanager
     async def _attempt(self) -> AsyncIterator[None]:
@@ -286,7 +320,7 @@ class ColdReader:
         """One ranged GET; its error belongs to those who wait for its blocks, not to the process."""
         futures = [self._loading[row.object_id, entry.position] for entry in run]
         try:
-            blocks = await self._store.until_answered(lambda: self._load(row, run, reader))
+            blocks = await self._for_a_while(lambda: self._load(row, run, reader))
             placed = zip(run, blocks, strict=True)
             if sound := [(entry.position, block) for entry, block in placed if not isinstance(block, Corrupt)]:
                 self._cache.put(row.object_id, sound, reader)
