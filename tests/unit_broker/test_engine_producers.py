@@ -8,6 +8,7 @@ import pytest
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.ids import Offset
 from automq_broker.objects.keys import data_key
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer
 from automq_broker.wire import records
@@ -333,3 +334,25 @@ def test_an_object_that_the_store_withholds_for_long_is_given_up_sooner_where_so
 
     assert 60 <= run_virtual(scenario(stops=True)) <= 80
     assert 600 <= run_virtual(scenario(stops=False)) <= 620
+
+
+def test_what_waits_for_the_state_of_one_partition_keeps_no_other_from_loading_its_own() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            for partition in await partitions(life, 2):
+                await partition.append(batch(0))
+                await life.running.engine.uploader.upload_all()
+        config = dataclasses.replace(ENGINE_CONFIG, producer_waiting_bytes_max=len(batch(1)))
+        async with world.life(config=config) as life:
+            troubled, healthy = await partitions(life, 2)
+            (span,) = life.control.state.ranges_from(troubled.stream_id, troubled.log.start_offset, 1)
+            withhold(life, data_key(span.object_id), BucketDenied)
+            Client(life, troubled).send(batch(1), timeout_s=30)
+            client = Client(life, healthy)
+            for _ in range(2):
+                client.send(batch(1))
+                await asyncio.sleep(0.1)
+            assert client.answers[-1][1] == Appended(Offset(1), -1, Offset(0))
+
+    run_virtual(scenario())

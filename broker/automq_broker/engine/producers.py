@@ -105,11 +105,12 @@ class ProducerLoader:
         if (gap := log.producers.resends.behind_skipped(header)) is not None:
             self._appender.refuse_gap(gap, done)
             return
+        # ORDER: before a refusal. Its retry then needs no room, which another partition may keep for minutes.
+        load = self._start(partition)
         if self.waiting_bytes and self.waiting_bytes + len(batch) > self._waiting_bytes_max:
             log.producers.resends.skip(header, self._clock.now_ms())
             raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too much waits for producer state in the bucket")
         log.producers.resends.take_up(header)
-        load = self._start(partition)
         loop = asyncio.get_running_loop()
         waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s)
         waiting.timer = loop.call_at(waiting.deadline, self._expire, partition, waiting)
