@@ -155,3 +155,34 @@ async def test_the_second_batch_may_come_while_the_first_is_being_validated(life
         await asyncio.sleep(0)
     second = coordinator.send(partition, transactional(7, 0, 1, b"second"), version=2)
     assert await asyncio.gather(first, second) == [E.NONE, E.NONE]
+
+
+def with_room(life: Life, size_bytes: int) -> FakeCoordinator:
+    """So many bytes may wait for its word."""
+    config = dataclasses.replace(life.config, producer_waiting_bytes_max=size_bytes)
+    object.__setattr__(life.running.engine, "config", config)
+    return FakeCoordinator(life)
+
+
+@on_a_broker
+async def test_a_batch_that_is_larger_than_all_that_may_wait_gets_in(life: Life, partition: Partition) -> None:
+    coordinator = with_room(life, 1000)
+    sent = [coordinator.send(partition, transactional(size, 0, 0, bytes(size))) for size in (1, 2000, 2)]
+    assert await asyncio.gather(*sent) == [E.NONE, E.NONE, E.REQUEST_TIMED_OUT]
+
+
+@on_a_broker
+async def test_what_waits_for_a_frozen_coordinator_gives_way_to_other_transactions(
+    life: Life, partition: Partition
+) -> None:
+    stuck = [transactional(7, 0, sequence, b"x") for sequence in range(2)]
+    coordinator = with_room(life, sum(map(len, stuck)))
+    coordinator.delay_s = 20
+    sent = [coordinator.send(partition, each) for each in stuck]
+    await asyncio.sleep(2)
+    coordinator.delay_s = 0.01
+    assert await coordinator.send(partition, transactional(8, 0, 0, b"x")) is E.NONE
+    assert [each.result() for each in sent] == [E.REQUEST_TIMED_OUT] * 2
+    sent = [coordinator.send(partition, each) for each in reversed(stuck)]
+    assert await asyncio.gather(*sent) == [E.OUT_OF_ORDER_SEQUENCE_NUMBER, E.NONE], "none passes a refused one"
+    assert coordinator.appends.waiting_bytes == 0

@@ -23,6 +23,11 @@ _TRIES: Final = 5
 
 _EPOCH_PER_TRANSACTION: Final = 2
 
+_OVERDUE_S: Final = 1.0
+"""A line that waits for longer gives way to others: its coordinator may be frozen, or the partition's state withheld."""
+
+_TOO_LONG: Final = "the coordinator of the transaction took too long"
+
 
 class Transacting(NamedTuple):
     """Who writes: the request's transactional id, and the transaction.version that its client goes by."""
@@ -64,6 +69,7 @@ class _Line:
     """A producer's batches of one epoch in the order of their coming; the first one is asked about."""
 
     who: Transacting
+    overdue_at: float
     batches: list[_Waiting] = field(default_factory=list)
 
 
@@ -95,7 +101,9 @@ class TransactionalAppends:
         if line is None and _is_open(partition, header):
             self._engine.append(partition, batch, done, timeout_s=timeout_s)
             return
-        if self.waiting_bytes + len(batch) > self._engine.config.producer_waiting_bytes_max:
+        if self._is_full and (line is None or self._clock.monotonic() < line.overdue_at):
+            self._make_room()
+        if self._is_full:
             partition.log.producers.resends.skip(header, self._clock.now_ms())
             raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too much waits for coordinators of transactions")
         waiting = _Waiting(bytes(batch), header, done, self._clock.monotonic() + timeout_s)
@@ -103,8 +111,8 @@ class TransactionalAppends:
         if line is not None:
             line.batches.append(waiting)
             return
-        line = self._lines[key] = _Line(who, [waiting])
-        self._start_task("first records of a transaction", self._join(partition, line))
+        line = self._lines[key] = _Line(who, self._clock.monotonic() + _OVERDUE_S, [waiting])
+        self._start_task("first records of a transaction", self._join(partition, line, header))
 
     async def enter(self, partition: Partition, who: Transacting, entrant: Entrant) -> None:
         """Have a partition take part; the records must be appended in the step in which this returns.
@@ -115,8 +123,27 @@ class TransactionalAppends:
         if not _is_open(partition, entrant):
             await self._enter(partition, who, entrant)
 
-    async def _join(self, partition: Partition, line: _Line) -> None:
-        header = line.batches[0].header
+    @property
+    def _is_full(self) -> bool:
+        """The last batch may go beyond the limit: one that is larger than all of it would never get in otherwise."""
+        return self.waiting_bytes >= self._engine.config.producer_waiting_bytes_max
+
+    def _make_room(self) -> None:
+        """Refuse what is overdue, the oldest first. Their questions go on, and retries may wait for the answers."""
+        now = self._clock.monotonic()
+        for (partition, _, _), line in list(self._lines.items()):
+            if not self._is_full or now < line.overdue_at:
+                return
+            self._refuse(partition, line, ClientFault(ErrorCode.REQUEST_TIMED_OUT, _TOO_LONG))
+
+    def _refuse(self, partition: Partition, line: _Line, fault: ClientFault) -> None:
+        refused, line.batches = line.batches, []
+        for waiting in refused:
+            partition.log.producers.resends.skip(waiting.header, self._clock.now_ms())
+            self.waiting_bytes -= len(waiting.batch)
+            waiting.done(fault)
+
+    async def _join(self, partition: Partition, line: _Line, header: BatchHeader) -> None:
         fault: ClientFault | None = None
         try:
             await self.enter(
@@ -127,13 +154,10 @@ class TransactionalAppends:
         # ORDER: in the same step as the guard was looked at, so that no marker comes between.
         del self._lines[partition, header.producer_id, header.producer_epoch]
         if fault is not None:
-            partition.log.producers.resends.skip(header, self._clock.now_ms())
+            self._refuse(partition, line, fault)
         for waiting in line.batches:
             self.waiting_bytes -= len(waiting.batch)
-            if fault is not None:
-                waiting.done(fault)
-            else:
-                self._let_in(partition, waiting)
+            self._let_in(partition, waiting)
 
     async def _enter(self, partition: Partition, who: Transacting, header: Entrant) -> None:
         """Return in the step in which the coordinator's word is known to count; raises ClientFault if it is no."""
@@ -169,7 +193,7 @@ class TransactionalAppends:
         try:
             if left_s <= 0:
                 partition.log.producers.resends.skip(waiting.header, self._clock.now_ms())
-                raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "the coordinator of the transaction took too long")
+                raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, _TOO_LONG)
             self._engine.append(partition, waiting.batch, waiting.done, timeout_s=left_s)
         except ClientFault as fault:
             waiting.done(fault)
