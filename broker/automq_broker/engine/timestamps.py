@@ -6,8 +6,10 @@ a consumer that reads on from there meets what it looks for.
 """
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -20,6 +22,7 @@ from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import Offset
 from automq_broker.log import timestamps as by_time
 from automq_broker.metadata.rows import RangeRow
+from automq_broker.objects.objects import IndexEntry
 from automq_broker.ports import Metadata, NotFound, Workers
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -30,6 +33,12 @@ _TRIES = 10
 _RANGES_AT_ONCE = 64
 _SUMMARIES_AT_ONCE = 10_000
 """Batches of the tail looked at in one turn of the loop: a few milliseconds."""
+
+_BLOCKS_AT_ONCE = 16
+"""Held by lookups. One request may name thousands of partitions, and the bucket is faster than the workers that search."""
+
+_PATIENCE_S = 1.0
+"""A read that takes longer lets the next lookup begin: the store may withhold one object for ever."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +73,7 @@ class TimeLookup:
         self._metadata = metadata
         self._workers = workers
         self._config = config
+        self._turns = asyncio.Semaphore(_BLOCKS_AT_ONCE)
 
     async def first_at_or_after(self, partition: Partition, timestamp: int) -> Found | None:
         """The first readable record whose timestamp is at least `timestamp`; None if there is none."""
@@ -82,7 +92,7 @@ class TimeLookup:
             entries = self._cache.read(partition.stream_id, first, partition.log.high_watermark, 1, 1)
             if not entries:
                 raise _Moved("the batch was committed meanwhile")
-            found = await self._in_batch(partition, await self._batch(entries[0]), timestamp)
+            found = await self._in_entry(partition, entries[0], timestamp)
             if found is not None:
                 return found
         return None
@@ -141,7 +151,14 @@ class TimeLookup:
         for entry in await self._cold.entries(row, partition.stream_id):
             if entry.max_timestamp < timestamp or entry.last_offset < partition.log.start_offset:
                 continue
-            pieces = await self._cold.read(partition.stream_id, Offset(entry.first_offset), 1, "by time")
+            found = await self._in_block(partition, span, entry, timestamp)
+            if found is not None:
+                return found
+        return None
+
+    async def _in_block(self, partition: Partition, span: RangeRow, entry: IndexEntry, timestamp: int) -> Found | None:
+        read = partial(self._cold.read, partition.stream_id, Offset(entry.first_offset), 1, "by time")
+        async with self._in_turn(read) as pieces:
             if pieces[0].entry != entry:  # the blocks of its successor may be cut elsewhere
                 raise _Moved(f"object {span.object_id} was replaced meanwhile")
             block = memoryview(pieces[0].block)
@@ -151,6 +168,23 @@ class TimeLookup:
                     if found is not None:
                         return found
         return None
+
+    async def _in_entry(self, partition: Partition, entry: Entry, timestamp: int) -> Found | None:
+        async with self._in_turn(partial(self._batch, entry)) as batch:
+            return await self._in_batch(partition, batch, timestamp)
+
+    @contextlib.asynccontextmanager
+    async def _in_turn(self, read: Callable[[], Awaitable[T]]) -> AsyncIterator[T]:
+        """What `read` brings, once few other lookups hold bytes."""
+        await self._turns.acquire()
+        with contextlib.ExitStack() as turn:
+            turn.callback(self._turns.release)
+            overdue = asyncio.get_running_loop().call_later(_PATIENCE_S, turn.close)
+            try:
+                data = await read()
+            finally:
+                overdue.cancel()
+            yield data
 
     async def _in_batch(self, partition: Partition, batch: memoryview, timestamp: int) -> Found | None:
         header = records.read_batch_header(batch)

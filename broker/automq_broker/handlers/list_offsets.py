@@ -23,6 +23,7 @@ from automq_broker.wire.apis.k02_list_offsets import (
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
+    ListOffsetsTopic,
     ListOffsetsTopicResponse,
 )
 from automq_broker.wire.codes import ErrorCode
@@ -35,23 +36,23 @@ _TIMEOUT_S = 20.0
 
 
 async def handle(request: ListOffsetsRequest, context: RequestContext) -> ListOffsetsResponse:
-    """Every partition's answer; lookups by time run side by side."""
+    """Every partition's answer; lookups of all topics run side by side, or their timeouts would add up."""
     isolation = Isolation.of(request.isolation_level)
     counts: dict[tuple[str, int], int] = {}
     for topic in request.topics:
         for want in topic.partitions:
             counts[topic.name, want.partition_index] = counts.get((topic.name, want.partition_index), 0) + 1
-    topics = []
-    for topic in request.topics:
-        if not topic.partitions:
-            continue
+
+    async def answer_topic(topic: ListOffsetsTopic) -> ListOffsetsTopicResponse:
         rows = await asyncio.gather(
             *(
                 _answer(topic.name, want, counts[topic.name, want.partition_index] > 1, isolation, context)
                 for want in {want.partition_index: want for want in topic.partitions}.values()
             )
         )
-        topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=rows))
+        return ListOffsetsTopicResponse(name=topic.name, partitions=rows)
+
+    topics = await asyncio.gather(*(answer_topic(topic) for topic in request.topics if topic.partitions))
     return ListOffsetsResponse(topics=topics)
 
 

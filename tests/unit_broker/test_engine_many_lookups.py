@@ -1,0 +1,70 @@
+"""One ListOffsets that names many partitions: few blocks in memory, and one partition's trouble is its own."""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+from automq_broker.handlers import list_offsets
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.objects.keys import data_key
+from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from automq_broker.wire.codes import ErrorCode as E
+from twins.engine_world import Life, World
+from twins.group_broker import story
+from twins.handler_context import context_of
+from twins.producing import batch
+
+NAMES = [f"t{number}" for number in range(40)]
+
+
+async def stored(world: World) -> None:
+    """Each topic has one partition, with one batch in an object of its own."""
+    async with world.life() as life:
+        await life.start()
+        for number, name in enumerate(NAMES, 1):
+            await life.control.submit(CreateTopic(name=name, topic_id=uuid.UUID(int=number), partitions=1))
+            await asyncio.sleep(0.1)
+            await life.running.engine.partition(name, 0).append(batch(0))
+            await life.running.engine.uploader.upload_all()
+
+
+async def by_time(life: Life) -> list[int]:
+    topics = [ListOffsetsTopic(name=name, partitions=[ListOffsetsPartition(timestamp=1)]) for name in NAMES]
+    answer = await list_offsets.handle(ListOffsetsRequest(topics=topics), context_of(life))
+    return [topic.partitions[0].error_code for topic in answer.topics]
+
+
+@story
+async def test_topics_with_withheld_objects_do_not_take_the_answer_from_the_others() -> None:
+    world = World()
+    await stored(world)
+    async with world.life() as life:
+        await life.start()
+        engine, state = life.running.engine, life.control.state
+        streams = [engine.partition(name, 0).stream_id for name in NAMES[:-1]]
+        rows = [state.objects[state.stream(each).ranges[0].object_id] for each in streams]
+        for row in rows:
+            await engine.cold.streams(row)  # with the index at hand, lookups get as far as the block
+        life.bucket.faults.withheld = frozenset(data_key(row.object_id) for row in rows)
+        assert await asyncio.wait_for(by_time(life), 25) == [E.REQUEST_TIMED_OUT] * len(rows) + [E.NONE]
+
+
+@story
+async def test_blocks_are_not_read_far_ahead_of_the_workers_that_search_them() -> None:
+    world = World()
+    await stored(world)
+    async with world.life() as life:
+        await life.start()
+        engine, are_free = life.running.engine, asyncio.Event()
+
+        async def when_free(work: Callable[..., Any], *arguments: Any) -> Any:
+            await are_free.wait()
+            return work(*arguments)
+
+        engine.outside.workers.run = when_free  # type: ignore[method-assign]
+        lookups = asyncio.gather(*(engine.timestamps.first_at_or_after(engine.partition(name, 0), 1) for name in NAMES))
+        await asyncio.sleep(5)
+        assert 0 < engine.cold.bytes_total <= len(NAMES) // 2 * len(batch(0))
+        are_free.set()
+        assert [found.offset for found in await lookups] == [0] * len(NAMES)
