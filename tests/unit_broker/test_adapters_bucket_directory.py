@@ -224,3 +224,27 @@ def test_a_write_that_hangs_keeps_nobody_who_has_closed_the_bucket():
         release.set()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("first", ["meta/head", "wal/1/claim"])
+@pytest.mark.parametrize("leaves_mount_point", [False, True])
+def test_no_object_is_stored_in_the_place_of_a_directory_that_is_away(
+    tmp_path: Path, first: str, leaves_mount_point: bool
+) -> None:
+    async def scenario() -> None:
+        root = tmp_path / "b"
+        bucket = DirectoryBucket(root)
+        try:
+            await bucket.put(first, [b"first"])
+            root.rename(tmp_path / "away")
+            if leaves_mount_point:
+                root.mkdir()
+            for key in ("data/1", "wal/1/2"):
+                with pytest.raises(BucketUnavailable, match="unmounted"):
+                    await bucket.put(key, [b"acknowledged"], if_absent=True)
+            (tmp_path / "away").rename(root)
+            await bucket.put("wal/1/2", [b"acknowledged"], if_absent=True)
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())

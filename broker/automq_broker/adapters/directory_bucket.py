@@ -39,7 +39,7 @@ from automq_broker.adapters.directory_files import (
 )
 from automq_broker.adapters.directory_names import DurableNames
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.ports import Buffer, NotFound, ObjectStat, PreconditionFailed
+from automq_broker.ports import BucketUnavailable, Buffer, NotFound, ObjectStat, PreconditionFailed
 
 T = TypeVar("T")
 
@@ -50,13 +50,15 @@ _THREADS = 8
 _LOCK_FILE = ".lock"
 _TEMPORARY = ".tmp"
 _ABANDONED_S = 600.0
+_LANDMARKS = ("meta", "wal")
+"""Folders by which a cluster's directory is known, or that of its logs alone. No delete of keys removes a folder."""
 
 
 class DirectoryBucket:
     """Port Bucket over a directory, which is created when missing. Several processes may use one directory at a time.
 
-    Raises BucketUnavailable when the disk is full or fails, BucketDenied when rights are missing. Deleting the
-    directory under a running process reads as an empty bucket until the next write.
+    Raises BucketUnavailable when the disk is full or fails, BucketDenied when rights are missing. A directory that
+    goes away under a running process reads as an empty bucket; if it held a cluster, it takes no object until it is back.
     """
 
     def __init__(self, root: Path) -> None:
@@ -64,9 +66,11 @@ class DirectoryBucket:
         self._threads = BucketThreads("bucket", _THREADS)
         self._names = DurableNames(self.root)
         self._read_durably: dict[Path, tuple[int, int]] = {}
+        self._landmark: Path | None = None
         with translated(str(self.root)):
             self._names.make_directory(self.root / _TEMPORARY)
             remove_abandoned(self.root / _TEMPORARY, _ABANDONED_S, time.time())
+            self._check_in_place()
 
     def __repr__(self) -> str:
         return f"DirectoryBucket({str(self.root)!r})"
@@ -158,6 +162,7 @@ class DirectoryBucket:
 
     def _store(self, key: str, segments: Sequence[Buffer], if_absent: bool) -> str:
         target = self._path(key)
+        self._check_in_place()
         self._names.make_directory(target.parent)
         with self._temporary(segments) as (path, etag), self._names.durable(target) as sync:
             try:
@@ -168,7 +173,15 @@ class DirectoryBucket:
                 sync()  # that attempt may still be under way, between its link and its fsync
                 raise PreconditionFailed(f"{key} exists") from None
             sync()
+        self._check_in_place()
         return etag
+
+    def _check_in_place(self) -> None:
+        """SAFETY: what is written where a mount has dropped, or the directory was moved from, is gone when that returns."""
+        if self._landmark is None:
+            self._landmark = next((path for name in _LANDMARKS if (path := self.root / name).is_dir()), None)
+        elif not self._landmark.is_dir():
+            raise BucketUnavailable(f"{self._landmark} is gone: was the directory moved, or its volume unmounted?")
 
     def _replace(self, key: str, data: bytes, etag: str) -> str:
         target = self._path(key)
