@@ -1,18 +1,20 @@
 """The commands that speak Kafka name the cause when they do not get in, and outlast a takeover."""
 
 import signal
+import socket
 import time
 from collections.abc import Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from automq_broker.commands import kafka_client
 from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers
 from automq_broker.kernel.errors import Refused
-from commands.world import SETTINGS, automq
+from commands.world import SETTINGS, Ended, automq
 from twins.broker_process import BrokerProcess
 from twins.certificates import Authority
+from twins.child_process import wait_until
 from twins.secured import PASSWORD, Secured, secured
 from twins.up_process import UpProcess
 
@@ -111,3 +113,36 @@ def test_consume_waits_for_the_partitions_of_a_killed_broker(tmp_path: Path) -> 
         assert automq("consume", "demo", "--from-beginning", "--until-end", *place) == (0, "hello\n", "")
     finally:
         up.end_leftovers()
+
+
+@pytest.mark.thorough
+def test_commands_begun_at_a_kill_are_answered_by_the_brokers_that_take_over(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path, settings=["offsets.topic.num.partitions=3"])
+
+    def said(words: str, text: str = "") -> Ended:
+        return automq(*words.split(), "--bootstrap-server", up.bootstrap, text=text)
+
+    try:
+        up.start()
+        up.wait_told("3 of 3 brokers serve", 30)
+        assert said("topic create demo --partitions 4").code == said("produce demo", "hello\n").code == 0
+        resets = [f"group reset-offsets {name} --topic demo --to 0 --execute" for name in "abc"]  # one at each broker
+        assert [said(each).code for each in resets] == [0, 0, 0]
+        commands = ["consume demo --from-beginning --until-end", "group list --json", "topic describe demo", *resets]
+        commands += [f"group describe {name}" for name in "abc"]
+        up.signal(2, signal.SIGKILL)
+        wait_until(lambda: not listens(up.ports(2).admin), 10, "its port is free", every_s=0.001)
+        # With its port taken the broker cannot come back, and answer after all what was addressed to it.
+        with socket.create_server(("127.0.0.1", up.ports(2).admin)), ThreadPoolExecutor(len(commands)) as threads:
+            ended = list(threads.map(said, commands))
+        assert {words: (each.code, each.err) for words, each in zip(commands, ended, strict=True)} == dict.fromkeys(
+            commands, (0, "")
+        )
+        assert (ended[0].out, [row["group"] for row in ended[1].json]) == ("hello\n", ["a", "b", "c"])
+    finally:
+        up.end_leftovers()
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0

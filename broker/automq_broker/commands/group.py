@@ -8,6 +8,7 @@ import click
 from automq_broker.commands import group_views
 from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, cluster_options, explain
 from automq_broker.commands.output import print_json, print_table
+from automq_broker.commands.patience import may_pass, patiently
 from automq_broker.commands.topic import confirm, offsets_at, partitions_of
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
@@ -219,15 +220,15 @@ def _move(cluster: Cluster, admin: Any, name: str, topic: str, offsets: dict[int
     from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition  # noqa: PLC0415 - an optional extra
 
     wanted = [TopicPartition(topic, number, offset) for number, offset in offsets.items()]
-    with answers(cluster):
+
+    def refused(timeout_s: float) -> list[Any]:
         (moved,) = admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(name, wanted)]).values()
-        moved.result(TIMEOUT_S)
-        for place in moved.result().topic_partitions:
-            if place.error is None:
-                continue
-            if place.error.name() == "UNKNOWN_MEMBER_ID":
-                raise Refused(f"group {name} has members; stop them first (UNKNOWN_MEMBER_ID)")
-            raise Refused(f"{topic}-{place.partition}: {explain(cluster, place.error)}")
+        return [place for place in moved.result(timeout_s).topic_partitions if place.error is not None]
+
+    for place in patiently(cluster, admin, refused, lambda places: not any(may_pass(each.error) for each in places)):
+        if place.error.name() == "UNKNOWN_MEMBER_ID":
+            raise Refused(f"group {name} has members; stop them first (UNKNOWN_MEMBER_ID)")
+        raise Refused(f"{topic}-{place.partition}: {explain(cluster, place.error)}")
 
 
 __all__ = ["command"]

@@ -7,8 +7,10 @@ from typing import Any
 
 import click
 
-from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers
+from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster
+from automq_broker.commands.patience import may_pass, patiently
 from automq_broker.commands.topic import offsets_at
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.errors import Refused
 
 OTHER = "other"
@@ -26,12 +28,13 @@ def summaries(cluster: Cluster, admin: Any) -> list[dict[str, str]]:
 
 def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     """The same of one group, with its members and partitions. Raises Refused if there is none."""
-    if name not in _consumer_groups(cluster, admin):
+    if name not in _consumer_groups(cluster, admin, name):
         if (other := _other_description(cluster, admin, name)) is None:
             raise Refused(f"no group {name!r}; `automq group list` shows those there are")
         return other
-    with answers(cluster):
-        group = admin.describe_consumer_groups([name], request_timeout=TIMEOUT_S)[name].result(TIMEOUT_S)
+    group = patiently(
+        cluster, admin, lambda timeout_s: admin.describe_consumer_groups([name])[name].result(timeout=timeout_s)
+    )
     owners = {
         (place.topic, place.partition): member.client_id
         for member in group.members
@@ -44,7 +47,7 @@ def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
 
 def start_offsets(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], int] | None:
     """By topic and partition; None unless this is a share group."""
-    group = None if name in _consumer_groups(cluster, admin) else _other_description(cluster, admin, name)
+    group = None if name in _consumer_groups(cluster, admin, name) else _other_description(cluster, admin, name)
     if group is None or group["protocol"] != "share":
         return None
     return {(row["topic"], row["partition"]): row["offset"] for row in group["partitions"]}
@@ -54,16 +57,18 @@ def committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], 
     """The committed offsets by topic and partition."""
     from confluent_kafka import ConsumerGroupTopicPartitions  # noqa: PLC0415 - an optional extra
 
-    with answers(cluster):
-        (found,) = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)]).values()
-        places = found.result(TIMEOUT_S).topic_partitions
+    asked = [ConsumerGroupTopicPartitions(name)]
+    found = patiently(
+        cluster, admin, lambda timeout_s: admin.list_consumer_group_offsets(asked)[name].result(timeout=timeout_s)
+    )
+    places = found.topic_partitions
     return {(place.topic, place.partition): place.offset for place in places if place.offset >= 0}
 
 
 def all_names(cluster: Cluster, admin: Any) -> set[str]:
     """Only the client library's older call lists streams, share and Connect groups, and it tells neither type nor state."""
-    with answers(cluster), warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        return {each.id for each in admin.list_groups(timeout=TIMEOUT_S)}
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        return {each.id for each in patiently(cluster, admin, lambda timeout_s: admin.list_groups(timeout=timeout_s))}
 
 
 def _partitions(cluster: Cluster, admin: Any, name: str, owners: dict[tuple[str, int], str]) -> list[dict[str, Any]]:
@@ -122,12 +127,21 @@ def _other_description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any
     return other_groups.description(cluster, name)
 
 
-def _consumer_groups(cluster: Cluster, admin: Any) -> dict[str, Any]:
-    with answers(cluster):
-        return {
-            each.group_id: each
-            for each in admin.list_consumer_groups(request_timeout=TIMEOUT_S).result(TIMEOUT_S).valid
-        }
+def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) -> dict[str, Any]:
+    """Waits for coordinators that are away, unless the `wanted` group is at another."""
+
+    def listed(timeout_s: float) -> tuple[dict[str, Any], bool]:
+        # Each broker lists what it coordinates now: none tells of the groups that are between two.
+        topic = admin.list_topics(timeout=TIMEOUT_S).topics.get(GROUPS_TOPIC)
+        is_led = topic is None or all(each.leader >= 0 for each in topic.partitions.values())
+        found = admin.list_consumer_groups().result(timeout_s)
+        groups = {each.group_id: each for each in found.valid}
+        return groups, wanted in groups or (is_led and not any(map(may_pass, found.errors or ())))
+
+    groups, is_enough = patiently(cluster, admin, listed, itemgetter(1))
+    if not is_enough:
+        click.echo("automq: groups may be missing: a coordinator is away; see `automq cluster status`", err=True)
+    return groups
 
 
 __all__ = ["OTHER", "all_names", "committed", "description", "start_offsets", "summaries"]

@@ -62,7 +62,7 @@ class Cluster:
                 try:
                     client.list_topics(timeout=timeout_s)
                 except kafka.KafkaException as error:
-                    if not _is_silence(error.args[0].code()):
+                    if not is_silence(error.args[0].code()):
                         raise
                 else:
                     return client
@@ -150,7 +150,7 @@ def answers(cluster: Cluster) -> Iterator[None]:
 def explain(cluster: Cluster, error: Any) -> str:
     """An error of the client library in words."""
     code = error.code() if hasattr(error, "code") else None
-    if _is_silence(code):
+    if is_silence(code):
         return _no_broker(cluster, error.str())
     if lacks_leader(error):
         return "the broker of these partitions does not run; `automq topic describe` shows which have no leader"
@@ -170,7 +170,8 @@ def lacks_leader(error: Any) -> bool:
     )
 
 
-def _is_silence(code: int | None) -> bool:
+def is_silence(code: int | None) -> bool:
+    """Whether a code of the client library says that no answer came."""
     codes = library().KafkaError
     return code in (codes._TRANSPORT, codes._ALL_BROKERS_DOWN, codes._TIMED_OUT)
 
@@ -222,6 +223,7 @@ __all__ = [
     "cluster_of",
     "cluster_options",
     "explain",
+    "is_silence",
     "lacks_leader",
     "library",
     "pairs",

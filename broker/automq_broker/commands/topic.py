@@ -1,23 +1,15 @@
 """`automq topic`: topics of a running cluster, through the Kafka protocol."""
 
 import sys
-import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
-from automq_broker.commands.kafka_client import (
-    TIMEOUT_S,
-    Cluster,
-    answers,
-    cluster_options,
-    explain,
-    lacks_leader,
-    pairs,
-)
+from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, cluster_options, explain, pairs
 from automq_broker.commands.output import print_json, print_table
+from automq_broker.commands.patience import patiently
 from automq_broker.kernel.errors import Refused
 
 _INTERNAL_PREFIX = "__"
@@ -80,7 +72,7 @@ def create(cluster: Cluster, name: str, partitions: int | None, configs: tuple[s
     new = NewTopic(name, num_partitions=partitions or -1, replication_factor=-1, config=wanted)
     with answers(cluster):
         (made,) = admin.create_topics([new], request_timeout=TIMEOUT_S).values()
-    error = made.exception(TIMEOUT_S)
+        error = made.exception(TIMEOUT_S)
     if error is None:
         click.echo(f"created topic {name}")
     elif if_not_exists and error.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS:
@@ -267,26 +259,14 @@ def offsets_at(cluster: Cluster, admin: Any, topic: str, partitions: Iterable[in
             spec = OffsetSpec.latest()
         case _:
             spec = OffsetSpec.for_timestamp(int(where))
-    with answers(cluster):
-        found = _listed(admin, {TopicPartition(topic, number): spec for number in partitions})
+    wanted = {TopicPartition(topic, number): spec for number in partitions}
+    found = patiently(cluster, admin, lambda timeout_s: _listed(admin, wanted, timeout_s))
     unknown = [number for number, offset in found.items() if offset < 0]
     return {**found, **(offsets_at(cluster, admin, topic, unknown, "latest") if unknown else {})}
 
 
-def _listed(admin: Any, wanted: dict[Any, Any]) -> dict[int, int]:
-    """The client library does not wait for a partition between two leaders, and a takeover needs some seconds."""
-    from confluent_kafka import KafkaException  # noqa: PLC0415 - an optional extra
-
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            asked = admin.list_offsets(wanted)
-            return {each.partition: waiting.result(TIMEOUT_S).offset for each, waiting in asked.items()}
-        except KafkaException as error:
-            if not lacks_leader(error.args[0]) or time.monotonic() >= deadline:
-                raise
-        time.sleep(0.5)
-        admin.list_topics(timeout=TIMEOUT_S)  # it would go on with the leaders that it remembers
+def _listed(admin: Any, wanted: dict[Any, Any], timeout_s: float) -> dict[int, int]:
+    return {each.partition: waiting.result(timeout_s).offset for each, waiting in admin.list_offsets(wanted).items()}
 
 
 def confirm(deed: str, yes: bool) -> None:
