@@ -1,9 +1,11 @@
 """The write-ahead log is lost, exchanged or put back in time: nothing goes on until somebody accepts the loss."""
 
 import shutil
+from datetime import datetime
 from pathlib import Path
 
 import pytest
+from automq_broker.controller.values import ControllerConfig
 from process.load import make_topic, produce, read_back
 from process.refusals import refusal
 from twins.broker_process import BrokerProcess
@@ -55,6 +57,23 @@ def test_a_lost_log_is_refused_with_what_it_costs_and_accepted_only_when_told(tm
     assert "the loss of the write-ahead log was accepted" in log
     assert "orders-0" in log
     assert "at 3" in log
+
+
+def test_a_broker_with_a_new_log_waits_for_its_earlier_life_no_longer_than_the_session(tmp_path: Path) -> None:
+    settings = {**SETTINGS, "broker.session.timeout.ms": "1000"}
+    broker = BrokerProcess(tmp_path, settings=settings, arguments=["--accept-wal-loss"])
+    broker.start()
+    broker.kill()
+    shutil.rmtree(wal_of(broker).parent)
+    broker.start()
+    assert broker.process is not None
+    lines = broker.process.log().splitlines()
+    broker.stop()
+    began, ended = (
+        next(datetime.fromisoformat(line.split()[0]) for line in lines if words in line)
+        for words in ("waiting for the controller", "controller elected")
+    )
+    assert 1 <= (ended - began).total_seconds() < ControllerConfig().session_s
 
 
 def test_a_copy_in_the_place_of_the_log_is_refused(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.handlers import build_coordinators, build_services, serve_with
-from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.assembly.inter_broker import InterBroker, cluster_config
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.outside import checked_bucket
 from automq_broker.assembly.security import follow_quotas
@@ -299,7 +299,8 @@ class Broker:
             wal_cluster_id="" if superblock is None else superblock.cluster_id,
         )
         if self._inter_broker is None:
-            self._control = MetadataNode(self._bucket, self._clock, control_identity, rng=self._rng)
+            config = cluster_config(self._settings)
+            self._control = MetadataNode(self._bucket, self._clock, control_identity, config=config, rng=self._rng)
             await self._control.start()
             return
         self._control = self._inter_broker.make_metadata(self._bucket, control_identity)

@@ -169,7 +169,12 @@ class MetadataNode:
         leads = await self._candidate.join()
         self._bucket.is_starting = False
         if self._is_alone and not leads:
-            _log.info("waiting for the controller endpoint=%s", self._link.endpoint)
+            # Not for safety, which the compare-and-swap gives: a second broker on the bucket must not oust one that lives.
+            _log.info(
+                "waiting for the controller until it is silent for broker.session.timeout.ms, ours or its own if longer "
+                "endpoint=%s",
+                self._link.endpoint,
+            )
             await self._candidate.follow()
             leads = True
         self.role = Role.FOLLOWER
