@@ -9,6 +9,13 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from typing import Final, NamedTuple
 
+READS_S: Final = 3.0
+"""Longer than a bucket takes that is well. What is not there by then comes with a later fetch, which takes up the same reads:
+meanwhile the client hears of its other partitions, however long the bucket stays away."""
+
+GLANCE_S: Final = 0.001
+"""Enough for an overdue read to pick up what the bucket has handed out since the last fetch."""
+
 OVERDUE_S: Final = 30.0
 """Then one fetch waits in full again: not every read can be taken up where the last fetch left it."""
 
@@ -42,6 +49,11 @@ class OverdueReads:
         missed = self._missed.get(position)
         return missed is not None and missed.is_repeated and _age_s(missed) < OVERDUE_S
 
+    def missed_s(self, position: Position) -> float | None:
+        """How long ago it was last noted, if it was."""
+        missed = self._missed.get(position)
+        return None if missed is None else _age_s(missed)
+
     def note(self, position: Position) -> None:
         """A fetch has waited for it as long as it may."""
         is_repeated = self._missed.pop(position, None) is not None
@@ -58,4 +70,4 @@ def _age_s(missed: _Missed) -> float:
     return asyncio.get_running_loop().time() - missed.at
 
 
-__all__ = ["OVERDUE_S", "OverdueReads", "Position"]
+__all__ = ["GLANCE_S", "OVERDUE_S", "READS_S", "OverdueReads", "Position"]

@@ -16,6 +16,7 @@ import asyncio
 from operator import attrgetter
 from typing import Any
 
+from automq_broker.engine.overdue_reads import GLANCE_S, READS_S
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.access import Operation, permitted_topic
@@ -43,13 +44,6 @@ _IDS_SINCE = 13
 _COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
 holds no more than it is while it is unread; a large one holds little beside itself."""
-
-_READS_S = 3.0
-"""Longer than a bucket takes that is well. What is not there by then comes with a later fetch, which takes up the same reads:
-meanwhile the client hears of its other partitions, however long the bucket stays away."""
-
-_GLANCE_S = 0.001
-"""Enough for an overdue read to pick up what the bucket has handed out since the last fetch."""
 
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
@@ -169,12 +163,12 @@ async def _await_reads(
 ) -> Budget:
     """Overdue reads are waited for only while the answer has nothing better to do, and until other partitions get records."""
     loop = asyncio.get_running_loop()
-    ends_at = loop.time() + _READS_S
+    ends_at = loop.time() + READS_S
     awaited = [read for place, read in reads.items() if not asks[place].is_overdue]
     if awaited:
-        await asyncio.wait(awaited, timeout=_READS_S)
+        await asyncio.wait(awaited, timeout=READS_S)
     if len(awaited) < len(reads):
-        await asyncio.wait(reads.values(), timeout=_GLANCE_S)
+        await asyncio.wait(reads.values(), timeout=GLANCE_S)
     budget = _share_out(request, asks, reads, context)
     late = {place: read for place, read in reads.items() if not read.done()}
     until = min(ends_at, deadline) if budget.taken else ends_at

@@ -1,7 +1,8 @@
 """Fetch with read replicas (KIP-392): a consumer that is far behind reads the bucket through a broker of its own rack.
 
 The leader names that broker as the preferred read replica. The replica answers NOT_LEADER_OR_FOLLOWER at the bucket's end and
-for every trouble, upon which clients return to the leader.
+for every trouble, upon which clients return to the leader. A slow read holds up other partitions once,
+for the request's max wait at most; later fetches pick it up, and after 3 s it counts as trouble.
 """
 
 import asyncio
@@ -9,6 +10,7 @@ import inspect
 from collections import OrderedDict
 from typing import Any, NamedTuple
 
+from automq_broker.engine.overdue_reads import GLANCE_S, READS_S, OverdueReads, Position
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.read_replica import lag_bytes, read_as_replica
 from automq_broker.handlers import fetch
@@ -34,7 +36,6 @@ from automq_broker.wire.codes import ErrorCode
 _REDIRECT_INTERVAL_S = 60.0
 """A consumer that comes back sooner is served by the leader: the replica may have failed it."""
 _REDIRECTS_MAX = 100_000
-_READS_S = 3.0
 
 
 class _Behind(NamedTuple):
@@ -44,6 +45,14 @@ class _Behind(NamedTuple):
     partition: PartitionRow
     want: FetchPartition
     lag_bytes: int
+
+    @property
+    def position(self) -> Position:
+        """Not that of a leader's read, which is waited for by other rules."""
+        return self.partition.stream_id, self.want.fetch_offset
+
+
+_Reads = dict[asyncio.Task[ReadAnswer | None], tuple[PartitionData, _Behind]]
 
 
 class FetchInRack:
@@ -133,6 +142,8 @@ def _behind(asked: FetchTopic, want: FetchPartition, context: RequestContext) ->
 
 async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchResponse:
     """What this broker leads is fetched as always; the rows that it refuses as another's are then filled from the bucket."""
+    wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
+    deadline = asyncio.get_running_loop().time() + wait_s
     response = await _fetched(request, context)
     wants = [(topic, want) for topic in request.topics for want in topic.partitions]
     rows = [row for topic in response.responses for row in topic.partitions]
@@ -143,26 +154,43 @@ async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchRe
     ]
     if foreign:
         context.services.rng.shuffle(foreign)  # the answer may not have room for all: none must always come last
-        await _fill_all(foreign, sum(len(view) for row in rows for view in row.records), request, context)
+        await _fill_all(foreign, rows, deadline, request, context)
     return response
 
 
 async def _fill_all(
-    foreign: list[tuple[PartitionData, _Behind]], taken: int, request: FetchRequest, context: RequestContext
+    foreign: list[tuple[PartitionData, _Behind]],
+    rows: list[PartitionData],
+    deadline: float,
+    request: FetchRequest,
+    context: RequestContext,
 ) -> None:
     room = max(1, min(request.max_bytes, context.services.settings.fetch_max_bytes, context.peer.room()))
-    isolation = Isolation.of(request.isolation_level)
-    promised, reads = taken, []
-    for row, behind in foreign:
-        share = min(max(behind.want.partition_max_bytes, 1), room - promised)
-        if share > 0:
-            promised += share
-            reads.append(_read(behind, share, isolation, context))
-        else:
-            _postpone(row)
-    context.peer.reserve(promised)
-    for (row, _), answer in zip(foreign, await asyncio.gather(*reads), strict=False):
-        if answer is not None:
+    isolation, overdue = Isolation.of(request.isolation_level), context.services.engine.reader.overdue
+    promised = taken = sum(len(view) for row in rows for view in row.records)
+    ends_at = asyncio.get_running_loop().time() + READS_S
+    reads: _Reads = {}
+    async with asyncio.TaskGroup() as group:
+        for row, behind in foreign:
+            share = min(max(behind.want.partition_max_bytes, 1), room - promised)
+            if share > 0:
+                promised += share
+                reads[group.create_task(_read(behind, share, isolation, context))] = row, behind
+            else:
+                _postpone(row)
+        context.peer.reserve(promised)
+        if reads and not taken:  # an empty answer helps nobody, unless other partitions may have records for the next
+            until = ends_at if len(reads) == len(rows) else min(deadline, ends_at)
+            await asyncio.wait(reads, timeout=_left_s(until), return_when=asyncio.FIRST_COMPLETED)
+        await _await_rest(reads, min(deadline, ends_at), overdue)
+        for read in reads:
+            read.cancel()
+    for read, (row, behind) in reads.items():
+        if read.cancelled():
+            _put_off(row, behind.position, ends_at, overdue)
+            continue
+        overdue.forget(behind.position)
+        if (answer := read.result()) is not None:
             _postpone(row)
             if not taken or taken + answer.size_bytes <= room:
                 taken += answer.size_bytes
@@ -170,14 +198,33 @@ async def _fill_all(
     context.peer.reserve(taken)
 
 
+async def _await_rest(reads: _Reads, until: float, overdue: OverdueReads) -> None:
+    """Those that an earlier fetch has waited for in vain get a glance only."""
+    if awaited := [read for read, (_, behind) in reads.items() if overdue.missed_s(behind.position) is None]:
+        await asyncio.wait(awaited, timeout=_left_s(until))
+    if not all(read.done() for read in reads):
+        await asyncio.wait(reads, timeout=GLANCE_S)
+
+
+def _put_off(row: PartitionData, position: Position, ends_at: float, overdue: OverdueReads) -> None:
+    """A late read is left to the next fetch; to the leader once it has taken longer than a bucket does that is well."""
+    missed_s = overdue.missed_s(position)
+    if not _left_s(ends_at) or (missed_s or 0.0) >= READS_S:
+        overdue.forget(position)
+        return
+    if missed_s is None:
+        overdue.note(position)
+    _postpone(row)
+
+
+def _left_s(until: float) -> float:
+    return max(0.0, until - asyncio.get_running_loop().time())
+
+
 async def _read(behind: _Behind, max_bytes: int, isolation: Isolation, context: RequestContext) -> ReadAnswer | None:
     reader, state = context.services.engine.reader, context.services.metadata.state
     stream_id, name = behind.partition.stream_id, f"{context.client_host}/{context.client_id}"
-    try:
-        async with asyncio.timeout(_READS_S):
-            return await read_as_replica(reader, state, stream_id, behind.want.fetch_offset, max_bytes, name, isolation)
-    except TimeoutError:
-        return None
+    return await read_as_replica(reader, state, stream_id, behind.want.fetch_offset, max_bytes, name, isolation)
 
 
 def _postpone(row: PartitionData) -> None:
