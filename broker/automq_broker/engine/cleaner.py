@@ -40,8 +40,15 @@ class Progress:
     dirt: Dirt = NO_DIRT
     due_since: float | None = None
     is_failing: bool = False
+    unreadable_below: Offset | None = None
+    """Where the objects end that the last failure named."""
     not_before: float = 0.0
     wait_s: float = _FIRST_WAIT_S
+
+    def is_resting(self, now: float) -> bool:
+        """After a failure, unless what could not be read has been deleted since."""
+        is_gone = self.unreadable_below is not None and self.unreadable_below <= self.partition.log.start_offset
+        return now < self.not_before and not is_gone
 
 
 class Cleaner:
@@ -110,7 +117,7 @@ class Cleaner:
         self.progress = {each.stream_id: known.get(each) or Progress(each) for each in self._survey.partitions()}
         due = []
         for number, progress in enumerate(self.progress.values(), 1):
-            if progress.not_before <= self._clock.monotonic() and await self._is_due(progress, config):
+            if not progress.is_resting(self._clock.monotonic()) and await self._is_due(progress, config):
                 due.append(progress)
             if number % _LOOKED_AT_ONCE == 0:
                 await asyncio.sleep(0)
@@ -155,11 +162,17 @@ class Cleaner:
         log.info("compacted by key", extra={**_named(partition), "up_to": progress.compacted_to})
 
     def _failed(self, progress: Progress, trouble: Exception) -> None:
-        """It is tried again, ever more rarely; the log has it once."""
-        if not progress.is_failing:
-            reason = str(trouble) or "the bucket did not answer in time"
-            log.error("a partition cannot be compacted by key", extra={**_named(progress.partition), "reason": reason})
-        progress.is_failing = True
+        """It is tried again, ever more rarely; the log has it once for each place.
+
+        SAFETY: no pass goes around an object: it would drop tombstones of values that come back when that is restored.
+        """
+        partition = progress.partition
+        below = self._survey.end_of(partition, trouble.objects) if isinstance(trouble, Unreadable) else None
+        if not progress.is_failing or below not in (None, progress.unreadable_below):
+            told = {**_named(partition), "reason": str(trouble) or "the bucket did not answer in time"}
+            told |= {} if below is None else {"unreadable_below": below}
+            log.error("a partition cannot be compacted by key", extra=told)
+        progress.is_failing, progress.unreadable_below = True, below
         progress.not_before = self._clock.monotonic() + progress.wait_s
         progress.wait_s = min(2 * progress.wait_s, _WAIT_S_MAX)
 

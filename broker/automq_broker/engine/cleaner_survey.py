@@ -2,21 +2,21 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads, Unreadable
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import Reader
 from automq_broker.kernel.errors import Corrupt, NotMine, Refused
-from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.checkpoint import EMPTY_BYTES, decode_compacted
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.rows import OFFSET_MAX, StreamRow
 from automq_broker.metadata.topic_configs import parse
 from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy, Dirt, judge
 from automq_broker.objects.values import ObjectKind
-from automq_broker.ports import Clock, Metadata
+from automq_broker.ports import Clock, Metadata, NotFound
 
 
 def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> CleaningPolicy:
@@ -71,6 +71,11 @@ class CleanerSurvey:
             raise NotMine(f"{partition.topic}-{partition.index} is not served here any more")
         return self._policy_of(partition)
 
+    def end_of(self, partition: Partition, objects: Container[ObjectId]) -> Offset | None:
+        """The offset behind all that these objects hold of a partition; None if they hold nothing of it any more."""
+        stream = self._metadata.state.stream(partition.stream_id)
+        return max((span.end for span in (stream.ranges if stream else ()) if span.object_id in objects), default=None)
+
     async def compacted_to(self, partition: Partition) -> Offset:
         """Where the last pass of any leader ended: the youngest checkpoint that tells it. Too low an answer only costs work."""
         for span in reversed(self._stream(partition).ranges):
@@ -107,8 +112,12 @@ class CleanerSurvey:
     async def _stable_end(self, partition: Partition) -> Offset:
         """SAFETY: a commit marker counts once the bucket has it. One that is lost with its WAL volume may leave a
         transaction that is then aborted, and the values that it superseded must still be there."""
-        async with asyncio.timeout(PATIENCE_S):
-            stored = await self._reader.aborted.stable_end_at(self._stream(partition).ranges[-1])
+        last = self._stream(partition).ranges[-1]
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                stored = await self._reader.aborted.stable_end_at(last)
+        except (NotFound, Corrupt) as loss:
+            raise Unreadable({last.object_id: str(loss)}) from loss
         return min(stored, await self._reader.readable_end(partition, Isolation.READ_COMMITTED))
 
     def _stream(self, partition: Partition) -> StreamRow:
