@@ -56,6 +56,14 @@ def test_a_password_that_is_none_changes_nothing(tmp_path: Path, capsys: pytest.
     assert not (tmp_path / "bucket").exists()
 
 
+@pytest.mark.parametrize("name", ["User:carol", "user:carol"])
+def test_a_principal_is_not_taken_for_a_name(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
+    assert run(["users", "add", name, "--data", str(tmp_path)]) == REFUSED
+    assert "automq users add carol" in capsys.readouterr().err
+    assert not (tmp_path / "bucket").exists()
+    assert run(["users", "add", "team:carol", "--data", str(tmp_path)]) == OK
+
+
 def test_a_byte_order_mark_in_a_pipe_is_no_part_of_the_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -78,6 +78,7 @@ def add(
     iterations: int,
 ) -> None:
     """Make the user NAME, or give it a new password. The password itself is not kept."""
+    _check_is_no_principal(name)
     chosen, password = _MECHANISMS[mechanism], _password(password_file)
     if cluster is None:
         salt = salt_of(secrets.token_bytes(32))
@@ -128,6 +129,13 @@ def list_all(settings: Settings, cluster: "Cluster | None", as_json: bool) -> No
         return
     rows = ((each.user, each.mechanism.name, each.iterations) for each in found)
     print_table(f"users ({len(found)})", ("user", "mechanism", "iterations "), rows)
+
+
+def _check_is_no_principal(name: str) -> None:
+    """Its principal would be User:User:NAME, which none of the ACLs that were meant for it names."""
+    kind, _, bare = name.partition(":")
+    if kind.lower() == "user" and bare:
+        raise Refused(f"{name} is how ACLs and super.users name a user; give the name alone: automq users add {bare}")
 
 
 def _password(path: Path | None) -> str:
