@@ -84,6 +84,12 @@ AutoMQLoadUneven:
 AutoMQGroupsNotLoaded:
   fires: {at: 7m, series: {'automq_group_partitions{pod="b0",state="failed"}': "0 1x10", 'automq_group_partitions{pod="b0",state="active"}': "9x11"}, with: {pod: b0}}
   silent: {at: 7m, series: {'automq_group_partitions{pod="b0",state="loading"}': "5 5 0x10", 'automq_group_partitions{pod="b0",state="active"}': "9x11"}}
+AutoMQShareGroupsNotLoaded:
+  fires: {at: 7m, series: {'automq_share_state_partitions{pod="b0",state="failed"}': "0 1x10", 'automq_share_state_partitions{pod="b0",state="active"}': "9x11"}, with: {pod: b0}}
+  silent: {at: 7m, series: {'automq_share_state_partitions{pod="b0",state="loading"}': "5 5 0x10", 'automq_share_state_partitions{pod="b0",state="active"}': "9x11"}}
+AutoMQTransactionsNotLoaded:
+  fires: {at: 7m, series: {'automq_transaction_partitions{pod="b0",state="failed"}': "0 1x10", 'automq_transaction_partitions{pod="b0",state="active"}': "9x11"}, with: {pod: b0}}
+  silent: {at: 7m, series: {'automq_transaction_partitions{pod="b0",state="loading"}': "5 5 0x10", 'automq_transaction_partitions{pod="b0",state="active"}': "9x11"}}
 AutoMQLastStableOffsetStuck:
   fires: {at: 22m, series: {'automq_last_stable_offset_held_seconds{pod="b0"}': "0+60x25"}, with: {pod: b0}}
   silent: {at: 22m, series: {'automq_last_stable_offset_held_seconds{pod="b0"}': "0+60x16 0+60x9"}}

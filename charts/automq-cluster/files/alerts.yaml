@@ -184,6 +184,22 @@ groups:
           summary: Consumer groups of {{ $labels.pod }} stand still
           description: Partitions of __consumer_offsets cannot be read; their groups neither join nor commit.
           runbook_url: RUNBOOKS/AutoMQGroupsNotLoaded.md
+      - alert: AutoMQShareGroupsNotLoaded
+        expr: sum by (pod) (automq_share_state_partitions{job="NAMESPACE/NAME",state!="active"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Share groups of {{ $labels.pod }} stand still
+          description: Partitions of __share_group_state cannot be read; their share groups cannot store acknowledgements.
+          runbook_url: RUNBOOKS/AutoMQShareGroupsNotLoaded.md
+      - alert: AutoMQTransactionsNotLoaded
+        expr: sum by (pod) (automq_transaction_partitions{job="NAMESPACE/NAME",state!="active"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Transactions of {{ $labels.pod }} stand still
+          description: Partitions of __transaction_state cannot be read; their producers neither begin nor end a transaction.
+          runbook_url: RUNBOOKS/AutoMQTransactionsNotLoaded.md
       - alert: AutoMQLastStableOffsetStuck
         expr: max by (pod) (automq_last_stable_offset_held_seconds{job="NAMESPACE/NAME"}) > 900
         for: 5m
