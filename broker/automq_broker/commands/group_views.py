@@ -57,11 +57,15 @@ def committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], 
     """The committed offsets by topic and partition."""
     from confluent_kafka import ConsumerGroupTopicPartitions  # noqa: PLC0415 - an optional extra
 
-    asked = [ConsumerGroupTopicPartitions(name)]
-    found = patiently(
-        cluster, admin, lambda timeout_s: admin.list_consumer_group_offsets(asked)[name].result(timeout=timeout_s)
-    )
-    places = found.topic_partitions
+    def fetched(timeout_s: float) -> Any:
+        # librdkafka 2.16 crashes where OffsetFetch is answered NOT_COORDINATOR, so a harmless question goes first.
+        trouble = admin.describe_consumer_groups([name])[name].exception(timeout_s)
+        if trouble is not None and may_pass(trouble.args[0]):
+            raise trouble
+        asked = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)], request_timeout=timeout_s)
+        return asked[name].result(timeout_s).topic_partitions
+
+    places = patiently(cluster, admin, fetched)
     return {(place.topic, place.partition): place.offset for place in places if place.offset >= 0}
 
 
