@@ -73,6 +73,19 @@ def test_a_throttle_that_is_lifted_frees_the_pass_that_waits_for_it() -> None:
     play(scenario)
 
 
+def test_a_mistyped_interval_ends_with_its_correction() -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        await store(life, partition, b"old", b"new")
+        cleaner = life.running.engine.cleaner
+        await asyncio.sleep(100)
+        assert cleaner.passes_total == 0
+        cleaner.configure(dataclasses.replace(SMALL.cleaning, interval_s=15, worth_bytes=1))
+        await asyncio.sleep(16)
+        assert cleaner.passes_total == 1
+
+    play(scenario)
+
+
 def test_an_open_transaction_supersedes_nothing_although_it_is_merged_into_the_range_of_a_pass() -> None:
     async def scenario(life: Life, partition: Partition) -> None:
         await store(life, partition, b"old", b"committed", b"committed")

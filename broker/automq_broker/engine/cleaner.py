@@ -5,6 +5,7 @@ replaces, and a record that was superseded stays superseded.
 """
 
 import asyncio
+import contextlib
 import logging
 from collections import deque
 from dataclasses import dataclass
@@ -73,11 +74,14 @@ class Cleaner:
         self._config = config
         self._clock = clock
         self.progress: dict[StreamId, Progress] = {}
+        self._interval_changed = asyncio.Event()
         self.passes_total = 0
         self.seconds_total = 0.0
 
     def configure(self, config: CleaningConfig) -> None:
-        """Take new settings; a running pass takes the new throttle, too."""
+        """Take new settings; a running pass takes the new throttle, and a pause the new interval."""
+        if config.interval_s != self._config.interval_s:
+            self._interval_changed.set()
         self._config = self._pass.config = config
 
     @property
@@ -92,9 +96,17 @@ class Cleaner:
     async def run(self) -> None:
         """For ever, unless it is switched off."""
         while self._config.is_enabled:
-            await asyncio.sleep(self._config.interval_s)
+            await self._pause()
             await self._uploads.upload_short_lags()
             await self.look()
+
+    async def _pause(self) -> None:
+        """For an interval, counted anew when that is changed: a mistyped one must not outlive its correction."""
+        with contextlib.suppress(TimeoutError):
+            while True:
+                self._interval_changed.clear()
+                async with asyncio.timeout(self._config.interval_s):
+                    await self._interval_changed.wait()
 
     async def look(self, config: CleaningConfig | None = None) -> int:
         """Compact what is due; returns how many passes were made. `config` judges the partitions that were not due before."""
