@@ -10,6 +10,7 @@ soon as a level of their feature is in force.
 """
 
 import re
+from functools import lru_cache
 
 from automq_broker.handlers import index
 from automq_broker.handlers.context import RequestContext, has_group_type, has_transactions
@@ -26,6 +27,8 @@ from automq_broker.wire.codes import ErrorCode
 API_KEY = 18
 _KNOWS_LEVEL_0 = 4
 """Java clients that ask in an older version fail on a feature that may be off; Kafka leaves those out, too (KAFKA-17011)."""
+_LISTS_KEPT = 4
+"""COST: answers share their lists, by which `network.versions` sees at once that it has their bytes already."""
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 
 
@@ -44,25 +47,41 @@ def handle(request: ApiVersionsRequest, context: RequestContext) -> ApiVersionsR
             apis = {**apis, **index.advertised(table)}
     if context.services.client_metrics.subscriptions:
         apis = {**apis, **index.advertised(index.CLIENT_METRICS)}
+    supported = [
+        (name, known.lowest, known.highest)
+        for name, known in features.FEATURES.items()
+        if known.lowest or context.api_version >= _KNOWS_LEVEL_0
+    ]
     return ApiVersionsResponse(
-        api_keys=[_row(key, *versions) for key, versions in sorted(apis.items())],
-        supported_features=[
-            SupportedFeatureKey(name=name, min_version=known.lowest, max_version=known.highest)
-            for name, known in features.FEATURES.items()
-            if known.lowest or context.api_version >= _KNOWS_LEVEL_0
-        ],
+        api_keys=_rows(tuple(apis.items())),
+        supported_features=_supported(tuple(supported)),
         finalized_features_epoch=features.epoch(state),
-        finalized_features=[
-            FinalizedFeatureKey(name=name, min_version_level=level, max_version_level=level)
-            for name, level in features.finalized(state).items()
-            if level
-        ],
+        finalized_features=_finalized(tuple(features.finalized(state).items())),
     )
 
 
 def unsupported(advertised: dict[int, tuple[int, int]]) -> ApiVersionsResponse:
     """The v0 answer to an ApiVersions request of a version that is not served."""
     return ApiVersionsResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[_row(API_KEY, *advertised[API_KEY])])
+
+
+@lru_cache(_LISTS_KEPT)
+def _rows(apis: tuple[tuple[int, tuple[int, int]], ...]) -> list[ApiVersion]:
+    return [_row(key, *versions) for key, versions in sorted(apis)]
+
+
+@lru_cache(_LISTS_KEPT)
+def _supported(ranges: tuple[tuple[str, int, int], ...]) -> list[SupportedFeatureKey]:
+    return [SupportedFeatureKey(name=name, min_version=least, max_version=most) for name, least, most in ranges]
+
+
+@lru_cache(_LISTS_KEPT)
+def _finalized(levels: tuple[tuple[str, int], ...]) -> list[FinalizedFeatureKey]:
+    return [
+        FinalizedFeatureKey(name=name, min_version_level=level, max_version_level=level)
+        for name, level in levels
+        if level
+    ]
 
 
 def _row(key: int, min_version: int, max_version: int) -> ApiVersion:

@@ -12,7 +12,7 @@ from automq_broker.network.answers import ALWAYS_BYTES
 from automq_broker.network.order import KINDS, WAITS_FOR
 from automq_broker.network.receiving import Block, Receiver
 from automq_broker.network.slot import AWAITED, Slot
-from automq_broker.network.values import SASL_AUTHENTICATE
+from automq_broker.network.values import API_VERSIONS, SASL_AUTHENTICATE
 from automq_broker.network.view import ConnectionView
 from automq_broker.ports import Buffer
 from automq_broker.wire.frames import (
@@ -254,6 +254,8 @@ def _encoded(slot: Slot, answer: Any) -> Sequence[Buffer]:
         return ()
     if slot.header is BARE_TOKEN:
         return (len(answer.auth_bytes).to_bytes(4, "big"), answer.auth_bytes)
+    if slot.header.api_key == API_VERSIONS:
+        return (slot.shared.versions.frame(slot.header, answer),)
     return encode_response(slot.header, answer)
 
 

@@ -12,6 +12,7 @@ from automq_broker.network.buffers import Buffers
 from automq_broker.network.meters import Meters
 from automq_broker.network.quotas import ClientQuotas
 from automq_broker.network.values import Limits
+from automq_broker.network.versions import EncodedVersions
 from automq_broker.network.view import ConnectionView
 from automq_broker.ports import Clock
 from automq_broker.wire.frames import RequestHeader
@@ -68,6 +69,7 @@ class Shared:
         self.budget = Budget(limits.in_flight_bytes)
         self.buffers = Buffers()
         self.answers = Answers(limits.answer_bytes, clock.monotonic)
+        self.versions = EncodedVersions()
         self._dirty: list[Responder] = []
         self._ready: deque[tuple[Slot, Any]] = deque()
 
