@@ -17,6 +17,7 @@ from automq_broker.security.scram import SCRAM_SHA_256, salted
 from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
 from automq_broker.wire.apis.k17_sasl_handshake import SaslHandshakeRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
+from automq_broker.wire.frames import encode_request
 from twins.network_client import Client, RunningServer, running_server
 from twins.scram_client import ScramClient
 
@@ -139,6 +140,22 @@ def test_a_failed_login_is_answered_late_and_then_closed(user: str) -> None:
             assert asyncio.get_running_loop().time() - began >= DELAY_S
             assert answer.error_code == 58
             assert answer.error_message.endswith("due to invalid credentials with SASL mechanism SCRAM-SHA-256")
+            assert await client.is_closed()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("listener", ["FILE", "BOTH"])
+def test_a_right_password_behind_a_wrong_one_in_the_same_write_is_not_looked_at(listener: str) -> None:
+    right = {"FILE": b"\0bob\0builder", "BOTH": b"\0alice\0wonderland"}[listener]
+
+    async def scenario() -> None:
+        async with broker(listener) as f:
+            client = await f.client()
+            await handshake(client, "PLAIN")
+            tokens = [SaslAuthenticateRequest(auth_bytes=each) for each in (right + b"?", right)]
+            client.send_bytes(b"".join(encode_request(36, 2, 1, "test", each) for each in tokens))
+            assert (await client.answer(36, 2))[1].error_code == 58
             assert await client.is_closed()
 
     asyncio.run(scenario())

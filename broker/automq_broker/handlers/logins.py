@@ -118,9 +118,7 @@ class Logins:
         )
 
     async def answer(self, login: Login, token: bytes) -> bytes:
-        """As Login.answer, however long that takes. Raises CloseConnection where the identity cannot be checked."""
-        if not login.is_costly:
-            return login.answer(token)
+        """As Login.answer, for a costly login. Raises CloseConnection where the identity cannot be checked."""
         try:
             return await self.aside(partial(login.answer, token))
         except KeyNotKnown:

@@ -11,6 +11,7 @@ SCRAM with tokenauth=true takes a delegation token. Not served: GSSAPI.
 
 import asyncio
 import logging
+from collections.abc import Coroutine
 from typing import Any, cast
 
 from automq_broker.handlers.context import RequestContext
@@ -54,30 +55,45 @@ def authenticate(request: SaslAuthenticateRequest, context: RequestContext) -> A
         )
     if peer.login is None:
         raise CloseConnection("a SASL token before its handshake")
-    return _answer(bytes(request.auth_bytes), cast("Login", peer.login), context)
-
-
-async def _answer(token: bytes, login: Login, context: RequestContext) -> SaslAuthenticateResponse | None:
-    peer, logins = context.peer, context.services.logins
+    token, login = bytes(request.auth_bytes), cast("Login", peer.login)
+    if login.is_costly:
+        return _answer_later(token, login, context)
+    # COST: a task would take more of the loop than the answer does.
     try:
-        answer = await logins.answer(login, token)
-        if login.user is not None and peer.principal not in (None, f"User:{login.user}"):
-            text = "Cannot change principals during re-authentication"
-            raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, text)
+        return _accepted(login.answer(token), login, context)
     except ClientFault as refused:
-        peer.has_failed_login = True
-        now = context.services.clock.monotonic()
-        # No user is named: a person who mistypes often writes the password where the name belongs.
-        logins.failures.log(now, logging.INFO, peer=context.client_host, listener=context.listener)
-        await asyncio.sleep(logins.failed_delay_s)
-        peer.ends_for = "login failed"
-        return (
-            None
-            if peer.sends_bare_tokens
-            else SaslAuthenticateResponse(error_code=refused.code, error_message=refused.message)
-        )
+        return _refuse(refused, context)
+
+
+async def _answer_later(token: bytes, login: Login, context: RequestContext) -> SaslAuthenticateResponse | None:
+    try:
+        return _accepted(await context.services.logins.answer(login, token), login, context)
+    except ClientFault as refused:
+        return await _refuse(refused, context)
+
+
+def _refuse(refused: ClientFault, context: RequestContext) -> Coroutine[Any, Any, SaslAuthenticateResponse | None]:
+    """The failure counts at once, also if the client hangs up before the answer is awaited."""
+    context.peer.has_failed_login = True
+    now = context.services.clock.monotonic()
+    # No user is named: a person who mistypes often writes the password where the name belongs.
+    context.services.logins.failures.log(now, logging.INFO, peer=context.client_host, listener=context.listener)
+    return _late(SaslAuthenticateResponse(error_code=refused.code, error_message=refused.message), context)
+
+
+async def _late(refusal: SaslAuthenticateResponse, context: RequestContext) -> SaslAuthenticateResponse | None:
+    await asyncio.sleep(context.services.logins.failed_delay_s)
+    context.peer.ends_for = "login failed"
+    return None if context.peer.sends_bare_tokens else refusal
+
+
+def _accepted(answer: bytes, login: Login, context: RequestContext) -> SaslAuthenticateResponse:
+    """The mechanism had no objection; raises ClientFault if it proved another user than the connection has."""
+    peer = context.peer
     if login.user is None:
         return SaslAuthenticateResponse(auth_bytes=answer)
+    if peer.principal not in (None, f"User:{login.user}"):
+        raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "Cannot change principals during re-authentication")
     peer.principal, peer.login, peer.sends_bare_tokens = f"User:{login.user}", None, False
     peer.is_delegated = isinstance(login, ScramLogin) and login.is_delegated
     session_s = _session_s(login, context)
