@@ -45,7 +45,7 @@ class Acceptor:
         self._handshakes: dict[asyncio.Task[None], float] = {}
         # Opened without a principal, oldest first; some may have one by now.
         self._unauthenticated: dict[int, Connection] = {}
-        self._tls = TlsHandshakes()
+        self._tls = TlsHandshakes(shared.turns)
         self._failures = LimitedLog(log, "handshake failed")
 
     @property
@@ -143,7 +143,9 @@ class Acceptor:
 
     async def _open(self, listener: Listener, peer: socket.socket, view: ConnectionView) -> None:
         """Raises OSError, which TLS errors and time-outs are too."""
-        limits = self._shared.limits
+        limits, turns = self._shared.limits, self._shared.turns
+        if listener.tls is not None:
+            await turns.wait()
         view.is_on_this_machine = peer.getpeername()[0] == peer.getsockname()[0]
         set_options(peer, limits, view.is_on_this_machine)
         loop, connection = asyncio.get_running_loop(), partial(Connection, self._shared, view)
@@ -153,6 +155,7 @@ class Acceptor:
         listener.tls.look()
         async with asyncio.timeout(limits.handshake_s):
             session = await self._tls.run(peer, listener.tls())
+        await turns.wait()
         await loop.connect_accepted_socket(lambda: TlsTransport(session, connection()), peer)
 
     def _end_handshake(self, peer: socket.socket, view: ConnectionView, task: "asyncio.Task[None]") -> None:

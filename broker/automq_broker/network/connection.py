@@ -35,12 +35,13 @@ _SOFTWARE_MAX = 64
 class Connection(Responder):
     """Protocol of one socket. Made by Server; all state is per connection, everything common is in `Shared`."""
 
-    __slots__ = ("_reason", "_taken_at", "_taken_bytes", "requests")
+    __slots__ = ("_has_turn", "_reason", "_taken_at", "_taken_bytes", "requests")
 
     def __init__(self, shared: "Shared", view: ConnectionView) -> None:
         super().__init__(shared, view)
         self.requests = 0
         self._reason = "peer"
+        self._has_turn = False
         # What the peer has taken of its answers, and when it last took some.
         self._taken_bytes = 0
         self._taken_at = view.opened_at
@@ -164,10 +165,11 @@ class Connection(Responder):
                 self._stop_reading(Block.ORDER)
                 return
             # Only now: what it waited for may have been its login.
-            if self.view.principal is None and key not in shared.limits.before_authentication:
-                raise CloseConnection("not authenticated")
-            if self.active_at > self.view.expires_at and key not in shared.limits.before_authentication:
-                raise CloseConnection("login expired")
+            is_nobody = self.view.principal is None
+            if (is_nobody or self.active_at > self.view.expires_at) and key not in shared.limits.before_authentication:
+                raise CloseConnection("not authenticated" if is_nobody else "login expired")
+            if is_nobody and self._gives_way(slot, frame):
+                return
             self.view.client_id = header.client_id
             self.requests += 1
             request = SaslAuthenticateRequest(auth_bytes=frame) if is_bare else decode_request(header, frame, position)
@@ -186,6 +188,21 @@ class Connection(Responder):
         except BaseException:
             slot.release()
             raise
+
+    def _gives_way(self, slot: Slot, frame: memoryview) -> bool:
+        """Hold a request of a login until its turn, unless that has come."""
+        has_turn, self._has_turn = self._has_turn, False
+        if has_turn or not self._shared.turns.is_busy:
+            return False
+        self._held = (slot, frame)
+        self._stop_reading(Block.TURN)
+        self._shared.turns.queue(self._take_turn)
+        return True
+
+    def _take_turn(self) -> None:
+        self._has_turn = True
+        self._block &= ~Block.TURN
+        self._go_on()
 
     def _note_software(self, request: ApiVersionsRequest) -> None:
         """For /status; clients tell it from version 3 on."""

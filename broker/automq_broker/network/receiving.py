@@ -44,9 +44,12 @@ class Block:
     THROTTLED = 64
     """The client used more than its share, and its next request has begun to arrive."""
 
+    TURN = 128
+    """A request of a login lets those of other clients go first; see turns.py."""
+
     NAMES = (
         (1, "in_flight"), (2, "unsent"), (4, "memory"), (8, "one_at_a_time"), (16, "draining"), (32, "order"),
-        (64, "throttled"),
+        (64, "throttled"), (128, "turn"),
     )  # fmt: skip
 
 

@@ -11,6 +11,7 @@ from automq_broker.network.budget import Budget
 from automq_broker.network.buffers import Buffers
 from automq_broker.network.meters import Meters
 from automq_broker.network.quotas import ClientQuotas
+from automq_broker.network.turns import Turns
 from automq_broker.network.values import Limits
 from automq_broker.network.versions import EncodedVersions
 from automq_broker.network.view import ConnectionView
@@ -70,6 +71,7 @@ class Shared:
         self.buffers = Buffers()
         self.answers = Answers(limits.answer_bytes, clock.monotonic)
         self.versions = EncodedVersions()
+        self.turns = Turns(clock.monotonic)
         self._dirty: list[Responder] = []
         self._ready: deque[tuple[Slot, Any]] = deque()
 
@@ -105,6 +107,7 @@ class Shared:
             if ready:
                 asyncio.get_running_loop().call_soon(self._answer_ready)
             self._flush()
+            self.turns.answered()
 
     def flush_soon(self, connection: "Responder") -> None:
         """Let the connection send its answers once this turn of the loop is over: a durable group answers many."""

@@ -9,6 +9,8 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
+from automq_broker.network.turns import Turns
+
 _READ_BYTES = 16 * 1024
 _NICE = 10
 """A tenth of a CPU that the loop wants all of: some 150 handshakes a second. At idle priority they would starve, and hold
@@ -26,19 +28,22 @@ class TlsSession(NamedTuple):
 class TlsHandshakes:
     """One thread computes, without the GIL; the loop moves the bytes, so a silent peer holds up no other."""
 
-    def __init__(self) -> None:
+    def __init__(self, turns: Turns) -> None:
+        self._turns = turns
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="tls", initializer=_give_way)
         self._turn = asyncio.Lock()
 
     async def run(self, peer: socket.socket, context: ssl.SSLContext) -> TlsSession:
         """The server's side of one handshake. Raises OSError."""
         loop = asyncio.get_running_loop()
+        await self._turns.wait()
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         tls = context.wrap_bio(incoming, outgoing, server_side=True)
         while received := await loop.sock_recv(peer, _READ_BYTES):
             incoming.write(received)
             async with self._turn:
                 is_done = await loop.run_in_executor(self._thread, _step, tls)
+            await self._turns.wait()
             await loop.sock_sendall(peer, outgoing.read())
             if is_done:
                 return TlsSession(tls, incoming, outgoing)
