@@ -1,0 +1,91 @@
+"""The threads that compute handshakes: their priority, and what one step can do to the next."""
+
+import asyncio
+import os
+import ssl
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from automq_broker.network.tls_handshakes import TlsHandshakes
+from automq_broker.network.tls_thread import TlsThread
+from automq_broker.network.turns import Turns
+from twins.network_client import PATIENCE_S
+
+
+def session(do_handshake: Callable[[], object]) -> Any:
+    return SimpleNamespace(do_handshake=do_handshake)
+
+
+def failing(error: Exception) -> Any:
+    def fail() -> None:
+        raise error
+
+    return session(fail)
+
+
+def test_a_step_tells_how_far_it_came() -> None:
+    async def scenario() -> None:
+        with closing(TlsThread(0)) as thread:
+            assert await thread.step(failing(ssl.SSLWantReadError())) is False
+            with pytest.raises(ssl.SSLError, match="no shared cipher"):
+                await thread.step(failing(ssl.SSLError("no shared cipher")))
+            assert await thread.step(session(lambda: None)) is True
+
+    asyncio.run(scenario())
+
+
+def test_a_step_that_was_given_up_is_not_computed() -> None:
+    go_on, computed = threading.Event(), []
+
+    async def scenario() -> None:
+        with closing(TlsThread(0)) as thread:
+            thread.step(session(lambda: go_on.wait(PATIENCE_S)))
+            thread.step(session(lambda: computed.append("given up"))).cancel()
+            go_on.set()
+            await thread.step(session(lambda: computed.append("next")))
+
+    asyncio.run(scenario())
+    assert computed == ["next"]
+
+
+def test_an_unforeseen_error_costs_one_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
+    ended: list[threading.Thread] = []
+    monkeypatch.setattr(threading, "excepthook", lambda told: ended.append(told.thread))
+
+    async def scenario() -> None:
+        with closing(TlsThread(0)) as thread:
+            lost = thread.step(failing(MemoryError()))
+            async with asyncio.timeout(PATIENCE_S):
+                while not ended or ended[0].is_alive():
+                    await asyncio.sleep(0.002)
+                assert await thread.step(session(lambda: None))
+            assert not lost.done()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="threads have no priority of their own elsewhere")
+def test_handshakes_that_queue_up_get_more_of_the_cpu_than_a_lone_one() -> None:
+    own, seen, all_queued = os.nice(0), [], threading.Event()
+
+    def compute() -> None:
+        all_queued.wait(PATIENCE_S)
+        seen.append(os.nice(0))
+
+    async def scenario() -> None:
+        with closing(TlsHandshakes(Turns(time.monotonic))) as handshakes:
+            crowd = asyncio.gather(*(handshakes._step(session(compute)) for _ in range(3)))
+            await asyncio.sleep(0)
+            all_queued.set()
+            await crowd
+            await handshakes._step(session(compute))
+
+    asyncio.run(scenario())
+    assert os.nice(0) == own
+    assert seen == [min(own + each, 19) for each in (15, 10, 10, 15)]
