@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
+from uuid import UUID
 
 from automq_operator import kube
 from automq_operator.kube import (
@@ -236,7 +237,9 @@ class KubeTwin:
             raise ForbiddenError(f"unable to create new content in namespace {metadata['namespace']}")
         if live is None:
             self._uid += 1
-            metadata |= {"uid": f"u{self._uid}", "creationTimestamp": self.stamp()}
+            # Short ones are easier to read; a user's is an owner in the brokers, where its form counts.
+            uid = str(UUID(int=self._uid)) if obj["kind"] == kube.USER.kind else f"u{self._uid}"
+            metadata |= {"uid": uid, "creationTimestamp": self.stamp()}
             if obj["kind"] == "Pod":
                 obj.setdefault("status", {"phase": "Pending"})
             if "stringData" in obj:

@@ -50,6 +50,7 @@ class ClaimReconciler:
         self.random = random
         self.claims = Claims(api, shared, self.kind, namespace, cluster, now)
         self._connect = connect
+        self._is_defined = False
         self.wake = asyncio.Event()
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
@@ -60,7 +61,7 @@ class ClaimReconciler:
         raise NotImplementedError
 
     def has_leftovers(self) -> bool:
-        """Whether something is still to be undone in the cluster when its last resource is gone."""
+        """Whether something may still have to be undone in the cluster when its last resource is gone."""
         return False
 
     async def run(self) -> None:
@@ -87,6 +88,10 @@ class ClaimReconciler:
 
     async def reconcile(self) -> float | None:
         """Once; how long to pause, None if there is nothing to keep. Raises KubeError."""
+        # An installation may lack this definition, which is younger than that of clusters.
+        self._is_defined = self._is_defined or await self.api.knows(self.kind)
+        if not self._is_defined:
+            return None
         resources = await self.claims.all()
         if not resources and not self.has_leftovers():
             return None
@@ -109,7 +114,7 @@ class ClaimReconciler:
             is_old = isinstance(error, RefusedError)
             why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
             await self._tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
-            return SOON_S
+            return CALM_S if is_old and not resources else SOON_S
 
     async def _owner(self) -> Object | None:
         told = await self.shared.views.one(kube.CLUSTER, self.namespace, self.cluster)

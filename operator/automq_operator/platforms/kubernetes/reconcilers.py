@@ -46,7 +46,7 @@ class Reconcilers(Workers[Reconciler]):
 
 class ClaimReconcilers(Workers[ClaimReconciler]):
     """One for each cluster that resources of a kind name, whether it is there or not; and "" for those that name none, which
-    may still have our finalizer."""
+    may still have our finalizer. That of a cluster without such resources ends once nothing is left of them."""
 
     def __init__(self, kind: Kind, make: Callable[[str, str], ClaimReconciler]) -> None:
         super().__init__(make, kind.plural)
@@ -63,7 +63,8 @@ class ClaimReconcilers(Workers[ClaimReconciler]):
         metadata = obj["metadata"]
         namespace = str(metadata.get("namespace"))
         if kind is kube.CLUSTER:
-            self.changed(namespace, str(metadata["name"]))
+            # Also without any resource: the last one may have gone while no operator ran.
+            self.seen(namespace, str(metadata["name"]))
         elif kind is self._kind:
             for each in (obj, before or obj):
                 self.seen(namespace, str((each["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL, "")))

@@ -1,6 +1,7 @@
 """The AutoMQUsers of one cluster: each with its password, its Secret and its rights, all told to the cluster at once."""
 
 import hashlib
+import re
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -27,6 +28,8 @@ from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
 from automq_operator.status import AutoMQUserStatus
 
 _SALT_BYTES: Final = 24
+_UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+"""Owners of another form are other programs that use the admin API, and their users are not ours to end."""
 _REFUSALS: Final = (ForbiddenError, InvalidError)
 """What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
 _NO_LISTENER: Final = Verdict(
@@ -62,12 +65,12 @@ class UserReconciler(ClaimReconciler):
         self._secrets = UserSecrets(self.api, self.namespace, self.now, self.random)
         self._proofs: dict[str, tuple[bytes, list[admin.Credential]]] = {}
         """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
-        self._owners: tuple[str, ...] = ()
-        """Uids of the resources that have a user in the cluster, by its last answer."""
+        self._owners: tuple[str, ...] | None = None
+        """Uids of the resources that have a user in the cluster, by its last answer; None before the first."""
 
     def has_leftovers(self) -> bool:
-        """See ClaimReconciler: a resource whose label was changed leaves without being deleted."""
-        return bool(self._owners)
+        """See ClaimReconciler: a resource can leave by its label, or without its finalizer, and only the cluster knows."""
+        return self._owners != ()
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: the cluster is told of all users, and changes only what differs."""
@@ -99,7 +102,7 @@ class UserReconciler(ClaimReconciler):
         await each_of(live, prepare)
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
         conflicts, owners = await acts.apply(brokers, answering, wanted, (*going, *self._strangers(by_uid)))
-        self._owners = tuple(owners)
+        self._owners = tuple(filter(_UID.fullmatch, owners))
         for uid, why in conflicts.items():
             verdicts[uid] = Verdict(False, "Conflict", why)
 
@@ -126,7 +129,7 @@ class UserReconciler(ClaimReconciler):
 
     def _strangers(self, uids: Container[str]) -> list[str]:
         """Owners of users in the cluster whose resources are not there any more."""
-        return [uid for uid in self._owners if uid not in uids]
+        return [uid for uid in self._owners or () if uid not in uids]
 
     async def _prepared(
         self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
