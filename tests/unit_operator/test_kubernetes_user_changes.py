@@ -6,12 +6,14 @@ import pytest
 from automq_broker.admin import user_actions
 from automq_broker.contract import admin
 from automq_broker.security.acls import Operation
-from automq_operator import names
+from automq_operator import kube, names
 from automq_operator.act.users import credential
 from twins.meta_port import MetaPort
 from twins.virtual_time import run_virtual
+from unit_operator.test_certificates import running
 from unit_operator.test_kubernetes_claims_go_on import relabel
 from unit_operator.test_kubernetes_users import READS, Users
+from unit_operator.test_rotation import MUTUAL, with_user
 
 
 def start_operator(kafka: Users) -> None:
@@ -55,3 +57,68 @@ def test_users_of_another_program_stay(has_resource: bool) -> None:
 def test_a_cluster_without_users_is_asked_once() -> None:
     kafka = Users()
     assert [kafka.reconcile() for _ in range(2)] == [60, None]
+
+
+def ask_for_password(kafka: Users, value: str) -> None:
+    resource = kafka.resource("app")
+    kafka.world.api.put(resource | {"metadata": resource["metadata"] | {"annotations": {names.NEW_PASSWORD: value}}})
+
+
+def rename(kafka: Users, name: str, **spec: object) -> dict[str, str]:
+    """By an operator that remembers nothing; the Secret of that name afterwards."""
+    kafka.apply("app", secretName=name, **spec)
+    for _ in range(2):
+        kafka.claim_reconciler = kafka.make()
+        kafka.reconcile()
+    return kafka.secret(name)
+
+
+def test_another_secret_name_keeps_the_password_and_the_one_that_it_replaced() -> None:
+    kafka = Users()
+    first = rename(kafka, "one")["password"]
+    ask_for_password(kafka, "today")
+    kafka.reconcile()
+    before = kafka.secret("one")
+    assert rename(kafka, "two") == before == kafka.secret("one")
+    assert (kafka.logs_in("app", first), kafka.logs_in("app", before["password"])) == (True, True)
+    assert kafka.resource("app")["status"]["secret"] == "two"
+
+
+def test_another_secret_name_keeps_the_certificate() -> None:
+    kafka = with_user(running(listeners=MUTUAL)[0])
+    assert rename(kafka, "two", authentication={"type": "Tls"}) == kafka.secret("app")
+
+
+def test_an_earlier_secret_name_does_not_bring_back_a_password_that_was_replaced() -> None:
+    kafka = Users()
+    leaked = rename(kafka, "one")["password"]
+    rename(kafka, "two")
+    ask_for_password(kafka, "today")
+    fresh = rename(kafka, "two", authentication={"previousPasswordSeconds": 0})["password"]
+    assert rename(kafka, "one")["password"] == fresh
+    assert (kafka.logs_in("app", leaked), kafka.logs_in("app", fresh)) == (False, True)
+
+
+def test_another_name_and_another_password_at_once_overlap_and_make_one_password_whatever_the_status_says() -> None:
+    kafka = Users()
+    first = rename(kafka, "one")["password"]
+    ask_for_password(kafka, "today")
+    kafka.refuse(kube.USER, "app")
+    second = rename(kafka, "two")["password"]
+    kafka.reconcile()
+    assert first != second == kafka.secret("two")["password"]
+    assert (kafka.logs_in("app", first), kafka.logs_in("app", second)) == (True, True)
+
+
+@pytest.mark.parametrize("reason", ["SecretMissing", "SecretRefused"])
+def test_a_secret_name_that_cannot_be_used_loses_no_password_and_keeps_no_right(reason: str) -> None:
+    kafka = Users()
+    password = rename(kafka, "one", allow=READS)["password"]
+    if reason == "SecretMissing":
+        kafka.put("two", token="precious")
+    else:
+        kafka.refuse(kube.SECRET, "two")
+    rename(kafka, "two")
+    assert (kafka.told("app")[1], kafka.logs_in("app", password)) == (reason, True)
+    assert not kafka.may("app", Operation.READ, "orders-eu")
+    assert rename(kafka, "three")["password"] == password

@@ -53,6 +53,25 @@ class UserSecrets:
         self._check(secret, resource, name)
         return secret
 
+    async def carry_over(self, resource: Object, before: str, name: str, login: str) -> None:
+        """The Secret `name` goes on from the resource's Secret `before`, once. Raises NotOursError or kube.KubeError."""
+        old = await self.read(before, is_fresh=True)
+        if old is None or not _is_owned(old, resource):
+            return
+        new = await self.own(resource, name, login, is_fresh=True)
+        source = f"{before}/{old['metadata']['resourceVersion']}"
+        if new is not None and _annotations(new).get(names.COPIED_FROM) == source:
+            return
+        login_data = {key: each for key, each in (old.get("data") or {}).items() if key in OPTIONAL_KEYS}
+        noted = {names.COPIED_FROM: source, names.NEW_PASSWORD: _asked(old)}
+        if new is None:
+            await self._create(resource, name, noted, old.get("data") or {})
+        else:
+            # One that the user had earlier: its password may have been replaced since, and must not come back.
+            await self._patch(
+                new, {"/metadata/annotations": _annotations(new) | noted, "/data": _with(new, login_data)}
+            )
+
     async def given(self, name: str, key: str, *, is_fresh: bool) -> str:
         """A password of the user's own; "" while it is missing."""
         text = text_of(await self.read(name, is_fresh=is_fresh), key)
@@ -67,7 +86,7 @@ class UserSecrets:
             return password
         return "".join(_LETTERS[int.from_bytes(self._random(4)) % len(_LETTERS)] for _ in range(_LENGTH))
 
-    async def write(self, resource: Object, name: str, cluster: str, texts: Mapping[str, str]) -> None:
+    async def write(self, resource: Object, name: str, texts: Mapping[str, str]) -> None:
         """Have the resource's Secret hold these. Raises NotOursError or kube.KubeError."""
         secret = await self.read(name)
         self._check(secret, resource, name)
@@ -75,14 +94,16 @@ class UserSecrets:
         asked = _asked(resource)
         noted = {names.NEW_PASSWORD: asked} if asked else {}
         if secret is None:
-            self._seen.pop(name)
-            made = await self._api.create(kube.SECRET, _manifest(resource, name, cluster, noted) | {"data": data})
-            self._seen[name] = (self._now(), made)
+            await self._create(resource, name, noted, data)
             return
-        after = {key: each for key, each in (secret.get("data") or {}).items() if key not in OPTIONAL_KEYS} | data
+        after = _with(secret, data)
         if after != secret.get("data") or is_renewal_asked(resource, secret):
-            annotations = (secret["metadata"].get("annotations") or {}) | noted
-            await self._patch(secret, {"/metadata/annotations": annotations, "/data": after})
+            await self._patch(secret, {"/metadata/annotations": _annotations(secret) | noted, "/data": after})
+
+    async def _create(self, resource: Object, name: str, noted: Mapping[str, str], data: Mapping[str, str]) -> None:
+        self._seen.pop(name, None)
+        made = await self._api.create(kube.SECRET, _manifest(resource, name, noted) | {"data": dict(data)})
+        self._seen[name] = (self._now(), made)
 
     async def _patch(self, secret: Object, values: Mapping[str, object]) -> Object:
         """Set these, by their paths, if it still is as it was read."""
@@ -98,8 +119,7 @@ class UserSecrets:
         return latest
 
     def _check(self, secret: Object | None, resource: Object, name: str) -> None:
-        owners = (secret or {"metadata": {}})["metadata"].get("ownerReferences") or ()
-        if secret is not None and all(each["uid"] != resource["metadata"]["uid"] for each in owners):
+        if secret is not None and not _is_owned(secret, resource):
             # It may be about to go, as that of a resource which was deleted and applied again.
             self._seen.pop(name, None)
             raise NotOursError(
@@ -120,13 +140,25 @@ def is_renewal_asked(resource: Object, secret: Object | None) -> bool:
 
 
 def _asked(obj: Object) -> str:
-    return str((obj["metadata"].get("annotations") or {}).get(names.NEW_PASSWORD, ""))
+    return _annotations(obj).get(names.NEW_PASSWORD, "")
+
+
+def _annotations(obj: Object) -> dict[str, str]:
+    return dict(obj["metadata"].get("annotations") or {})
+
+
+def _with(secret: Object, data: Mapping[str, str]) -> dict[str, str]:
+    """Its data with these in the place of the login that it has."""
+    return {key: each for key, each in (secret.get("data") or {}).items() if key not in OPTIONAL_KEYS} | dict(data)
+
+
+def _is_owned(secret: Object, resource: Object) -> bool:
+    return any(each["uid"] == resource["metadata"]["uid"] for each in secret["metadata"].get("ownerReferences") or ())
 
 
 def _is_left_behind(secret: Object, resource: Object, login: str) -> bool:
     """Whether an operator made it for this user of this cluster, and it has lost its owner, as in a restored backup."""
-    labels = _labels(resource["metadata"]["labels"][names.CLUSTER_LABEL])
-    return names.is_orphan(secret, labels) and _login_of(secret) == login
+    return names.is_orphan(secret, _labels(resource)) and _login_of(secret) == login
 
 
 def _login_of(secret: Object) -> str:
@@ -136,7 +168,8 @@ def _login_of(secret: Object) -> str:
         return text_of(secret, USERNAME)
 
 
-def _labels(cluster: str) -> dict[str, str]:
+def _labels(resource: Object) -> dict[str, str]:
+    cluster = resource["metadata"]["labels"][names.CLUSTER_LABEL]
     return {"app.kubernetes.io/managed-by": names.FIELD_MANAGER, names.CLUSTER_LABEL: cluster}
 
 
@@ -150,14 +183,14 @@ def _owner(resource: Object) -> Object:
     }
 
 
-def _manifest(resource: Object, name: str, cluster: str, annotations: Mapping[str, str]) -> Object:
+def _manifest(resource: Object, name: str, annotations: Mapping[str, str]) -> Object:
     return {
         "apiVersion": "v1",
         "kind": "Secret",
         "metadata": {
             "name": name,
             "namespace": resource["metadata"]["namespace"],
-            "labels": _labels(cluster),
+            "labels": _labels(resource),
             "annotations": dict(annotations),
             "ownerReferences": [_owner(resource)],
         },

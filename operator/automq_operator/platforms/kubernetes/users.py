@@ -3,7 +3,7 @@
 import hashlib
 import re
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from automq_broker.contract import admin
@@ -140,11 +140,28 @@ class UserReconciler(ClaimReconciler):
             return _well(cluster, "logs in by a certificate"), rights
         if kind == "OAuth":
             return (_well(cluster, "logs in by a token") if _listener(cluster, user.spec) else _NO_LISTENER), rights
+        user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self.claims.is_told(resource))
         if kind == "Tls":
-            return await self._with_certificate(user, resource, secret, owner, cluster), rights
+            verdict = await self._with_certificate(user, resource, secret, owner, cluster)
+            return not_moved or verdict, rights
         verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
-        return verdict, acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
+        return not_moved or verdict, acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
+
+    async def _moved(self, user: User, resource: Object) -> tuple[User, Verdict | None]:
+        """Another secretName keeps the login. While that Secret cannot be had: the user with the one before, and why."""
+        before = _secret_in_use(resource)
+        if before in ("", user.secret):
+            return user, None
+        try:
+            await self._secrets.carry_over(resource, before, user.secret, user.about)
+        except NotOursError as error:
+            why = Verdict(False, "SecretMissing", str(error))
+        except _REFUSALS as error:
+            why = _refused(error)
+        else:
+            return user, None
+        return replace(user, spec=user.spec.model_copy(update={"secret_name": before})), why
 
     async def _with_password(
         self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
@@ -168,7 +185,7 @@ class UserReconciler(ClaimReconciler):
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
         # ORDER: a password that the cluster knows must not be lost.
         try:
-            await self._secrets.write(resource, user.secret, self.cluster, texts)
+            await self._secrets.write(resource, user.secret, texts)
         except _REFUSALS as error:
             if not kept.current:
                 raise
@@ -196,7 +213,7 @@ class UserReconciler(ClaimReconciler):
         connection = await self._connection(owner, cluster, listener)
         texts = with_certificate(connection, pair.key.decode(), pair.certificate.decode())
         try:
-            await self._secrets.write(resource, user.secret, self.cluster, texts)
+            await self._secrets.write(resource, user.secret, texts)
         except _REFUSALS as error:
             return _refused(error)
         return _well(cluster, f"Secret {user.secret} has what a client needs")
@@ -226,11 +243,12 @@ class UserReconciler(ClaimReconciler):
         return text_of(await self._secrets.read(name), names.CA_KEY)
 
     async def _tell_all(self, resource: Object, user: User, verdict: Verdict) -> None:
-        has_secret = verdict.is_ready and user.spec.authentication.type not in ("Certificate", "OAuth")
+        has_secret = user.spec.authentication.type not in ("Certificate", "OAuth")
+        secret = user.secret if verdict.is_ready else _secret_in_use(resource)
         status = AutoMQUserStatus(
             observed_generation=resource["metadata"].get("generation"),
             username=user.about,
-            secret=user.secret if has_secret else "",
+            secret=secret if has_secret else "",
         )
         told = status.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"conditions"})
         await self.claims.tell(resource, told | {"conditions": self.claims.condition(resource, verdict)})
@@ -263,6 +281,11 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
             )
         )
     return users, wrong
+
+
+def _secret_in_use(resource: Object) -> str:
+    """The last one that it was ready with."""
+    return str((resource.get("status") or {}).get("secret", ""))
 
 
 def _conditions(resource: Object) -> list[Object]:
