@@ -8,6 +8,8 @@ from automq_broker.contract import admin
 from automq_broker.security.acls import Operation
 from automq_operator import kube, names
 from automq_operator.act.users import credential
+from automq_operator.kube import InvalidError
+from twins.admission import with_defaults
 from twins.meta_port import MetaPort
 from twins.virtual_time import run_virtual
 from unit_operator.test_certificates import running
@@ -122,3 +124,45 @@ def test_a_secret_name_that_cannot_be_used_loses_no_password_and_keeps_no_right(
     assert (kafka.told("app")[1], kafka.logs_in("app", password)) == (reason, True)
     assert not kafka.may("app", Operation.READ, "orders-eu")
     assert rename(kafka, "three")["password"] == password
+
+
+def from_host(host: str) -> dict[str, object]:
+    return {"allow": [{"topics": ["orders"], "to": ["Read"], "host": host}]}
+
+
+def with_rate(rate: object) -> dict[str, object]:
+    return {"quotas": {"producerByteRate": rate}}
+
+
+REFUSED = [
+    *map(from_host, ("10.0.0.0/8", "app.example.com", "", "10.0.0.256", "10.0.0.01", "10.0.0.1:9092")),
+    *map(with_rate, (0, -1, "0", "0Mi", "0.0e3")),
+]
+
+
+@pytest.mark.parametrize("spec", REFUSED, ids=str)
+def test_a_host_or_a_rate_that_brokers_refuse_is_refused_at_apply(spec: dict[str, object]) -> None:
+    with pytest.raises(InvalidError):
+        Users().apply("app", **spec)
+
+
+def test_one_that_is_stored_all_the_same_is_no_conflict_and_can_be_deleted() -> None:
+    kafka = Users()
+    for spec in (*REFUSED, from_host("1::2::3"), with_rate("8Ei")):
+        stored = kafka.apply("app")
+        kafka.reconcile()
+        kafka.resource("app")["spec"] = with_defaults(stored | {"spec": spec})["spec"]
+        kafka.reconcile()
+        assert kafka.told("app")[1] == "SpecNotUnderstood", spec
+        kafka.delete("app")
+        kafka.reconcile()
+        assert kafka.resource("app") is None
+
+
+def test_hosts_and_rates_that_brokers_take_pass() -> None:
+    kafka = Users()
+    hosts = map(from_host, ("*", "10.0.0.1", "255.249.199.0", "::1", "2001:DB8::1", "::ffff:10.0.0.1", "fe80::1%eth0"))
+    for spec in (*hosts, *map(with_rate, (1, "1", "010Mi", "0.5Gi", ".05k", "+1e6", "500m", "7Ei"))):
+        kafka.apply("app", **spec)
+        kafka.reconcile()
+        assert kafka.told("app")[1] == "AsWanted", spec

@@ -158,8 +158,9 @@ spec:
                         - IdempotentWrite
                     host:
                       type: string
+                      pattern: ^(\*|((25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%.+)?)$
                       maxLength: 64
-                      description: The address that the user comes from; * for any.
+                      description: The IP address that the user comes from, no name and no network; * for any.
                       default: '*'
                   required:
                   - to
@@ -168,11 +169,13 @@ spec:
                 description: 'What the user may use of each broker. Unset: no limit.'
                 properties:
                   producerByteRate:
-                    pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    minimum: 1
                     description: Bytes a second that are produced, as 10Mi.
                     x-kubernetes-int-or-string: true
                   consumerByteRate:
-                    pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    minimum: 1
                     description: Bytes a second that are fetched, as 10Mi.
                     x-kubernetes-int-or-string: true
                   requestPercentage:
@@ -423,8 +426,9 @@ spec:
                         - IdempotentWrite
                     host:
                       type: string
+                      pattern: ^(\*|((25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%.+)?)$
                       maxLength: 64
-                      description: The address that the user comes from; * for any.
+                      description: The IP address that the user comes from, no name and no network; * for any.
                       default: '*'
                   required:
                   - to
@@ -433,11 +437,13 @@ spec:
                 description: 'What the user may use of each broker. Unset: no limit.'
                 properties:
                   producerByteRate:
-                    pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    minimum: 1
                     description: Bytes a second that are produced, as 10Mi.
                     x-kubernetes-int-or-string: true
                   consumerByteRate:
-                    pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                    minimum: 1
                     description: Bytes a second that are fetched, as 10Mi.
                     x-kubernetes-int-or-string: true
                   requestPercentage:

@@ -1,6 +1,7 @@
 """The AutoMQUser resource: a user of a cluster of its namespace, which the label automq.io/cluster names."""
 
-from typing import Annotated, Any, Literal
+import ipaddress
+from typing import Annotated, Any, Final, Literal
 
 from pydantic import AfterValidator, Field
 
@@ -23,11 +24,35 @@ Operation = Literal[
     "IdempotentWrite",
 ]
 
+_RATE_MAX: Final = (1 << 63) - 1
+_OCTET: Final = r"(25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])"
+_HOST: Final = rf"^(\*|({_OCTET}\.){{3}}{_OCTET}|[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%.+)?)$"
+"""Of IPv6 only the letters: `_host` knows the rest."""
+
+
+def _rate(given: object) -> int:
+    rate = quantity.size_bytes(given)
+    if not 0 < float(rate) <= _RATE_MAX:  # brokers are told a float, which rounds up
+        raise ValueError(f"quotas: a rate is above 0 and below 8Ei, not {given}; leave it out for no limit")
+    return rate
+
+
+def _host(given: str) -> str:
+    if given != "*":
+        try:
+            ipaddress.ip_address(given)
+        except ValueError:
+            raise ValueError(f"allow: a host is one IP address, or * for any, not {given!r}") from None
+    return given
+
+
+# No CEL for these two: before Kubernetes 1.33 a rule that a stored spec breaks also refuses every write of its status.
 Rate = Annotated[
     Any,
-    AfterValidator(quantity.size_bytes),
-    Field(json_schema_extra={"x-kubernetes-int-or-string": True, "pattern": quantity.PATTERN}),
+    AfterValidator(_rate),
+    Field(json_schema_extra={"x-kubernetes-int-or-string": True, "pattern": quantity.ABOVE_ZERO, "minimum": 1}),
 ]
+Host = Annotated[str, Field(max_length=64, json_schema_extra={"pattern": _HOST}), AfterValidator(_host)]
 
 
 class PasswordSecret(Part):
@@ -72,8 +97,8 @@ class Allowed(Part):
     """The cluster itself: Create on it allows to create any topic."""
     to: Annotated[list[Operation], Field(min_length=1, max_length=11)]
     """Kafka's operations. Read, Write, Alter and Delete include Describe."""
-    host: Annotated[str, Field(max_length=64)] = "*"
-    """The address that the user comes from; * for any."""
+    host: Host = "*"
+    """The IP address that the user comes from, no name and no network; * for any."""
 
     model_config = ruled(
         (
