@@ -355,6 +355,8 @@ def _type(node: dict[str, Any]) -> str:
             return f"map of {_values(node['additionalProperties'])}"
         case "object" if node.get("x-kubernetes-preserve-unknown-fields"):
             return "object of Kubernetes"
+        case kind if len(bounds) == 1:
+            return f"{kind} {'from' if 'minimum' in node else 'up to'} {bounds[0]}"
         case kind:
             return " ".join((kind, *([" to ".join(bounds)] if bounds else [])))
 
