@@ -41,6 +41,7 @@ _BUDGETS = {
     "s3.block.cache.size": 32 * _MIB,
     "queued.max.request.bytes": 64 * _MIB,
     "automq.upload.memory.size": 64 * _MIB,
+    "automq.compaction.memory.size": 64 * _MIB,
     "automq.max.unsent.bytes": 32 * _MIB,
 }
 _MEMORY_MAX = sum(_BUDGETS.values()) + 200 * _MIB
@@ -60,13 +61,15 @@ class Outcome:
     silences: int = 0
     memory: list[int] = field(default_factory=list)
     """Resident bytes, once a second."""
+    peak: int = 0
+    """The most that was ever resident, by the kernel's count: samples miss short peaks."""
 
     def judge(self) -> None:
         """Add what the whole run tells to the problems."""
         if self.tally.longest_ack_s > _STALL_S_MAX:
             self.tally.problems.append(f"a record waited {self.tally.longest_ack_s:.1f} s for its acknowledgement")
-        if max(self.memory) > _MEMORY_MAX:
-            self.tally.problems.append(f"{max(self.memory) // _MIB} MiB of memory, {_MEMORY_MAX // _MIB} are enough")
+        if self.peak > _MEMORY_MAX:
+            self.tally.problems.append(f"{self.peak // _MIB} MiB of memory, {_MEMORY_MAX // _MIB} are enough")
         third = len(self.memory) // 3
         if len(self.memory) > _GROWTH_FROM_S and self.growth(third) > _MEMORY_GROWTH_MAX:
             self.tally.problems.append(f"memory grew to {self.growth(third):.2f} times that of the first third")
@@ -131,18 +134,21 @@ def _watch(broker: BrokerProcess, outcome: Outcome, is_over: threading.Event) ->
     assert broker.process is not None
     while not is_over.wait(1.0) and broker.process.is_running:
         outcome.memory.append(broker.process.rss_bytes())
+        outcome.peak = broker.process.rss_peak_bytes()
 
 
 def show(outcome: Outcome) -> None:
     """The report."""
     tally = outcome.tally
     print(
-        f"{tally.topics} topics, {tally.acked} records acknowledged and compared, {tally.read} read from the beginning, "
-        f"{outcome.silences} silences of the bucket\n"
-        f"longest wait for an acknowledgement {tally.longest_ack_s:.2f} s; memory at most "
-        f"{max(outcome.memory) // _MIB} MiB, {outcome.growth(max(1, len(outcome.memory) // 3)):.2f} times the first third's"
+        f"{tally.topics} topics, {tally.acked} records acknowledged and compared, {tally.read} read by all readers from the "
+        f"beginning; {outcome.silences} silences of the bucket, of up to {_SILENCE_S[1]:.0f} s\n"
+        f"longest wait for an acknowledgement {tally.longest_ack_s:.2f} s (limit {_STALL_S_MAX:.0f})\n"
+        f"memory at most {outcome.peak // _MIB} MiB (limit {_MEMORY_MAX // _MIB}, with budgets of {sum(_BUDGETS.values()) // _MIB})"
     )
     if len(outcome.memory) > _GROWTH_FROM_S:
+        growth = outcome.growth(len(outcome.memory) // 3)
+        print(f"peak of the last third {growth:.2f} times that of the first (limit {_MEMORY_GROWTH_MAX})")
         early, late = mean(outcome.memory[300:900]), mean(outcome.memory[-600:])
         print(
             f"mean memory in minutes 5 to 15 {early / _MIB:.0f} MiB, in the last ten {late / _MIB:.0f}: {late / early:.2f} times"
@@ -160,7 +166,7 @@ def main() -> int:
     arguments = parser.parse_args()
     seed = secrets.randbelow(1 << 32) if arguments.seed is None else arguments.seed
     directory = Path(tempfile.mkdtemp(prefix="automq-soak-"))
-    print(f"seed {seed}, {arguments.minutes:g} minutes, data in {directory}", flush=True)
+    print(f"seed {seed}, {arguments.minutes:g} minutes, data in {directory}, kept if there are problems", flush=True)
     outcome = run(directory, seed=seed, seconds=arguments.minutes * 60)
     show(outcome)
     if not outcome.tally.problems:

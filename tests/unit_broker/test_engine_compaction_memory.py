@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 from automq_broker.assembly.config import engine_config
 from automq_broker.engine.object_compaction import reads, work
+from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.objects.compaction import CompactionConfig
@@ -121,6 +122,7 @@ def test_a_plan_whose_topic_is_deleted_leaves_nothing_behind(moment_s: float) ->
             held, life.bucket.faults = Held(life), Faults(latency_s=(0.5, 1.0))
             compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
             await asyncio.sleep(moment_s)
+            assert held.now <= life.running.engine.compactor.work.memory_bytes <= BUDGET, "what /status tells"
             await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=0))
             assert await compaction == 0
             await asyncio.sleep(2)
@@ -137,7 +139,8 @@ def test_a_plan_whose_topic_is_deleted_leaves_nothing_behind(moment_s: float) ->
         ({"automq.upload.memory.size": 64, "s3.block.cache.size": 32}, 32, 64, 64),
         ({"s3.block.cache.size": 1024}, 64, 128, 512),
         ({"s3.stream.set.object.compaction.stream.split.size": 100}, 100, 128, 200),
-        ({"automq.compaction.memory.size": 1, "s3.block.cache.size": 1024}, 16, 32, 32),
+        ({"automq.compaction.memory.size": 32, "s3.block.cache.size": 1024}, 16, 32, 32),
+        ({"automq.upload.memory.size": 8, "s3.block.cache.size": 8}, 16, 32, 32),
     ],
 )
 def test_no_output_is_planned_larger_than_the_memory_for_it(
@@ -150,3 +153,11 @@ def test_no_output_is_planned_larger_than_the_memory_for_it(
         largest * MIB,
         major * MIB,
     )
+
+
+@pytest.mark.parametrize("size", [0, 1000, 32 * MIB - 1])
+def test_too_little_memory_is_refused(size: int) -> None:
+    with pytest.raises(Refused, match="allowed are -1, and 33554432 or more"):
+        load_settings(
+            config_file=None, environment=None, flags=from_assignments([f"automq.compaction.memory.size={size}"])
+        )

@@ -282,6 +282,10 @@ class AdminPages:
             "s3.wal.cache.size": (cache.wal_cache_size, engine.cache.used_bytes),
             "s3.block.cache.size": (cache.block_cache_size, engine.blocks.used_bytes),
             "automq.upload.memory.size": (cache.upload_memory_size, engine.uploader.memory_bytes),
+            "automq.compaction.memory.size": (
+                self._settings.compaction_memory_bytes,
+                engine.compactor.work.memory_bytes,
+            ),
             "queued.max.request.bytes": (server.in_flight_limit_bytes, server.in_flight_bytes),
         }
         return {name: {"budget_bytes": budget, "used_bytes": now} for name, (budget, now) in used.items()}

@@ -36,7 +36,11 @@ Examples:
 @click.option("--max-messages", type=click.IntRange(1), help="End after so many.")
 @click.option("--until-end", is_flag=True, help="End where the topic ended when the command began.")
 @click.option("--timeout", type=click.FloatRange(min=0), metavar="SECONDS", help="End when nothing came for so long.")
-@click.option("--group", metavar="NAME", help="As a member of this group; commits what was printed.")
+@click.option(
+    "--group",
+    metavar="NAME",
+    help="As a member of this group; commits what was printed. Not with --offset, --partition, --until-end.",
+)
 @click.option("--format", "form", type=click.Choice(["text", "json"]), default="text", show_default=True)
 @click.option("--with", "columns", metavar="LIST", help=f"Text: columns before the value, of {','.join(_COLUMNS)}.")
 @cluster_options

@@ -4,6 +4,7 @@ from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer
 
 _AUTOMQ = "AutoMQ's default."
 COMPACTION_SPLIT_BYTES = 64 * MIB
+COMPACTION_BYTES_MIN = 32 * MIB
 
 
 class BucketSettings(Group):
@@ -177,10 +178,11 @@ class CacheSettings(Group):
         -1,
         low=-1,
         unit="bytes",
-        meaning="Memory for object compaction, at least 32 MiB, and so the size of the largest object that it writes. Half "
-        "of it caps s3.stream.set.object.compaction.stream.split.size. Less memory means more objects and requests.",
-        why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, and twice a split size that was raised.",
+        meaning="Memory for object compaction, and so the size of the largest object that it writes: -1, or 32 MiB and more. "
+        "Half of it caps s3.stream.set.object.compaction.stream.split.size. Less memory means more objects and requests.",
+        why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, or twice the split size where that is set "
+        "above 64 MiB. /status shows the result.",
     )
 
 
-__all__ = ["COMPACTION_SPLIT_BYTES", "BucketSettings", "CacheSettings", "WalSettings"]
+__all__ = ["COMPACTION_BYTES_MIN", "COMPACTION_SPLIT_BYTES", "BucketSettings", "CacheSettings", "WalSettings"]

@@ -68,6 +68,8 @@ class CompactionWork:
         self._compacted = compacted
         self._node_id = node_id
         self._broker_epoch = broker_epoch
+        self.memory_bytes = 0
+        """Of the outputs that are being read or written now."""
 
     async def carry_out(self, plan: CompactionPlan) -> int:
         """Returns the bytes that were committed, 0 if nothing was left to do. Raises NotMine if the plan cannot be saved."""
@@ -110,11 +112,16 @@ class CompactionWork:
         """Neighbours are read together; what was stored before an error stays of use."""
         waiting = iter(outputs)
         for group in self._reads.groups([output.planned for output in outputs]):
-            pieces = await self._reads.pieces(group)
-            ids = await self._ids.take(len(group))
-            for output, object_id in zip(islice(waiting, len(group)), ids, strict=True):
-                output.row = await self._write(output.planned, object_id, pieces)
-            del pieces  # COST: else two groups would be in memory while the next is read
+            self.memory_bytes = sum(planned.length for planned in group)
+            try:
+                await self._write_group(list(islice(waiting, len(group))))
+            finally:
+                self.memory_bytes = 0
+
+    async def _write_group(self, outputs: Sequence[_Output]) -> None:
+        pieces = await self._reads.pieces([output.planned for output in outputs])
+        for output, object_id in zip(outputs, await self._ids.take(len(outputs)), strict=True):
+            output.row = await self._write(output.planned, object_id, pieces)
 
     async def _replace(self, inputs: Iterable[ObjectId], rows: Sequence[ObjectRow]) -> None:
         live = self._metadata.state.objects
