@@ -1,6 +1,10 @@
 """Brokers that Kubernetes has no machine for, or that never came: nothing waits for them in vain."""
 
+import asyncio
+
 import pytest
+from automq_broker.contract import admin
+from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 
@@ -77,3 +81,31 @@ def test_a_broker_that_waits_for_a_machine_while_a_rollout_halts_comes_back_as_i
     world.controllers.full = set()
     world.run(reconciler, 20, seconds=5.0)
     assert [world.brokers[node_id].status for node_id in (0, 1)] == ["ACTIVE"] * 2
+
+
+def collected_unseen(world: KubeWorld) -> None:
+    """Broker 1's node is out of service, and Kubernetes removes its pod and attachment before the operator looks again."""
+    lost = world.pod(1)["spec"]["nodeName"]
+    world.controllers.kill_node(lost)
+    world.pass_time()
+    world.controllers.taint(lost, names.OUT_OF_SERVICE)
+    world.controllers.full = EVERYWHERE
+    world.api.remove(world.pod(1), is_forced=True)
+    world.pass_time(0.1)
+
+
+def test_a_takeover_begins_at_once_where_the_volume_is_free_and_no_machine_takes_the_next_pod() -> None:
+    world, reconciler = running()
+    collected_unseen(world)
+    world.run(reconciler, 2, seconds=1.0)
+    assert (world.brokers[1].status, len(world.adopters())) == ("RESCUING", 1)
+    assert world.harmed == []
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+def test_until_the_controller_misses_such_a_broker_nothing_is_taken_and_the_operator_looks_often(wal: str) -> None:
+    world, reconciler = running(wal={"type": wal})
+    collected_unseen(world)
+    world.brokers[1].status = admin.BrokerStatus.ACTIVE
+    assert [asyncio.run(reconciler.reconcile()) for _ in range(3)] == [True] * 3
+    assert world.brokers[1].status == "ACTIVE"

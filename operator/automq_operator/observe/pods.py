@@ -281,10 +281,13 @@ def leftover(
     nodes: Mapping[str, Object] | None,
     waited: Mapping[str, float],
     proofs: Mapping[str, Proof] = _NONE,
+    *,
+    is_missed: bool,
 ) -> Instance | None:
     """The dead of which only the volume is left. `pod` has not begun to run, or is missing.
 
     Attached to a machine that is proven dead: its end is proven with it. Attached nowhere: no process writes to it.
+    `is_missed`: the broker is silent with partitions open, so a pod that the scheduler has refused is not waited for.
     """
     if nodes is None:
         return None
@@ -304,6 +307,8 @@ def leftover(
             detail="its volume is still attached to its node",
             has_successor=waits_for_volume(pod, attachment),
         )
+    if pod is not None and is_missed and _condition(pod, "PodScheduled").get("status") == "False":
+        return _before(pod, node_id, Proof.DETACHED)
     return None if pod is None else unplaced(pod, node_id, waited, Proof.DETACHED)
 
 
@@ -319,8 +324,10 @@ def unplaced(pod: Object, node_id: int, waited: Mapping[str, float], proof: Proo
 
     `waited` are the seconds that pods have been waiting, by uid.
     """
-    if waited.get(pod["metadata"]["uid"], 0.0) < _DETACHED_S:
-        return None
+    return None if waited.get(pod["metadata"]["uid"], 0.0) < _DETACHED_S else _before(pod, node_id, proof)
+
+
+def _before(pod: Object, node_id: int, proof: Proof) -> Instance:
     why = str(_condition(pod, "PodScheduled").get("message", ""))
     return Instance(
         node_id=node_id,

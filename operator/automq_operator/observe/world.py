@@ -49,7 +49,7 @@ def world_of(
 ) -> World:
     """Everything at once. `waited` are the seconds that pods have been waiting for a node (by uid) or are missing (by name)."""
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
-    seen = _Seen(look, nodes, waited)
+    seen = _Seen(look, nodes, waited, _missed(metadata))
     taints = frozenset(cluster.spec.disruption.drain_taints)
     adopters = [pods.adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
     size = size_bytes(cluster.spec.wal.size)
@@ -88,6 +88,14 @@ def world_of(
         rotation_wait=secret_rotation.why_waiting(look),
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
+    )
+
+
+def _missed(metadata: Metadata | None) -> frozenset[int]:
+    """Brokers whose heartbeats are missing while partitions are open in their name."""
+    known = metadata.brokers if metadata else ()
+    return frozenset(
+        each.node_id for each in known if each.status is admin.BrokerStatus.FENCED and each.partitions_open
     )
 
 
@@ -202,7 +210,9 @@ def _with_refusal(instance: Instance, look: Look) -> Instance:
 class _Seen:
     """Instances of all brokers: of their pods, and of the dead of which only the volume is left."""
 
-    def __init__(self, look: Look, nodes: Mapping[str, Object] | None, waited: Mapping[str, float]) -> None:
+    def __init__(
+        self, look: Look, nodes: Mapping[str, Object] | None, waited: Mapping[str, float], missed: frozenset[int]
+    ) -> None:
         self.instances: dict[int, Instance] = {}
         self.ghosts: dict[str, str] = {}
         self._look = look
@@ -227,7 +237,15 @@ class _Seen:
                 continue
             if attached.get(volume) is None and driver_of.get(volume, "") not in drivers:
                 continue
-            left = pods.leftover(by_node.get(node_id), node_id, attached.get(volume), nodes, waited, look.proofs)
+            left = pods.leftover(
+                by_node.get(node_id),
+                node_id,
+                attached.get(volume),
+                nodes,
+                waited,
+                look.proofs,
+                is_missed=node_id in missed,
+            )
             if left is not None:
                 self.instances[node_id] = _with_refusal(left, look)
                 if volume in attached:

@@ -166,12 +166,14 @@ def _cause(error: Exception) -> tuple[str, str]:
 
 
 def _is_under_way(world: World, planned: Plan) -> bool:
-    """Whether brokers are about to be done with something that no event tells of: partitions that leave, a log's end."""
+    """Whether brokers are about to be done with something that no event tells of: partitions that leave, a log's end, the
+    session of a broker whose pod is gone."""
     memory = planned.memory
     leaving = [each for each in world.brokers if each.node_id in memory.drains]
     is_emptied = all(not each.partitions_open and not each.partitions_assigned for each in leaving)
     is_recovering = any(not each.is_done for each in memory.recoveries)
-    return is_recovering or memory.rolling is not None or not is_emptied
+    is_gone = any(each.partitions_open and world.instance(each.node_id) is None for each in world.brokers)
+    return is_recovering or is_gone or memory.rolling is not None or not is_emptied
 
 
 class _Told:
