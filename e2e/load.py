@@ -79,6 +79,15 @@ class Load:
         waiting.until(is_there, "every partition takes records", seconds=seconds, every_seconds=1.0)
         return found[0]
 
+    def first_acks(self, since: float) -> dict[tuple[str, int], float]:
+        """By producer and partition, when the first record sent after `since` was acknowledged (both monotonic)."""
+        first: dict[tuple[str, int], float] = {}
+        for name in (f"producer-{number}" for number in range(PRODUCERS)):
+            for answer in answers(self._histories(name)):
+                if answer.sent >= since:
+                    first.setdefault((name, answer.partition), answer.acked)
+        return first
+
     def judge(self) -> None:
         """End the producers, let the consumers catch up, read the log to its end. Fails if anything was lost, doubled, or
         seen as it was not; and if too little was done to say so."""

@@ -12,6 +12,7 @@ from e2e.cluster.kubectl import Kubectl
 from e2e.conftest import Figure, Orders
 from e2e.load import LoadOn
 from e2e.pods import uid_of
+from e2e.timeline import timeline
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -37,13 +38,38 @@ def test_a_dead_brokers_log_is_drained_beside_a_survivor_where_its_replacement_h
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
     victim = layout.node(brokers(kubectl)[pod])
-    killed = kill_node(kubectl, victim)
-    local.vouch_dead(victim)
-    tainted = time.monotonic()
-    took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER)
+    with timeline(kubectl, clients, pod, figure) as moments:
+        killed = kill_node(kubectl, victim)
+        moments.lost(killed)
+        local.vouch_dead(victim)
+        tainted = time.monotonic()
+        moments.note("its node is NotReady, and tainted")
+        took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER)
     figure("node killed -> everything is writable, 256 MiB in the log", took, most=budgets.TAKEN_OVER_BY_TAINT)
     figure("of these after the taint", took - (tainted - killed))
     waiting.until(lambda: adopted(kubectl), "the recovery is told", seconds=budgets.TAKEN_OVER)
+    clients.judge()
+
+
+def test_a_takeover_is_as_quick_where_kubernetes_removes_the_dead_pod_before_the_operator_has_seen_the_taint(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": RARE_UPLOADS}))
+    pod = one_of_two(kubectl)
+    clients.fill(256, broker=id_of(pod, kubectl))
+    victim = layout.node(brokers(kubectl)[pod])
+    with timeline(kubectl, clients, pod, figure) as moments:
+        kubectl.patch("amq", "orders", {"spec": {"paused": True}})
+        killed = kill_node(kubectl, victim)
+        moments.lost(killed)
+        local.vouch_dead(victim)
+        # As pod garbage collection does when its round, one in 20 s, comes right after the taint.
+        kubectl.run("delete", "pod", pod, "--force", "--grace-period=0", "--ignore-not-found", "--wait=false")
+        waiting.until(lambda: not is_attached_to(kubectl, victim), "its volume is free", seconds=budgets.VOLUME_MOVED)
+        kubectl.patch("amq", "orders", {"spec": {"paused": False}})
+        moments.note("its node is tainted, its pod and attachment are gone, the operator goes on")
+        took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER)
+    figure("node killed, its pod collected at once -> everything is writable", took, most=budgets.TAKEN_OVER_BY_TAINT)
     clients.judge()
 
 
@@ -105,6 +131,11 @@ def test_a_zone_that_lost_its_only_broker_says_so_and_has_it_back_from_its_own_l
 def adopters(kubectl: Kubectl) -> list[str]:
     """Adopters' pods."""
     return [pod["metadata"]["name"] for pod in kubectl.list("pods", "--selector=app.kubernetes.io/component=adopter")]
+
+
+def is_attached_to(kubectl: Kubectl, place: layout.Node) -> bool:
+    """Whether any volume is."""
+    return any(each["spec"]["nodeName"] == place.name for each in kubectl.list("volumeattachments"))
 
 
 def adopted(kubectl: Kubectl) -> bool:

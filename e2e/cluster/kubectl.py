@@ -33,13 +33,7 @@ class Kubectl:
 
     def run(self, *arguments: str, stdin: str | None = None, seconds: float = CALL_SECONDS) -> str:
         """Its standard output. Raises KubectlError."""
-        command = [
-            str(self._program or binary("kubectl")),
-            f"--kubeconfig={self.kubeconfig}",
-            f"--request-timeout={seconds:.0f}s",
-        ]
-        if self.namespace:
-            command.append(f"--namespace={self.namespace}")
+        command = [*self._command(), f"--request-timeout={seconds:.0f}s"]
         try:
             # A frozen kubelet leaves logs and exec hanging whatever kubectl's own limit says.
             done = subprocess.run(
@@ -56,6 +50,16 @@ class Kubectl:
         if done.returncode:
             raise KubectlError(f"kubectl {' '.join(arguments)}: {done.stderr.strip() or done.stdout.strip()}")
         return done.stdout
+
+    def watch(self, kind: str) -> subprocess.Popen[str]:
+        """A process that writes each change of that kind as one line of JSON, until it is killed."""
+        options = ["--watch", "--output-watch-events", '--output=jsonpath={@}{"\\n"}']
+        command = [*self._command(), "get", kind, *options]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=_environment())
+
+    def _command(self) -> Sequence[str]:
+        within = [f"--namespace={self.namespace}"] if self.namespace else []
+        return [str(self._program or binary("kubectl")), f"--kubeconfig={self.kubeconfig}", *within]
 
     def apply(self, *manifests: Manifest | str) -> None:
         """Create or change these objects: dictionaries, or YAML text."""

@@ -62,7 +62,7 @@ def wait_booted(node: Node) -> None:
 def kill(node: Node) -> None:
     """Pull the plug: every process of the node is gone when this returns, its mounts and devices with them.
 
-    One thing differs from a power cut: what was written and not synced survives, since the page cache is the machine's.
+    Unlike in a power cut, what was written and not synced survives and connections are closed: the kernel is the machine's.
     """
     left_behind = _devices_of_kubelet(node)
     processes.kill(node.namespace)
