@@ -267,7 +267,8 @@ class Appender:
         self._hand_over(writes)
 
     def _has_room_in_flight(self) -> bool:
-        if not self._groups:
+        """An idle device always has: the groups that wait then end beyond the last cut, and only the next one moves them."""
+        if not self._groups or not self._writer.in_flight_bytes:
             return True
         if self._writer.in_flight_bytes >= self._config.in_flight_bytes_max:
             return False
