@@ -17,6 +17,7 @@ from automq_broker.log.partition import PartitionLog
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.objects import keys
+from automq_broker.store.retries import Backoff
 from automq_broker.wire import records
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -577,5 +578,37 @@ def test_a_withheld_object_is_asked_for_only_while_a_reader_waits(is_index_known
             gets = life.bucket.requests["get"]
             await asyncio.sleep(30)
             assert life.bucket.requests["get"] == gets
+
+    run_virtual(scenario())
+
+
+def test_a_reader_that_comes_in_the_turn_in_which_the_read_of_an_index_lapses_does_not_stop_the_loop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    wait, shield, ended = Backoff.wait, asyncio.shield, []
+
+    def counted(task: asyncio.Future[Any]) -> asyncio.Future[Any]:
+        ended.append(task.done())
+        assert sum(ended) < 100, "it waits for a read that has ended, again and again within one turn"
+        return shield(task)
+
+    async def scenario() -> None:
+        world = World()
+        await stored(world)
+        async with world.life() as life:
+            partition, readers = (await start(life))[0], []
+
+            async def then_a_reader(backoff: Backoff) -> None:
+                await wait(backoff)
+                readers.append(asyncio.ensure_future(partition.read(Offset(0), 1)))
+
+            (span,) = life.control.state.ranges_from(partition.stream_id, Offset(0), 1)
+            life.bucket.faults = Faults(withheld=frozenset([keys.data_key(span.object_id)]))
+            monkeypatch.setattr(Backoff, "wait", then_a_reader)
+            monkeypatch.setattr(asyncio, "shield", counted)
+            readers.append(asyncio.ensure_future(partition.read(Offset(0), 1)))
+            await asyncio.sleep(70)
+            life.bucket.faults = Faults()
+            assert all(await asyncio.gather(*readers))
 
     run_virtual(scenario())

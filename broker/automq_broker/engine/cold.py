@@ -234,6 +234,8 @@ class ColdReader:
         while True:
             with contextlib.suppress(_Lapsed):
                 return await asyncio.shield(self._index_task(row))
+            # ORDER: a task that has just ended is listed until the next turn, and would answer without a wait.
+            await asyncio.sleep(0)
 
     def _index_task(self, row: ObjectRow) -> asyncio.Task[dict[StreamId, StreamEntries]]:
         task = self._index_loading.get(row.object_id)
