@@ -248,3 +248,36 @@ def test_no_object_is_stored_in_the_place_of_a_directory_that_is_away(
             await bucket.close()
 
     asyncio.run(scenario())
+
+
+def test_a_broker_that_has_only_read_the_head_stores_nothing_where_the_directory_was(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        root = tmp_path / "b"
+        controller, follower = DirectoryBucket(root), DirectoryBucket(root)
+        try:
+            await controller.put("meta/head", [b"first"])
+            await follower.get_with_etag("meta/head")
+            root.rename(tmp_path / "away")
+            with pytest.raises(BucketUnavailable, match="unmounted"):
+                await follower.put("data/1", [b"acknowledged"], if_absent=True)
+        finally:
+            await controller.close()
+            await follower.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_swap_of_the_head_leaves_the_place_of_a_moved_directory_free(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        root = tmp_path / "b"
+        bucket = DirectoryBucket(root)
+        try:
+            etag = await bucket.put("meta/head", [b"first"])
+            root.rename(tmp_path / "away")
+            with pytest.raises(BucketUnavailable, match="unmounted"):
+                await bucket.put_if_match("meta/head", b"second", etag)
+            assert not root.exists(), "`mv` would put the directory into it"
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())

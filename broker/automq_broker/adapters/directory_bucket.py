@@ -148,6 +148,7 @@ class DirectoryBucket:
             if self._read_durably.get(path) != this_write:
                 sync()
                 self._read_durably[path] = this_write
+            self._find_landmark()  # another process may have founded the cluster, and this one has stored nothing since
             return data, _etag(status, lambda: data)
 
     def _stat(self, key: str) -> ObjectStat:
@@ -178,13 +179,17 @@ class DirectoryBucket:
 
     def _check_in_place(self) -> None:
         """SAFETY: what is written where a mount has dropped, or the directory was moved from, is gone when that returns."""
-        if self._landmark is None:
-            self._landmark = next((path for name in _LANDMARKS if (path := self.root / name).is_dir()), None)
-        elif not self._landmark.is_dir():
+        self._find_landmark()
+        if self._landmark is not None and not self._landmark.is_dir():
             raise BucketUnavailable(f"{self._landmark} is gone: was the directory moved, or its volume unmounted?")
+
+    def _find_landmark(self) -> None:
+        if self._landmark is None and (found := [name for name in _LANDMARKS if (self.root / name).is_dir()]):
+            self._landmark = self.root / found[0]
 
     def _replace(self, key: str, data: bytes, etag: str) -> str:
         target = self._path(key)
+        self._check_in_place()
         with self._temporary([data]) as (path, new_etag), self._names.durable(target) as sync:
             with self._locked():
                 try:
