@@ -1,9 +1,11 @@
 """Uploads rest between their shares of work while nothing waits for them, and only then."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
+from twins.engine_world import ENGINE_CONFIG
 from twins.producing import partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_upload_backlog import fill, large_world
@@ -47,5 +49,27 @@ def test_an_upload_rests_only_while_nothing_waits_for_it(waiting):
                 await (uploader.upload_all() if waiting == "a stop" else uploader.upload_round())
             assert not uploader.waiting_bytes
             assert (stored_at[0] > began) == (waiting == "nothing")
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("threshold_bytes", "rests"), [(500_000, True), (250_000, False)])
+def test_uploads_that_have_fallen_behind_do_not_rest(threshold_bytes, rests):
+    """With large caches, records may come faster than resting uploads go, and still too slowly to count as very fast."""
+
+    async def scenario():
+        async with large_world().life(config=replace(ENGINE_CONFIG, upload_threshold_bytes=threshold_bytes)) as life:
+            (partition,) = await partitions(life)
+            loop, put, stored_at = asyncio.get_running_loop(), life.bucket.put, []
+
+            async def noted(key, *rest, **named):
+                stored_at.append(loop.time())
+                return await put(key, *rest, **named)
+
+            life.bucket.put = noted
+            await fill(life, [partition], rounds=2, value_bytes=300_000)
+            began = loop.time()
+            await asyncio.sleep(1)
+            assert (stored_at[0] > began) == rests
 
     run_virtual(scenario())

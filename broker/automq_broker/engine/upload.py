@@ -29,6 +29,9 @@ from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects.upload_plan import PlannedPart, WaitingStream, plan_upload
 from automq_broker.ports import Clock, Metadata
 
+_BEHIND_ROUNDS = 2
+"""A backlog of so many thresholds ends the rests: large waves, small batches or a busy loop make them cost too much."""
+
 _GONE_DELAY_S = 0.1
 
 
@@ -110,7 +113,8 @@ class Uploader:
     def is_hurried(self) -> bool:
         """Whether a stop, a move or an append waits for uploads, or appends soon would."""
         is_awaited = self.is_draining or self._is_alone or self._waiting_for_round > 0 or self._is_room_needed()
-        return is_awaited or self._is_catching_up or self._pace.is_very_fast
+        is_behind = self._is_catching_up or self.waiting_bytes >= _BEHIND_ROUNDS * self._config.upload_threshold_bytes
+        return is_awaited or is_behind or self._pace.is_very_fast
 
     def waiting_bytes_of(self, stream_id: StreamId) -> int:
         """As `waiting_bytes`, of one stream."""
