@@ -281,3 +281,26 @@ def test_a_swap_of_the_head_leaves_the_place_of_a_moved_directory_free(tmp_path:
             await bucket.close()
 
     asyncio.run(scenario())
+
+
+def test_a_put_during_which_the_directory_goes_away_does_not_succeed(tmp_path, monkeypatch):
+    async def scenario():
+        root = tmp_path / "b"
+        bucket = DirectoryBucket(root)
+        make_directory = bucket._names.make_directory
+
+        def gone_just_before(path):
+            if not (tmp_path / "away").exists():
+                root.rename(tmp_path / "away")
+            make_directory(path)
+
+        try:
+            await bucket.put("meta/head", [b"first"])
+            await bucket.get_with_etag("meta/head")
+            monkeypatch.setattr(bucket._names, "make_directory", gone_just_before)
+            with pytest.raises(BucketUnavailable, match="unmounted"):
+                await bucket.put("data/1", [b"acknowledged"], if_absent=True)
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from uuid import UUID
@@ -426,6 +427,32 @@ def test_a_write_waits_for_the_zeros_that_are_on_their_way_to_its_place_and_fail
         await device.close()
 
     asyncio.run(main())
+
+
+def test_zeros_that_follow_each_other_without_a_rest_never_land_on_a_write(path, monkeypatch):
+    """On a disk that is slower than the pace, the next chunk begins before the waiting writer is awake."""
+    monkeypatch.setattr("automq_broker.adapters.wal_file.AHEAD_BYTES", MIB)
+    monkeypatch.setattr("automq_broker.adapters.wal_zeroing._DEBT_S_MAX", 0.0)
+
+    async def main():
+        device = open_file_wal(path, capacity_bytes=8 * MIB)
+        real, begun = device._io.write, threading.Event()
+
+        def slow_zeros(position, parts):
+            if threading.current_thread().name == "wal-zeroing":
+                begun.set()
+                time.sleep(0.05)
+            real(position, parts)
+
+        device._io.write = slow_zeros
+        device.start_zeroing(device.zeroed_bytes)
+        await asyncio.to_thread(begun.wait)
+        for position in range(MIB, 5 * MIB, MIB):
+            await written(device, position, page(7, MIB))
+        await device.close()
+
+    asyncio.run(main())
+    assert Path(path).read_bytes()[MIB : 5 * MIB].count(7) == 4 * MIB
 
 
 def test_a_file_system_without_direct_io_gets_dsync_and_one_warning(path, monkeypatch, caplog):

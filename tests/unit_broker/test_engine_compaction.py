@@ -129,7 +129,7 @@ def test_the_settings_of_compaction_reach_its_plans() -> None:
     assert (chosen.own_bytes, chosen.force_age_ms, chosen.inputs_max) == (8 << 20, 1_800_000, 500)
 
 
-@pytest.mark.parametrize("trouble", ["missing", "damaged", "withheld"])
+@pytest.mark.parametrize("trouble", ["missing", "missing, its index cached", "damaged", "withheld"])
 def test_an_object_that_cannot_be_read_is_named_once_and_all_others_are_compacted(
     trouble: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -143,7 +143,9 @@ def test_an_object_that_cannot_be_read_is_named_once_and_all_others_are_compacte
             bad = life.control.state.ranges_from(partitions[0].stream_id, Offset(3), 1)[0]
             key = data_key(bad.object_id)
             whole = world.store.data(key)
-            if trouble == "missing":
+            if trouble.endswith("cached"):
+                await life.running.engine.cold.streams(life.control.state.objects[bad.object_id])
+            if trouble.startswith("missing"):
                 del world.store.objects[key]
             elif trouble == "withheld":
                 life.bucket.faults = Faults(withheld=frozenset({key}))

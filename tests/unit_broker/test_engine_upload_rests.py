@@ -5,10 +5,13 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
+from automq_broker.wire import records
 from twins.engine_world import ENGINE_CONFIG
-from twins.producing import partitions
+from twins.producing import NOW, partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_upload_backlog import fill, large_world
+
+LARGE = records.encode_batch([records.Record(timestamp=NOW, value=bytes(300_000))])
 
 
 def test_calm_objects_are_laid_out_one_share_at_a_time():
@@ -71,5 +74,33 @@ def test_uploads_that_have_fallen_behind_do_not_rest(threshold_bytes, rests):
             began = loop.time()
             await asyncio.sleep(1)
             assert (stored_at[0] > began) == rests
+
+    run_virtual(scenario())
+
+
+def test_uploads_do_not_rest_while_an_append_waits_for_room():
+    async def scenario():
+        async with large_world().life() as life:
+            (partition,) = await partitions(life)
+            engine, appends = life.running.engine, []
+            async with engine.uploader.alone():
+                while not engine.admission.waiting:
+                    appends.append(asyncio.ensure_future(partition.append(LARGE)))
+                    await asyncio.sleep(0.01)
+            assert engine.uploader.is_hurried
+            await asyncio.gather(*appends)
+
+    run_virtual(scenario())
+
+
+def test_uploads_do_not_rest_while_a_wave_comes_within_a_second():
+    async def scenario():
+        async with large_world().life(config=replace(ENGINE_CONFIG, upload_wave_bytes=2 * len(LARGE))) as life:
+            (partition,) = await partitions(life)
+            for pause_s, is_hurried in ((0.2, True), (2.0, False)):
+                for _ in range(10):
+                    await partition.append(LARGE)
+                    await asyncio.sleep(pause_s)
+                assert life.running.engine.uploader.is_hurried == is_hurried
 
     run_virtual(scenario())
