@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,12 +87,15 @@ def produce_meanwhile(bench: Bench) -> list[Row]:
         create_topic(log.broker.bootstrap, "steady", partitions=4)
         alone = _steady_p99_ms(bench, log.broker)
         log.begin()
+        began = time.monotonic()
         beside = _steady_p99_ms(bench, log.broker)
+        speed = log.figure("automq_cleaner_bytes_total") / 1e6 / (time.monotonic() - began)
         row = Row(figure="produce p99 during compaction / without", unit="ms", demand=Demand(must=1.3, is_least=False))
         if log.is_compacted():
             row.notes.append("the pass ended before the producer did")
         else:
             row.ours, row.value, row.value_unit = beside, beside / alone, "×"
+            row.notes.append(f"{alone:.1f} ms before; the cleaner read {speed:.0f} MB of dirty log a second meanwhile")
     return [row]
 
 

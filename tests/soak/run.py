@@ -73,6 +73,18 @@ class Outcome:
         third = len(self.memory) // 3
         if len(self.memory) > _GROWTH_FROM_S and self.growth(third) > _MEMORY_GROWTH_MAX:
             self.tally.problems.append(f"memory grew to {self.growth(third):.2f} times that of the first third")
+        if len(self.memory) > _GROWTH_FROM_S and (ratio := self.late_mean / self.early_mean) > _MEMORY_GROWTH_MAX:
+            self.tally.problems.append(f"memory grew to {ratio:.2f} times that around the tenth minute")
+
+    @property
+    def early_mean(self) -> float:
+        """Resident bytes in minutes 5 to 15."""
+        return mean(self.memory[300:900])
+
+    @property
+    def late_mean(self) -> float:
+        """The same in the last ten minutes."""
+        return mean(self.memory[-600:])
 
     def growth(self, part: int) -> float:
         """The peak of the last `part` seconds against that of the first."""
@@ -149,7 +161,7 @@ def show(outcome: Outcome) -> None:
     if len(outcome.memory) > _GROWTH_FROM_S:
         growth = outcome.growth(len(outcome.memory) // 3)
         print(f"peak of the last third {growth:.2f} times that of the first (limit {_MEMORY_GROWTH_MAX})")
-        early, late = mean(outcome.memory[300:900]), mean(outcome.memory[-600:])
+        early, late = outcome.early_mean, outcome.late_mean
         print(
             f"mean memory in minutes 5 to 15 {early / _MIB:.0f} MiB, in the last ten {late / _MIB:.0f}: {late / early:.2f} times"
         )
