@@ -78,6 +78,23 @@ async def values_from(partition: Partition, offset: Offset) -> list[bytes]:
     return found
 
 
+@pytest.mark.parametrize("size", ["-1", "-2", str(-(1 << 63))])
+@pytest.mark.parametrize("age", ["-1", "3600000"])
+def test_no_negative_size_is_a_limit(size: str, age: str) -> None:
+    """Kafka takes any number here, and -2 is what the same topic shows for local.retention.bytes."""
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG_OF_A_MINUTE) as life:
+            (partition,) = await started(life, {"t": {"retention.bytes": size, "retention.ms": age}})
+            written = [await write(partition) for _ in range(3)]
+            await upload(life)
+            await asyncio.sleep(LOOK)
+            assert starts([partition]) == [0]
+            assert await values_from(partition, Offset(0)) == written
+
+    run_virtual(scenario())
+
+
 def test_each_topic_forgets_by_its_own_age() -> None:
     async def scenario() -> None:
         topics = {

@@ -164,7 +164,8 @@ class Retention:
             return None
         limits = Limits(
             retention_ms=int(config(partition, "retention.ms")),
-            retention_bytes=int(config(partition, "retention.bytes")),
+            # SAFETY: any negative size is accepted, and means no limit as in Kafka; taken for one, every record exceeds it.
+            retention_bytes=max(int(config(partition, "retention.bytes")), OFF),
             segment_ms=int(config(partition, "segment.ms")),
             segment_bytes=int(config(partition, "segment.bytes")),
         )
