@@ -1,11 +1,14 @@
 """A topic's own configs as people write them ("compact, delete") do what they do in Kafka."""
 
 import uuid
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from automq_broker.assembly.config import topic_settings
+from automq_broker.coordinators.writer import BATCH_BYTES
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.settings import load_settings
 
@@ -55,3 +58,16 @@ def test_how_long_a_segment_is_written_comes_from_the_broker_where_the_topic_say
     broker: Any = SimpleNamespace(row=rows.get, settings=settings)
     assert topic_settings(broker).config_of(topic(), "segment.ms") == segment_ms
     assert topic_settings(broker).config_of(topic(segment_ms="7"), "segment.ms") == "7"
+
+
+@pytest.mark.parametrize("name", INTERNAL_TOPICS)
+def test_a_small_limit_for_producers_refuses_no_batch_that_a_coordinator_makes_of_many_requests(name: str) -> None:
+    settings = load_settings(environment={"AUTOMQ_MESSAGE_MAX_BYTES": "100000"})
+    rows = {row.name: row for row in settings.describe(with_foreign=True)}
+    broker: Any = SimpleNamespace(row=rows.get, settings=settings)
+    settings_of = topic_settings(broker).settings_of
+    assert settings_of(topic()).max_message_bytes == 100_000
+    # Twice: the writer counts keys and values, and each record has a header beside them.
+    assert settings_of(replace(topic(), name=name, is_internal=True)).max_message_bytes > 2 * BATCH_BYTES
+    larger = replace(topic(max_message_bytes="5000000"), name=name, is_internal=True)
+    assert settings_of(larger).max_message_bytes == 5_000_000

@@ -15,7 +15,7 @@ from automq_broker.handlers.config_rows import effective
 from automq_broker.handlers.context import HandlerSettings
 from automq_broker.log.admission import LogSettings
 from automq_broker.metadata.features import GROUP_VERSION, STREAMS_VERSION
-from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.metadata.topic_configs import TOPIC_CONFIGS
 from automq_broker.objects.cleaning_plan import CleaningConfig, InternalCleaningConfig
@@ -219,7 +219,8 @@ def topic_settings(configs: LiveConfigs) -> TopicSettings:
 
     def settings_of(topic: TopicRow) -> LogSettings:
         limit = int(config_of(topic, "max.message.bytes"))
-        if topic.name == SHARE_STATE_TOPIC:  # a state is one record: refusing it would stop its queue for good
+        # Coordinators put what many ask for into one batch, and a share state is one record: a refusal would recur for good.
+        if topic.name in INTERNAL_TOPICS:
             limit = max(limit, LogSettings().max_message_bytes)
         producer_id_expiration_ms = configs.settings.topics.producer_id_expiration_ms
         if topic.is_internal:  # written by this broker: nothing to check and, as in Kafka, never recompressed

@@ -56,7 +56,8 @@ class TopicSettings(Group):
         low=0,
         unit="bytes",
         update=_CLUSTER,
-        meaning="Largest record batch as sent, that is after compression; a larger one is refused.",
+        meaning="Largest record batch as sent, that is after compression; a larger one is refused. "
+        "Internal topics never have less than the default.",
         why="Kafka's default.",
     )
     compression_type: Literal["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"] = text(
