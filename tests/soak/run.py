@@ -41,10 +41,10 @@ _BUDGETS = {
     "s3.block.cache.size": 32 * _MIB,
     "queued.max.request.bytes": 64 * _MIB,
     "automq.upload.memory.size": 64 * _MIB,
-    "automq.compaction.memory.size": 64 * _MIB,
     "automq.max.unsent.bytes": 32 * _MIB,
 }
 _MEMORY_MAX = sum(_BUDGETS.values()) + 200 * _MIB
+"""The 200 MiB are for the process itself and for object compaction."""
 _SETTINGS = {
     **{key: str(value) for key, value in _BUDGETS.items()},
     "s3.wal.capacity": str(512 * _MIB),

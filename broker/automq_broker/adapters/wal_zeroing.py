@@ -72,7 +72,7 @@ class Zeroing:
         self._thread.start()
 
     def claim(self, end: int) -> None:
-        """Before a write that ends there: nothing below is zeroed any more. The writer waits for one chunk at most."""
+        """Before a write that ends there: nothing below is zeroed any more. Waits while zeros are on their way to its place."""
         if self._thread is None or self.mark >= self._end:
             return
         self._wanted = max(self._wanted, end)

@@ -15,7 +15,7 @@ _TURN_BYTES = 1 << 20
 
 _CALM_SHARE = 4
 _REST_S = 0.001
-"""With blocks of 512 KiB that leaves uploads some 150 MB/s, twice what comes in before they count as hurried."""
+"""The shortest timer of the loop. Uploads that fall behind by their rests count as hurried."""
 
 
 class UploadTurns:

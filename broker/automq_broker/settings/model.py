@@ -29,13 +29,7 @@ from automq_broker.settings.sasl import PLAIN_JAAS, ListenerLogins, SaslSettings
 from automq_broker.settings.schema_registry import SchemaRegistrySettings, check_registry_url
 from automq_broker.settings.share_groups import ShareGroupSettings, check_share_groups
 from automq_broker.settings.sources import Given, from_dynamic, from_environment, from_properties
-from automq_broker.settings.storage import (
-    COMPACTION_BYTES_MIN,
-    COMPACTION_SPLIT_BYTES,
-    BucketSettings,
-    CacheSettings,
-    WalSettings,
-)
+from automq_broker.settings.storage import BucketSettings, CacheSettings, WalSettings, compaction_memory_bytes
 from automq_broker.settings.streams_groups import StreamsGroupSettings
 from automq_broker.settings.topics import TopicSettings
 from automq_broker.settings.transactions import TransactionSettings
@@ -185,11 +179,7 @@ class Settings:
     @property
     def compaction_memory_bytes(self) -> int:
         """The effective automq.compaction.memory.size."""
-        size, split = self.cache.compaction_memory_size, self.bucket.set_compaction_split_size
-        if size >= 0:
-            return size
-        raised = 2 * split if split > COMPACTION_SPLIT_BYTES else 0
-        return max(self.cache.upload_memory_size, self.cache.block_cache_size, raised, COMPACTION_BYTES_MIN)
+        return compaction_memory_bytes(self.bucket, self.cache)
 
     def tls_of(self, listener: str) -> TlsSettings:
         """TLS settings of one listener: the common ones, and what `listener.name.<name>.ssl...` says otherwise."""
@@ -349,8 +339,7 @@ def _check_together(settings: Settings) -> None:
     _check_streams_groups(settings.streams_groups)
     check_share_groups(settings.share_groups)
     check_registry_url(settings.schema_registry.url)
-    if (size := settings.compaction_memory_bytes) < COMPACTION_BYTES_MIN:
-        raise Refused(f"automq.compaction.memory.size={size}: allowed are -1, and {COMPACTION_BYTES_MIN} or more")
+    _ = settings.compaction_memory_bytes
     capacity = settings.wal.capacity
     if capacity == WHOLE_VOLUME:
         if settings.wal_bucket_uri is not None:

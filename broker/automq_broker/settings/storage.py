@@ -1,10 +1,11 @@
 """The bucket, the write-ahead log between clients and bucket, caches, and what runs behind them."""
 
+from automq_broker.kernel.errors import Refused
 from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer, long, text
 
 _AUTOMQ = "AutoMQ's default."
-COMPACTION_SPLIT_BYTES = 64 * MIB
-COMPACTION_BYTES_MIN = 32 * MIB
+_COMPACTION_SPLIT_BYTES = 64 * MIB
+_COMPACTION_BYTES_MIN = 32 * MIB
 
 
 class BucketSettings(Group):
@@ -68,7 +69,7 @@ class BucketSettings(Group):
     )
     set_compaction_split_size: int = integer(
         "s3.stream.set.object.compaction.stream.split.size",
-        COMPACTION_SPLIT_BYTES,
+        _COMPACTION_SPLIT_BYTES,
         low=MIB,
         high=128 * MIB,
         unit="bytes",
@@ -185,4 +186,15 @@ class CacheSettings(Group):
     )
 
 
-__all__ = ["COMPACTION_BYTES_MIN", "COMPACTION_SPLIT_BYTES", "BucketSettings", "CacheSettings", "WalSettings"]
+def compaction_memory_bytes(bucket: BucketSettings, cache: CacheSettings) -> int:
+    """What automq.compaction.memory.size comes to; raises Refused."""
+    size, split = cache.compaction_memory_size, bucket.set_compaction_split_size
+    if size < 0:
+        raised = 2 * split if split > _COMPACTION_SPLIT_BYTES else 0
+        return max(cache.upload_memory_size, cache.block_cache_size, raised, _COMPACTION_BYTES_MIN)
+    if size < _COMPACTION_BYTES_MIN:
+        raise Refused(f"automq.compaction.memory.size={size}: allowed are -1, and {_COMPACTION_BYTES_MIN} or more")
+    return size
+
+
+__all__ = ["BucketSettings", "CacheSettings", "WalSettings", "compaction_memory_bytes"]
