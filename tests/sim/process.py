@@ -216,6 +216,7 @@ def outside(bucket: SimBucket, device: WalDevice, clock: Clock, rng: Random) -> 
         workers=Workers(rng),
         rng=rng,
         allocate=lambda size: memoryview(bytearray(max(size, _SLAB_BYTES))),
+        make_room=lambda _: None,
         helpers=Helpers(),
     )
 

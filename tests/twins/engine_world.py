@@ -214,6 +214,7 @@ class Life:
         self.config = config
         self.rng = random.Random(number)
         self.supervisor = Supervisor()
+        self.room_made: list[int] = []
         self.control: MetadataNode
         self.running: Running
 
@@ -247,6 +248,7 @@ class Life:
                 workers=Workers(self.rng),
                 rng=self.rng,
                 allocate=lambda size: memoryview(bytearray(max(size, 64 << 10))),
+                make_room=self.room_made.append,
                 helpers=Helpers(),
             ),
             metadata=self.control,

@@ -270,6 +270,7 @@ class Node:
             workers=Workers(self.rng),
             rng=self.rng,
             allocate=lambda size: memoryview(bytearray(max(size, 64 << 10))),
+            make_room=lambda _: None,
             helpers=Helpers(),
         )
 

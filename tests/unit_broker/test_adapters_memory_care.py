@@ -5,8 +5,9 @@ import gc
 import weakref
 
 import pytest
+from automq_broker.adapters import memory_care
 from automq_broker.adapters.directory_bucket import DirectoryBucket
-from automq_broker.adapters.memory_care import give_back_memory
+from automq_broker.adapters.memory_care import give_back_memory, make_room
 from automq_broker.adapters.slabs import SlabPool
 from automq_broker.ports import PreconditionFailed
 from automq_broker.store.hedging import Hedge
@@ -54,3 +55,30 @@ def test_slabs_that_only_a_cycle_holds_go_back_to_the_system():
         care.cancel()
 
     asyncio.run(scenario())
+
+
+def test_a_pool_that_was_outgrown_is_back_at_its_size_once_any_of_its_slabs_are_free():
+    slabs = SlabPool(size_bytes=4096, max_bytes=4 * 4096)
+    held = [slabs.take() for _ in range(6)]
+    mappings = weakref.WeakSet(each.obj for each in held)
+    del held[:4]
+    held.append(slabs.take())
+    assert len(mappings) == 4
+    assert held[-1].obj in mappings
+
+
+@pytest.mark.parametrize(
+    ("wanted", "left", "is_heap_trimmed"), [(0.5, 6, False), (3, 3, False), (4, 2, False), (5, 2, True)]
+)
+def test_idle_memory_makes_room_for_as_much_as_is_about_to_be_read(monkeypatch, wanted, left, is_heap_trimmed):
+    async def scenario():
+        make_room(slabs, int(wanted * 4096))
+
+    slabs, trims = SlabPool(size_bytes=4096), []
+    monkeypatch.setattr(memory_care, "release_free_pages", lambda: trims.append(True))
+    held = [slabs.take() for _ in range(6)]
+    mappings = weakref.WeakSet(each.obj for each in held)
+    del held[1:5]
+    asyncio.run(scenario())
+    assert (len(mappings), slabs.pooled_bytes, bool(trims)) == (left, left * 4096, is_heap_trimmed)
+    assert [bytes(each) for each in held] == [bytes(4096)] * 2

@@ -93,6 +93,7 @@ def test_a_plan_many_times_the_budget_is_carried_out_within_it(faults: Faults) -
             assert life.running.engine.compactor.bytes_total > 5 * BUDGET
             assert BUDGET // 2 < held.peak <= BUDGET
             assert held.now == 0
+            assert sum(life.room_made) == life.running.engine.compactor.bytes_total
             life.bucket.faults = Faults()
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
 

@@ -35,6 +35,7 @@ def test_what_an_upload_gathered_keeps_no_buffer_of_the_cache_alive() -> None:
             ring=RingReads(fresh_writer(device), device),
             turns=UploadTurns(lambda: True),
             allocate=lambda size: memoryview(bytearray(64)),  # smaller than a batch: it lies in two
+            make_room=lambda _: None,
             block_bytes=1000,
         )
         ((block,),) = await bodies.gather([cache.run(StreamId(1), 0, 1, 4096, 1)])

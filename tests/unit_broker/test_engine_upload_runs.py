@@ -55,12 +55,14 @@ def test_batches_that_leave_the_cache_after_their_wave_was_cut_come_from_the_rin
                 ring=engine.reader.ring,
                 turns=UploadTurns(lambda: True),
                 allocate=engine.outside.allocate,
+                make_room=engine.outside.make_room,
                 block_bytes=4 << 20,
             )
             stretch, held_from = bodies.stretch([run], is_pinned=False), engine.cache.held_from
             await fill(life, [other], rounds=5, value_bytes=50_000)
             assert run.lsn[0] < held_from < engine.cache.held_from < run.lsn[-1]
             ((block,),) = await bodies.gather([run], stretch)
+            assert sum(life.room_made) == engine.reader.ring.bytes_total > 0
             assert b"".join(block.segments) == b"".join(await partition.read(0, 4 << 20))
 
     run_virtual(scenario())

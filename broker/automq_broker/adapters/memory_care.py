@@ -1,7 +1,8 @@
-"""Gives back, now and then, memory that no budget counts any more."""
+"""Gives back memory that no budget counts any more: now and then, and when a budget is about to take fresh memory."""
 
 import asyncio
 import gc
+import mmap
 import time
 from typing import Final
 
@@ -30,4 +31,22 @@ async def give_back_memory(slabs: SlabPool, rest_s: float = _REST_S) -> None:
         await asyncio.to_thread(release_free_pages)
 
 
-__all__ = ["give_back_memory"]
+def make_room(slabs: SlabPool, size_bytes: int) -> None:
+    """So much is about to be read into memory that is no slab's: as much of what lies idle goes, beside the reading.
+
+    Otherwise a budget would count twice, as what its last job left for reuse and as what this one takes.
+    """
+    if size_bytes >= slabs.size_bytes:
+        idle = slabs.part_with(size_bytes)
+        is_enough = len(idle) == size_bytes // slabs.size_bytes
+        asyncio.get_running_loop().run_in_executor(None, _release, idle, is_enough)
+
+
+def _release(idle: list[mmap.mmap], is_enough: bool) -> None:
+    for slab in idle:
+        slab.close()
+    if not is_enough:
+        release_free_pages()
+
+
+__all__ = ["give_back_memory", "make_room"]

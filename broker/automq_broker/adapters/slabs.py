@@ -15,9 +15,9 @@ class SlabPool:
     """Hands out aligned slabs of `size_bytes`; keeps up to `max_bytes` of them for reuse.
 
     A slab is free when every view cut from it is gone: a memoryview, and all slices of it, hold one reference to the
-    mapping between them, so the mapping's reference count tells. When the pool is full and no slab is free, `take` maps
-    memory that goes back to the system with its last view: the bound on those is the budget of the caches that hold the
-    views, not this pool. Not thread-safe: it belongs to the loop.
+    mapping between them, so the mapping's reference count tells. When no slab is free, `take` maps one even if the pool is
+    full: the bound on those in use is the budget of the caches that hold the views, not this pool. As many go back to the
+    system as soon as they are free. Not thread-safe: it belongs to the loop.
     """
 
     def __init__(self, size_bytes: int = 4 << 20, max_bytes: int = 64 << 20) -> None:
@@ -25,15 +25,15 @@ class SlabPool:
         self._slabs_max = max(1, max_bytes // self.size_bytes)
         self._slabs: deque[mmap.mmap] = deque()
         self._taken_since = 0
-        self.unpooled_total = 0
         self.reused_total = 0
 
     def take(self, min_bytes: int = 0) -> memoryview:
         """A writable slab of at least `min_bytes`; what an earlier user left in it is still there."""
         if min_bytes > self.size_bytes:
-            self.unpooled_total += 1
             return memoryview(mmap.mmap(-1, -(-min_bytes // _PAGE) * _PAGE))
         self._taken_since += 1
+        if len(self._slabs) > self._slabs_max:
+            self._remove(len(self._slabs) - self._slabs_max, keep=1)
         for _ in range(len(self._slabs)):
             slab = self._slabs[0]
             self._slabs.rotate(-1)
@@ -41,23 +41,28 @@ class SlabPool:
                 self.reused_total += 1
                 return memoryview(slab)
         slab = mmap.mmap(-1, self.size_bytes)
-        if len(self._slabs) < self._slabs_max:
-            self._slabs.append(slab)
-        else:
-            self.unpooled_total += 1
+        self._slabs.append(slab)
         return memoryview(slab)
 
     def give_back(self) -> None:
         """Unmap free slabs that were not needed since the last call; to be called now and then."""
-        spare = len(self._slabs) - self._taken_since
+        self._remove(len(self._slabs) - min(self._taken_since, self._slabs_max))
         self._taken_since = 0
+
+    def part_with(self, size_bytes: int) -> list[mmap.mmap]:
+        """Free slabs of up to this size together, which are not the pool's any more."""
+        return self._remove(size_bytes // self.size_bytes)
+
+    def _remove(self, count: int, *, keep: int = 0) -> list[mmap.mmap]:
+        """So many free slabs at most, and not the first `keep` of them."""
+        removed: list[mmap.mmap] = []
         for _ in range(len(self._slabs)):
             slab = self._slabs[0]
-            if spare > 0 and _is_free(slab):
-                self._slabs.popleft()
-                spare -= 1
+            if len(removed) < count and _is_free(slab) and (keep := keep - 1) < 0:
+                removed.append(self._slabs.popleft())
             else:
                 self._slabs.rotate(-1)
+        return removed
 
     @property
     def pooled_bytes(self) -> int:

@@ -9,11 +9,13 @@ import stat
 import uuid
 from collections.abc import AsyncIterator, Coroutine
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.helper import HelperProcesses
 from automq_broker.adapters.loop import run_loop
+from automq_broker.adapters.memory_care import make_room
 from automq_broker.adapters.peers import WirePeers
 from automq_broker.adapters.secret_files import SecretFiles
 from automq_broker.adapters.slabs import SlabPool
@@ -54,7 +56,7 @@ def run(settings: Settings, broker_epoch: int, secret_file: str) -> AdoptReport:
 async def _run(settings: Settings, broker_epoch: BrokerEpoch, secret_file: str) -> AdoptReport:
     supervisor = Supervisor()
     clock, rng = SystemClock(), random.Random()
-    workers = ThreadWorkers(1)
+    workers, slabs = ThreadWorkers(1), SlabPool()
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(workers.close)
         bucket = await stack.enter_async_context(checked_bucket(settings.bucket_uri, log.info))
@@ -70,7 +72,8 @@ async def _run(settings: Settings, broker_epoch: BrokerEpoch, secret_file: str) 
                 clock=clock,
                 workers=workers,
                 rng=rng,
-                allocate=SlabPool().take,
+                allocate=slabs.take,
+                make_room=partial(make_room, slabs),
                 helpers=HelperProcesses(),
             ),
             metadata=metadata,

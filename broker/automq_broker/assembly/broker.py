@@ -10,12 +10,13 @@ import contextlib
 import logging
 import random
 import uuid
+from functools import partial
 
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.helper import HelperProcesses
 from automq_broker.adapters.logging_setup import set_level
 from automq_broker.adapters.loop import settle_collector
-from automq_broker.adapters.memory_care import give_back_memory
+from automq_broker.adapters.memory_care import give_back_memory, make_room
 from automq_broker.adapters.metered_bucket import MeteredBucket
 from automq_broker.adapters.slabs import SlabPool
 from automq_broker.adapters.wal_bulks import BulkWal
@@ -315,6 +316,7 @@ class Broker:
             workers=self._workers,
             rng=self._rng,
             allocate=self._slabs.take,
+            make_room=partial(make_room, self._slabs),
             helpers=HelperProcesses(),
         )
 

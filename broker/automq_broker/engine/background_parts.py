@@ -50,6 +50,7 @@ class BackgroundParts(Parts):
             cold=self.cold,
             compacted=CompactedTopics(self.metadata, self.topics.config_of),
             ids=self.ids,
+            make_room=self.outside.make_room,
             config=self.config,
             clock=self.outside.clock,
             rng=self.outside.rng,

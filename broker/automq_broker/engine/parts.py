@@ -68,6 +68,8 @@ class Outside:
     rng: random.Random
     allocate: Callable[[int], memoryview]
     helpers: Helpers
+    make_room: Callable[[int], None]
+    """So many bytes are about to be read into memory that does not come from `allocate`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -329,6 +331,7 @@ class Parts:
                     ring=self.reader.ring,
                     turns=turns,
                     allocate=self.outside.allocate,
+                    make_room=self.outside.make_room,
                     block_bytes=self.config.block_size_bytes,
                 ),
                 turns=turns,

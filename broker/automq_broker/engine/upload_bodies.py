@@ -7,7 +7,8 @@ alive, with the batches of all other streams in it, so an upload would hold a se
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from operator import attrgetter
 
 from automq_broker.cache.run import BatchRun
@@ -31,13 +32,9 @@ _Found = dict[int, memoryview]
 class Stretch:
     """Of a wave: the cache's blocks if it keeps them, and the batches that only the ring has, read once for all its objects."""
 
-    def __init__(
-        self, pinned: PinnedBlocks | None, evicted: Sequence[BatchRun], ring: RingReads, turns: UploadTurns
-    ) -> None:
+    def __init__(self, pinned: PinnedBlocks | None, read: Callable[[], Awaitable[_Found]]) -> None:
         self.pinned = pinned
-        self._evicted = evicted
-        self._ring = ring
-        self._turns = turns
+        self._read = read
         self._found: _Found | None = None
         self._reading = asyncio.Lock()
 
@@ -45,7 +42,7 @@ class Stretch:
         """Raises as RingReads.batches does."""
         async with self._reading:
             if self._found is None:
-                self._found = await _read(self._ring, self._turns, self._evicted)
+                self._found = await self._read()
             return self._found
 
 
@@ -59,12 +56,14 @@ class UploadBodies:
         ring: RingReads,
         turns: UploadTurns,
         allocate: Callable[[int], memoryview],
+        make_room: Callable[[int], None],
         block_bytes: int,
     ) -> None:
         self._cache = cache
         self._ring = ring
         self._turns = turns
         self._allocate = allocate
+        self._make_room = make_room
         self._block_bytes = block_bytes
 
     def has_all(self, runs: Sequence[BatchRun]) -> bool:
@@ -78,7 +77,7 @@ class UploadBodies:
         pinned = self._cache.pinned(first_lsn, last.lsn[-1], last.size[-1]) if is_pinned else None
         held_from = self._cache.held_from
         evicted = [run[: bisect_left(run.lsn, held_from)] for run in runs if run.lsn[0] < held_from]
-        return Stretch(pinned, evicted, self._ring, self._turns)
+        return Stretch(pinned, partial(self._read, evicted))
 
     async def gather(self, runs: Sequence[BatchRun], stretch: Stretch | None = None) -> list[list[Batch]]:
         """The data blocks of each run. Raises as RingReads.batches does."""
@@ -118,25 +117,25 @@ class UploadBodies:
     async def _fill(self, gaps: Sequence[tuple[BatchRun, list[memoryview]]], found: _Found) -> None:
         """Put the batches that only the ring has before the rest of their blocks. It is read once, in its own order."""
         missing = [run for run, _ in gaps if run.lsn[-1] not in found]
-        read = await _read(self._ring, self._turns, missing)
+        read = await self._read(missing)
         for run, segments in gaps:
             segments[:0] = map((found if run.lsn[-1] in found else read).__getitem__, run.lsn)
             await self._turns.after(len(run) // 8)
 
+    async def _read(self, runs: Sequence[BatchRun]) -> _Found:
+        self._make_room(sum(run.size_bytes for run in runs))
+        entries: list[Entry] = []
+        for run in runs:
+            for start in range(0, len(run), TURN_BATCHES):
+                some = run[start : start + TURN_BATCHES]
+                entries += some.entries()
+                await self._turns.after(len(some))
+        entries.sort(key=attrgetter("lsn"))
+        return dict(zip(map(attrgetter("lsn"), entries), await self._ring.batches(entries), strict=True))
+
 
 def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:
     return Batch(block.start_offset, Offset(block.end_offset - 1), sum(block.count), max(block.timestamp), segments)
-
-
-async def _read(ring: RingReads, turns: UploadTurns, runs: Sequence[BatchRun]) -> _Found:
-    entries: list[Entry] = []
-    for run in runs:
-        for start in range(0, len(run), TURN_BATCHES):
-            some = run[start : start + TURN_BATCHES]
-            entries += some.entries()
-            await turns.after(len(some))
-    entries.sort(key=attrgetter("lsn"))
-    return dict(zip(map(attrgetter("lsn"), entries), await ring.batches(entries), strict=True))
 
 
 class _Copies:

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
@@ -37,6 +37,7 @@ class Compactor:
         cold: ColdReader,
         compacted: CompactedTopics,
         ids: ObjectIds,
+        make_room: Callable[[int], None],
         config: EngineConfig,
         clock: Clock,
         rng: random.Random,
@@ -65,6 +66,7 @@ class Compactor:
             compacted=compacted,
             ids=ids,
             aside=self._aside,
+            make_room=make_room,
             config=config,
             clock=clock,
             node_id=node_id,

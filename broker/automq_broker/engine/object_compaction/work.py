@@ -7,7 +7,7 @@ A long plan takes longer than some topics keep their records, and one of thousan
 outputs that this touches are written again, and the commit follows as soon as all of them are as the metadata are.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -52,6 +52,7 @@ class CompactionWork:
         compacted: CompactedTopics,
         ids: ObjectIds,
         aside: SetAside,
+        make_room: Callable[[int], None],
         config: EngineConfig,
         clock: Clock,
         node_id: NodeId,
@@ -62,6 +63,7 @@ class CompactionWork:
         self._cold = cold
         self._ids = ids
         self._aside = aside
+        self._make_room = make_room
         self._config = config
         self._clock = clock
         self._reads = reads
@@ -113,6 +115,7 @@ class CompactionWork:
         waiting = iter(outputs)
         for group in self._reads.groups([output.planned for output in outputs]):
             self.memory_bytes = sum(planned.length for planned in group)
+            self._make_room(self.memory_bytes)
             try:
                 await self._write_group(list(islice(waiting, len(group))))
             finally:
