@@ -17,14 +17,13 @@ from operator import attrgetter
 from typing import Any
 
 from automq_broker.engine.overdue_reads import GLANCE_S, READS_S
-from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.access import Operation, permitted_topic
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log import epochs
-from automq_broker.log.partition import Isolation
+from automq_broker.log.partition import Isolation, PartitionLog
 from automq_broker.wire.apis.k01_fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -37,6 +36,7 @@ from automq_broker.wire.apis.k01_fetch import (
     PartitionData,
 )
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.fetch import response_row
 
 _NO_SESSION = 0
 _IDS_SINCE = 13
@@ -245,6 +245,7 @@ def _is_urgent(asks: list[Ask]) -> bool:
 def _resolve(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[Ask]:
     asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
+    is_committed, engine = isolation is Isolation.READ_COMMITTED, context.services.engine
     for topic in request.topics:
         if not topic.partitions:
             continue
@@ -252,8 +253,7 @@ def _resolve(request: FetchRequest, response: FetchResponse, context: RequestCon
         response.responses.append(FetchableTopicResponse(topic=topic.topic, topic_id=topic.topic_id, partitions=rows))
         name = _permitted(topic, context)
         for want in topic.partitions:
-            row = PartitionData(partition_index=want.partition, records=[])
-            row.aborted_transactions = [] if isolation is Isolation.READ_COMMITTED else None
+            row = response_row(want.partition, [] if is_committed else None)
             rows.append(row)
             ask = Ask(row, want, topic, None, isolation)
             asks.append(ask)
@@ -261,7 +261,7 @@ def _resolve(request: FetchRequest, response: FetchResponse, context: RequestCon
                 _refuse(ask, name)
                 continue
             try:
-                partition = context.services.engine.partition(name, want.partition)
+                partition = engine.partition(name, want.partition)
                 epochs.check_current_epoch(want.current_leader_epoch, partition.log.leader_epoch)
                 ask.partition = partition
             except ClientFault as fault:
@@ -280,10 +280,12 @@ def _permitted(topic: FetchTopic, context: RequestContext) -> str | ClientFault:
 
 def _read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     """Fill the row from memory; False if that needs the ring or the bucket."""
-    if ask.partition is None or _is_still_at_the_end(ask, ask.partition):
+    if ask.partition is None:
         return True
     if not ask.partition.is_open:
         _refuse(ask, _why_closed(ask, context))
+        return True
+    if _fill_at_the_end(ask, ask.partition.log):
         return True
     limit = budget.limit(ask.want.partition_max_bytes)
     try:
@@ -299,13 +301,20 @@ def _read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     return True
 
 
-def _is_still_at_the_end(ask: Ask, partition: Partition) -> bool:
-    """COST: one partition wakes a fetch at the tail, and the empty rows of all others are still true."""
-    return (
-        ask.readable_end == ask.want.fetch_offset == partition.log.high_watermark
-        and ask.row.log_start_offset == partition.log.start_offset
-        and partition.is_open
-    )
+def _fill_at_the_end(ask: Ask, log: PartitionLog) -> bool:
+    """Fill the row of a reader that has all records already; False for any other.
+
+    COST: that is most rows of a fetch at the tail, before and after it waits.
+    """
+    want, row = ask.want, ask.row
+    if want.fetch_offset != log.high_watermark or not log.is_stability_known:
+        return False
+    if want.last_fetched_epoch >= 0 and want.last_fetched_epoch != log.leader_epoch:
+        return False
+    row.high_watermark, row.log_start_offset = log.high_watermark, log.start_offset
+    row.last_stable_offset = stable = log.last_stable_offset
+    ask.readable_end = stable if ask.isolation is Isolation.READ_COMMITTED else log.high_watermark
+    return True
 
 
 def _why_closed(ask: Ask, context: RequestContext) -> ClientFault:

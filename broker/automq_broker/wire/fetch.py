@@ -10,14 +10,18 @@ import struct
 
 from automq_broker.wire import codec
 from automq_broker.wire.apis.k01_fetch import (
+    AbortedTransaction,
+    EpochEndOffset,
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
     FetchResponse,
     FetchTopic,
     ForgottenTopic,
+    LeaderIdAndEpoch,
     PartitionData,
     ReplicaState,
+    SnapshotId,
 )
 from automq_broker.wire.primitives import (
     MAX_ITEMS,
@@ -178,6 +182,20 @@ _ANSWER_PLAIN = struct.Struct(">ihqqqiii")
 _ANSWER_FLEXIBLE = struct.Struct(">ihqqqBi")
 """The same with a compact count of aborted transactions; the length of the records follows as a varint."""
 
+_NO_DIVERGENCE, _NO_LEADER, _NO_SNAPSHOT = EpochEndOffset(), LeaderIdAndEpoch(), SnapshotId()
+
+
+def response_row(index: int, aborted: list[AbortedTransaction] | None) -> PartitionData:
+    """A partition's row with its defaults and no records. Replace its structs, never change them: all rows share them."""
+    row = _new(PartitionData)
+    row.partition_index = index
+    row.error_code = row.high_watermark = 0
+    row.last_stable_offset = row.log_start_offset = row.preferred_read_replica = -1
+    row.diverging_epoch, row.current_leader, row.snapshot_id = _NO_DIVERGENCE, _NO_LEADER, _NO_SNAPSHOT
+    row.aborted_transactions = aborted
+    row.records = []
+    return row
+
 
 def encode_response(sink: Sink, message: FetchResponse, version: int) -> None:
     """Append the body of a Fetch response; record segments are handed on. Raises WireError as `encode_into` does."""
@@ -233,8 +251,8 @@ def _write_flexible_row(sink: Sink, row: PartitionData) -> None:
     aborted = 0 if row.aborted_transactions is None else 1
     head = sink.head
     head += _ANSWER_FLEXIBLE.pack(row.partition_index, row.error_code, *offsets, aborted, row.preferred_read_replica)
-    if row.records is None:
-        head += b"\0\0"
+    if not row.records:
+        head += b"\0\0" if row.records is None else b"\1\0"
         return
     segments, size = segments_of(row.records)
     write_uvarint(head, size + 1)
@@ -260,7 +278,7 @@ def _encode_plain(sink: Sink, message: FetchResponse) -> None:
 
 
 def _write_plain_row(sink: Sink, row: PartitionData) -> None:
-    segments, size = segments_of(row.records) if row.records is not None else ((), -1)
+    segments, size = segments_of(row.records) if row.records else ((), -1 if row.records is None else 0)
     offsets = (row.high_watermark, row.last_stable_offset, row.log_start_offset)
     aborted = -1 if row.aborted_transactions is None else 0
     values = (row.partition_index, row.error_code, *offsets, aborted, row.preferred_read_replica, size)
@@ -269,4 +287,4 @@ def _write_plain_row(sink: Sink, row: PartitionData) -> None:
         sink.pass_through(segments)
 
 
-__all__ = ["decode_request", "encode_response"]
+__all__ = ["decode_request", "encode_response", "response_row"]

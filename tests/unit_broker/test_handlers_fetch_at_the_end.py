@@ -1,0 +1,48 @@
+"""A reader that has all records of a partition is told the same of it as any other."""
+
+from automq_broker.handlers import fetch
+from automq_broker.log.partition import PartitionLog
+from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from twins.engine_world import World
+from twins.producing import batch, partitions
+from twins.virtual_time import run_virtual
+from unit_broker.test_handlers_cold_fetch import context_of
+
+
+async def row_at(life, offset, *, epoch=-1, **asked):
+    want = FetchPartition(fetch_offset=offset, last_fetched_epoch=epoch, partition_max_bytes=1 << 20)
+    request = FetchRequest(min_bytes=1, topics=[FetchTopic(topic="t", partitions=[want])], **asked)
+    answer = fetch.handle(request, context_of(life))
+    return (answer if isinstance(answer, FetchResponse) else await answer).responses[0].partitions[0]
+
+
+def test_an_open_transaction_holds_the_stable_offset_back_and_one_that_may_be_open_leaves_it_unknown(monkeypatch):
+    async def scenario():
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            await partition.append(batch(0, count=3))
+            monkeypatch.setattr(PartitionLog, "last_stable_offset", 1)
+            row = await row_at(life, 3)
+            assert (row.high_watermark, row.last_stable_offset) == (3, 1)
+            monkeypatch.setattr(PartitionLog, "is_stability_known", False)
+            assert (await row_at(life, 3)).last_stable_offset == -1
+
+    run_virtual(scenario())
+
+
+def test_a_reader_whose_last_epoch_ended_earlier_is_told_to_truncate():
+    async def scenario():
+        world = World()
+        for sequence in range(2):
+            async with world.life() as life:
+                (partition,) = await partitions(life)
+                await partition.append(batch(sequence))
+                await life.running.engine.uploader.upload_all()
+                if not sequence:
+                    first = partition.log.leader_epoch
+                    continue
+                diverging = (await row_at(life, 2, epoch=first)).diverging_epoch
+                assert (diverging.epoch, diverging.end_offset) == (first, 1)
+                assert (await row_at(life, 2, epoch=partition.log.leader_epoch)).diverging_epoch.epoch == -1
+
+    run_virtual(scenario())
