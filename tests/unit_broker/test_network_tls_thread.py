@@ -70,6 +70,17 @@ def test_an_unforeseen_error_costs_one_handshake(monkeypatch: pytest.MonkeyPatch
     asyncio.run(scenario())
 
 
+def test_a_thread_that_the_system_refused_does_not_spoil_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    thread = TlsThread(0)
+    with pytest.raises(RuntimeError, match="can't start"):
+        thread.step(session(lambda: None))
+    thread.close()
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="threads have no priority of their own elsewhere")
 def test_handshakes_that_queue_up_get_more_of_the_cpu_than_a_lone_one() -> None:
     own, seen, all_queued = os.nice(0), [], threading.Event()

@@ -32,7 +32,7 @@ class TlsThread:
 
     def close(self) -> None:
         """End the thread; no step may follow."""
-        if self._thread is not None:
+        if self._thread is not None and self._thread.is_alive():  # the system may have refused to start it
             self._steps.put(None)
             self._thread.join()
 
