@@ -5,6 +5,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from automq_broker.objects.cleaning import Piece
 from twins.engine_world import World
 from twins.helpers import Helper
 from twins.virtual_time import run_virtual
@@ -44,3 +45,40 @@ def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkey
             assert await read(table) == last_of(written)
 
     run_virtual(scenario())
+
+
+def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):
+    """During one pass with a bucket that takes as long for a call as the work on a piece does."""
+    call, sizes = Helper.call, []
+
+    async def slow(helper, method, *arguments):
+        sizes.extend(len(each.data) for each in arguments if isinstance(each, Piece))
+        await asyncio.sleep(WORK_S)
+        return await call(helper, method, *arguments)
+
+    async def scenario():
+        async with World().life(config=replace(SMALL, block_size_bytes=4096)) as life:
+            (table,), (other,) = await opened(life), await opened(life, name="other", cleanup_policy="delete")
+            rng, engine = Random(1), life.running.engine
+            for number in range(1, 41):
+                await put(life, table, {b"%d" % (number % 5): rng.randbytes(5000)})
+                if number % batches_per_object == 0:
+                    await upload(life)
+            for _ in range(100):  # what came before the pass is no reason to hurry
+                await put(life, other, {b"k": rng.randbytes(5000)})
+            life.bucket.faults.latency_s = (WORK_S, WORK_S)
+            before, look = engine.appender.bytes_total, asyncio.ensure_future(engine.cleaner.look())
+            while not look.done():
+                await put(life, other, {b"k": rng.randbytes(value_bytes)})
+                await asyncio.sleep(WORK_S / 2)
+            assert look.result() == 1
+            return sum(sizes) / (engine.appender.bytes_total - before)
+
+    monkeypatch.setattr(Helper, "call", slow)
+    return run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("batches_per_object", "value_bytes"), [(40, 350), (1, 80)], ids=["one object", "small ones"])
+def test_waiting_for_the_bucket_counts_against_the_rests(monkeypatch, batches_per_object, value_bytes):
+    ratio = read_per_appended(monkeypatch, batches_per_object=batches_per_object, value_bytes=value_bytes)
+    assert ratio == pytest.approx(4, rel=0.1)

@@ -113,6 +113,7 @@ class Cleaner:
         before = self.passes_total
         due = deque(sorted(await self._due(config or self._config), key=lambda each: each.dirt.ratio, reverse=True))
         await self._shared.split({each.partition.stream_id: each.dirt.end for each in due})
+        self._pass.rests.begin()
         while due:
             try:
                 # COST: one process for all, since its start takes longer than a pass over a small partition.

@@ -91,7 +91,7 @@ class CleanerPass:
         self._aborted = aborted
         self._policy_of = policy_of
         self._is_pressed = is_pressed
-        self._rests = rests
+        self.rests = rests
         self._workers = workers
         self._limits = config
         self.config = config.cleaning
@@ -221,14 +221,14 @@ class CleanerPass:
         following = asyncio.ensure_future(self._piece(span, runs.popleft()))
         try:
             while True:
-                piece, is_last, is_ahead = await following, not runs, not self._rests.is_making_way
+                piece, is_last, is_ahead = await following, not runs, not self.rests.is_making_way
                 if is_ahead and not is_last:
                     following = asyncio.ensure_future(self._piece(span, runs.popleft()))
                 began = self._clock.monotonic()
                 yield piece
                 if not is_ahead and not is_last:
                     following = asyncio.ensure_future(self._piece(span, runs.popleft()))
-                await asyncio.sleep(self._rests.after(len(piece.data), self._clock.monotonic() - began))
+                await asyncio.sleep(self.rests.after(len(piece.data), self._clock.monotonic() - began))
                 if is_last:
                     return
         finally:
