@@ -46,16 +46,22 @@ OFFERS = {
 
 
 @asynccontextmanager
-async def broker(listener: str, delay_s: float = DELAY_S) -> AsyncIterator[RunningServer]:
+async def broker(
+    listener: str,
+    delay_s: float = DELAY_S,
+    logins: Logins | None = None,
+    heartbeat: Callable[[], Any] = HeartbeatResponse,
+) -> AsyncIterator[RunningServer]:
     """A listener whose clients must log in, and a Heartbeat for those who did."""
     workers = ThreadWorkers(2)
-    logins = Logins(lambda: ALICE, workers, delay_s)
-    logins.offers = OFFERS
+    if logins is None:
+        logins = Logins(lambda: ALICE, workers, delay_s)
+        logins.offers = OFFERS
     services: Any = SimpleNamespace(logins=logins, advertised={})
     serve = serve_with(services)
 
     def handler(header: Any, request: Any, view: Any) -> Any:
-        return HeartbeatResponse() if header.api_key == 12 else serve(header, request, view)
+        return heartbeat() if header.api_key == 12 else serve(header, request, view)
 
     async with running_server(handler, listener={"must_log_in": True, "name": listener}) as started:
         services.clock = started.clock

@@ -74,9 +74,9 @@ class Logins:
     """Begins logins and carries them on. Listeners that are not among the offers let no client in."""
 
     def __init__(self, stored: Callable[[], Mapping[str, str]], workers: Workers, failed_delay_s: float) -> None:
-        """`stored` gives the credentials that are in the metadata now."""
+        """`stored` gives the credentials that are in the metadata now; workers call it too."""
         self.offers: Mapping[str, Offer] = {}
-        """By listener; may be replaced at any time, and holds for logins that begin then."""
+        """By listener; may be replaced at any time. A login that has begun keeps its mechanism."""
 
         self.issuer: Issuer | None = None
         """Set where OAUTHBEARER is offered."""
@@ -102,20 +102,35 @@ class Logins:
         return 0.0 if offer is None else offer.session_s
 
     def begin(self, listener: str, mechanism: str) -> Login:
-        """A new login by one of the listener's mechanisms."""
-        credentials = Credentials(self._stored(), self._secret)
+        """A new login by one of the listener's mechanisms.
+
+        SAFETY: credentials are looked up when they are needed. A client that is logged in can put off its next step for ever.
+        """
         if mechanism == PLAIN:
-            users = self.offers[listener].plain_users
-            if users is None:
-                return PlainLogin(credentials.is_password, is_costly=True)
-            return PlainLogin(lambda user, password: _is_known(users, user, password), is_costly=False)
+            if self.offers[listener].plain_users is None:
+                return PlainLogin(self._is_password, is_costly=True)
+            return PlainLogin(partial(self._is_configured, listener), is_costly=False)
         if mechanism == OAUTHBEARER and self.issuer is not None:
             return OAuthLogin(self.issuer.identity)
         scram = next(each for each in MECHANISMS if each.name == mechanism)
-        token_account = None if self.tokens is None else partial(self.tokens().account, scram)
+        tokens = self.tokens
         return ScramLogin(
-            scram, lambda user: credentials.verifier(scram, user), secrets.token_urlsafe(24), token_account
+            scram,
+            lambda user: self._credentials().verifier(scram, user),
+            secrets.token_urlsafe(24),
+            None if tokens is None else lambda token_id: tokens().account(scram, token_id),
         )
+
+    def _credentials(self) -> Credentials:
+        return Credentials(self._stored(), self._secret)
+
+    def _is_password(self, user: str, password: str) -> bool:
+        return self._credentials().is_password(user, password)
+
+    def _is_configured(self, listener: str, user: str, password: str) -> bool:
+        offer = self.offers.get(listener)
+        users = {} if offer is None else offer.plain_users or {}
+        return hmac.compare_digest(users.get(user, _NOBODYS), digest(password))
 
     async def answer(self, login: Login, token: bytes) -> bytes:
         """As Login.answer, for a costly login. Raises CloseConnection where the identity cannot be checked."""
@@ -152,10 +167,6 @@ class Logins:
 def digest(password: str) -> bytes:
     """What is compared of the passwords that the configuration holds: always of one length."""
     return hashlib.sha256(password.encode()).digest()
-
-
-def _is_known(users: Mapping[str, bytes], user: str, password: str) -> bool:
-    return hmac.compare_digest(users.get(user, _NOBODYS), digest(password))
 
 
 __all__ = ["Issuer", "Login", "Logins", "Offer", "digest"]

@@ -94,6 +94,9 @@ def _accepted(answer: bytes, login: Login, context: RequestContext) -> SaslAuthe
         return SaslAuthenticateResponse(auth_bytes=answer)
     if peer.principal not in (None, f"User:{login.user}"):
         raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "Cannot change principals during re-authentication")
+    if peer.principal is not None and isinstance(login, ScramLogin) and login.is_outdated():
+        # Only a first login has a deadline. No refusal, which clients take for final: the password may be the same still.
+        raise CloseConnection("credential changed during the login")
     peer.principal, peer.login, peer.sends_bare_tokens = f"User:{login.user}", None, False
     peer.is_delegated = isinstance(login, ScramLogin) and login.is_delegated
     session_s = _session_s(login, context)

@@ -131,6 +131,10 @@ class ScramLogin:
                 + self._mechanism.name,
             ) from None
 
+    def is_outdated(self) -> bool:
+        """Whether the credential that the challenge was made of has been changed or deleted since."""
+        return self._first is not None and self._account_of(self._first).verifier != self._account.verifier
+
     def _greet(self, text: str) -> bytes:
         first = _parse_first(text)
         self._account = self._account_of(first)
