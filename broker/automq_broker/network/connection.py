@@ -204,6 +204,9 @@ class Connection(Responder):
         self._block &= ~Block.TURN
         self._go_on()
 
+    def _is_logging_in(self) -> bool:
+        return self.view.principal is None and bool(self._slots)
+
     def _note_software(self, request: ApiVersionsRequest) -> None:
         """For /status; clients tell it from version 3 on."""
         self.view.software_name = request.client_software_name[:_SOFTWARE_MAX]

@@ -15,6 +15,7 @@ _ALTER_CONFIGS, _ELECT_LEADERS, _INCREMENTAL_ALTER_CONFIGS = 33, 43, 44
 _ALTER_PARTITION_REASSIGNMENTS, _UNREGISTER_BROKER, _SASL_AUTHENTICATE, _ALTER_USERS = 45, 64, 36, 51
 _CREATE_ACLS, _DELETE_ACLS, _ALTER_QUOTAS = 30, 31, 49
 _ALTER_SHARE_OFFSETS, _DELETE_SHARE_OFFSETS = 91, 92
+_SASL_HANDSHAKE = 17
 
 _MANY_AT_ONCE: Final = (
     _CREATE_TOPICS,
@@ -32,6 +33,7 @@ _ONE_AT_A_TIME: Final = (
     _INCREMENTAL_ALTER_CONFIGS,
     _ALTER_PARTITION_REASSIGNMENTS,
     _UNREGISTER_BROKER,
+    _SASL_HANDSHAKE,
     _SASL_AUTHENTICATE,
     _ALTER_USERS,
     _CREATE_ACLS,
@@ -40,7 +42,8 @@ _ONE_AT_A_TIME: Final = (
     _ALTER_SHARE_OFFSETS,
     _DELETE_SHARE_OFFSETS,
 )
-"""Changes that follow from what is there when they come. A login is one: it changes what may be asked."""
+"""Changes that follow from what is there when they come. A login is one: it changes what may be asked, and a refused
+one ends the connection."""
 
 _OTHER, _APPENDS, _ENDS = 1, 2, 4
 _CHANGES: Final = {key: 8 << place for place, key in enumerate(_MANY_AT_ONCE + _ONE_AT_A_TIME)}

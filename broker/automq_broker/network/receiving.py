@@ -153,6 +153,10 @@ class Receiver(asyncio.BufferedProtocol):
         """A request will get no answer."""
         raise NotImplementedError
 
+    def _is_logging_in(self) -> bool:
+        """Whether a login is being judged, which decides how large the next request may be."""
+        raise NotImplementedError
+
     def _fail(self, api_key: int, reason: str) -> None:
         """Close because of what the peer sent."""
         raise NotImplementedError
@@ -238,6 +242,9 @@ class Receiver(asyncio.BufferedProtocol):
         while end - position >= _PREFIX_BYTES and not self._block:
             (size,) = _PREFIX.unpack_from(view, position)
             if not 0 < size <= self._frame_max():
+                if self._is_logging_in():
+                    self._stop_reading(Block.ORDER)
+                    break
                 self._fail(-1, "bad frame length")
                 return
             start = position + _PREFIX_BYTES
