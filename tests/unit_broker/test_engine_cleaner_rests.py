@@ -5,9 +5,11 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from automq_broker.engine.cleaner_rests import CleanerRests
 from automq_broker.objects.cleaning import Piece
 from twins.engine_world import World
 from twins.helpers import Helper
+from twins.network_client import HandClock
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_cleaner import SMALL, last_of, opened, put, read, upload
 
@@ -45,6 +47,16 @@ def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkey
             assert await read(table) == last_of(written)
 
     run_virtual(scenario())
+
+
+def test_a_piece_that_took_long_is_followed_by_a_short_rest_and_only_while_records_come():
+    clock, appended = HandClock(), [0]
+    rests = CleanerRests(clock, lambda: appended[0])
+    for more_bytes, rest_s in ((1, 1.0), (0, 0.0)):
+        clock.pushed += 60
+        appended[0] += more_bytes
+        assert rests.after(1 << 20, 60) == rest_s
+        assert rests.is_making_way is (rest_s > 0)
 
 
 def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):

@@ -54,6 +54,22 @@ def test_a_step_that_was_given_up_is_not_computed() -> None:
     assert computed == ["next"]
 
 
+def test_a_step_that_is_given_up_while_it_is_computed_ends_unheard() -> None:
+    began, go_on, errors = threading.Event(), threading.Event(), []
+
+    async def scenario() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+        with closing(TlsThread(0)) as thread:
+            given_up = thread.step(session(lambda: (began.set(), go_on.wait(PATIENCE_S))))
+            began.wait(PATIENCE_S)
+            given_up.cancel()
+            go_on.set()
+            await thread.step(session(lambda: None))
+
+    asyncio.run(scenario())
+    assert not errors
+
+
 def test_an_unforeseen_error_costs_one_handshake(monkeypatch: pytest.MonkeyPatch) -> None:
     ended: list[threading.Thread] = []
     monkeypatch.setattr(threading, "excepthook", lambda told: ended.append(told.thread))

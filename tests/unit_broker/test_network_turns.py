@@ -1,8 +1,10 @@
 """Logins give way to producers that are at work, one step for each round of acks, and never for long."""
 
 import asyncio
+import socket
 import ssl
 from collections.abc import Callable, Coroutine
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,6 +14,7 @@ import uvloop
 from automq_broker.kernel.later import Later
 from automq_broker.network import turns
 from automq_broker.network.tls import ReloadingContext, TlsFiles
+from automq_broker.network.tls_handshakes import TlsHandshakes
 from automq_broker.network.turns import Turns
 from automq_broker.wire.apis.k00_produce import ProduceResponse
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsResponse
@@ -110,6 +113,17 @@ def test_a_crowd_goes_on_together_without_another_ack_whoever_left_it(run: Run) 
     run(scenario())
 
 
+def test_the_deadline_goes_on_counting_after_an_ack_took_the_last_step(run: Run) -> None:
+    async def scenario() -> None:
+        line = Turns(HandClock().monotonic)
+        line.queue(lambda: None)
+        line.answered()
+        await asyncio.sleep(5 * turns._TICK_S)
+        await asyncio.wait_for(line.wait(), PATIENCE_S)
+
+    run(scenario())
+
+
 @pytest.mark.usefixtures("no_deadline")
 def test_requests_of_a_login_take_turns_with_acks_and_those_behind_it_do_not(run: Run) -> None:
     async def scenario() -> None:
@@ -140,6 +154,37 @@ def test_a_turn_gives_no_right_and_a_stop_waits_for_none(run: Run) -> None:
             await held(f)
             assert await f.server.stop(PATIENCE_S) == 0
             assert f.server.in_flight_bytes == 0
+
+    run(scenario())
+
+
+@pytest.mark.usefixtures("no_deadline")
+def test_each_answer_of_a_tls_handshake_waits_for_a_turn(run: Run, tmp_path: Path) -> None:
+    authority = Authority(tmp_path, "ca")
+    context = ReloadingContext("SSL", TlsFiles(key_file=str(authority.issue("broker"))))()
+    hello = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="a").do_handshake()
+
+    async def scenario() -> None:
+        loop, line = asyncio.get_running_loop(), Turns(HandClock().monotonic)
+        ours, theirs = socket.socketpair()
+        with ours, theirs, closing(TlsHandshakes(line)) as handshakes:
+            for each in (ours, theirs):
+                each.setblocking(False)
+            shaking = asyncio.create_task(handshakes.run(ours, context))
+            await asyncio.sleep(0)
+            line.answered()
+            theirs.send(hello.read())
+            answer = asyncio.ensure_future(loop.sock_recv(theirs, 1))
+            await asyncio.wait([answer], timeout=0.2)
+            assert not answer.done()
+            async with asyncio.timeout(PATIENCE_S):
+                while not answer.done():
+                    line.answered()
+                    await asyncio.sleep(0.002)
+            shaking.cancel()
+            await asyncio.wait([shaking])
 
     run(scenario())
 

@@ -61,6 +61,15 @@ def test_a_cluster_without_users_is_asked_once() -> None:
     assert [kafka.reconcile() for _ in range(2)] == [60, None]
 
 
+def test_an_installation_without_the_definition_of_users_is_left_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def knows(_: object, kind: kube.Kind) -> bool:
+        return kind is not kube.USER
+
+    kafka = Users()
+    monkeypatch.setattr(type(kafka.world.api), "knows", knows)
+    assert kafka.reconcile() is None
+
+
 def ask_for_password(kafka: Users, value: str) -> None:
     resource = kafka.resource("app")
     kafka.world.api.put(resource | {"metadata": resource["metadata"] | {"annotations": {names.NEW_PASSWORD: value}}})
@@ -99,6 +108,16 @@ def test_an_earlier_secret_name_does_not_bring_back_a_password_that_was_replaced
     fresh = rename(kafka, "two", authentication={"previousPasswordSeconds": 0})["password"]
     assert rename(kafka, "one")["password"] == fresh
     assert (kafka.logs_in("app", leaked), kafka.logs_in("app", fresh)) == (False, True)
+
+
+def test_nothing_is_carried_over_from_a_secret_that_is_another_ones_by_now() -> None:
+    kafka = Users()
+    rename(kafka, "one")
+    kafka.world.api.remove(kafka.world.api.objects["Secret", "shop", "one"])
+    kafka.put("one", password="foreign", token="precious")
+    secret = rename(kafka, "two")
+    assert "token" not in secret
+    assert (kafka.logs_in("app", "foreign"), kafka.logs_in("app", secret["password"])) == (False, True)
 
 
 def test_another_name_and_another_password_at_once_overlap_and_make_one_password_whatever_the_status_says() -> None:
