@@ -70,6 +70,32 @@ def test_an_installation_without_the_definition_of_users_is_left_alone(monkeypat
     assert kafka.reconcile() is None
 
 
+def test_rights_follow_the_resource_while_its_secret_is_somebody_elses() -> None:
+    kafka = Users()
+    kafka.apply("app", allow=READS)
+    kafka.reconcile()
+    password = kafka.secret("app")["password"]
+    kafka.world.api.objects["Secret", "shop", "app"]["metadata"] |= {"ownerReferences": [], "labels": {}}
+    kafka.apply("app", allow=[{"topics": ["payments"], "to": ["Read"]}])
+    kafka.claim_reconciler = kafka.make()
+    kafka.reconcile()
+    assert kafka.told("app")[1] == "SecretMissing"
+    assert not kafka.may("app", Operation.READ, "orders-eu")
+    assert kafka.may("app", Operation.READ, "payments")
+    assert kafka.logs_in("app", password)
+
+
+def test_rights_alone_make_no_user_and_reach_none_of_another_owner() -> None:
+    kafka = Users()
+    kafka.apply("app")
+    kafka.reconcile()
+    rules = (admin.Rule(kind="topic", operation="read"),)
+    wanted = tuple(admin.WantedUser(owner=name, name=name, rules=rules, is_rights_only=True) for name in ("app", "new"))
+    answer = asyncio.run(user_actions.apply(admin.UsersRequest(wanted=wanted), MetaPort(kafka.meta)))
+    assert list(answer.owners.values()) == ["app"]
+    assert not any(kafka.may(name, Operation.READ, "orders-eu") for name in ("app", "new"))
+
+
 def ask_for_password(kafka: Users, value: str) -> None:
     resource = kafka.resource("app")
     kafka.world.api.put(resource | {"metadata": resource["metadata"] | {"annotations": {names.NEW_PASSWORD: value}}})

@@ -67,7 +67,7 @@ async def _change(name: str, texts: Mapping[str, str | None], metadata: Metadata
 def _result(user: admin.WantedUser, plan: owned.Plan) -> admin.UserResult:
     before = plan.size
     try:
-        conflict = plan.want(_wanted(user))
+        conflict = (plan.want_rights if user.is_rights_only else plan.want)(_wanted(user))
     except (ClientFault, Refused) as refused:
         conflict = str(refused)
     return admin.UserResult(owner=user.owner, name=user.name, conflict=conflict, is_changed=plan.size != before)

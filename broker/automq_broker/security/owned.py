@@ -80,6 +80,12 @@ class Plan:
         self._keep(owner, wanted.acls, wanted.quotas)
         return ""
 
+    def want_rights(self, wanted: Wanted) -> str:
+        """As `want`, for rules and quotas alone. No user is made; one of another name than wanted loses its rights."""
+        is_same = self._names.get(wanted.owner) == wanted.name
+        self._keep(wanted.owner, wanted.acls if is_same else (), wanted.quotas if is_same else {})
+        return ""
+
     def _log_in_with(self, name: str, texts: Mapping[str, str]) -> None:
         for mechanism in MECHANISMS:
             key = key_of(mechanism, name)

@@ -53,6 +53,11 @@ def wanted(
     )
 
 
+def rights_only(owner: str, name: str, spec: AutoMQUserSpec) -> admin.WantedUser:
+    """For a user whose password is not at hand."""
+    return wanted(owner, name, spec).model_copy(update={"is_rights_only": True})
+
+
 def _rules(spec: AutoMQUserSpec) -> Iterator[admin.Rule]:
     for each in spec.allow:
         things = [("topic", name) for name in each.topics]
@@ -105,4 +110,4 @@ def _questions(users: Iterable[admin.WantedUser], gone: Sequence[str]) -> Iterat
         yield admin.UsersRequest(wanted=tuple(batch))
 
 
-__all__ = ["apply", "credential", "wanted"]
+__all__ = ["apply", "credential", "rights_only", "wanted"]

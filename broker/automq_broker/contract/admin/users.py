@@ -77,6 +77,9 @@ class WantedUser(Question):
         default={}, max_length=10, description="By Kafka's names, such as producer_byte_rate; they hold at each broker."
     )
     is_adopted: bool = Field(default=False, description="Take over a user of this name that was made by hand.")
+    is_rights_only: bool = Field(
+        default=False, description="Change rules and quotas of the owner's user, if it has one; its login stays."
+    )
 
 
 class UsersRequest(Question):

@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -101,7 +101,8 @@ class UserReconciler(ClaimReconciler):
             await self._secrets.read(names.authority_secret(self.cluster), is_fresh=True)
         await each_of(live, prepare)
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
-        conflicts, owners = await acts.apply(brokers, answering, wanted, (*going, *self._strangers(by_uid)))
+        asked = [*wanted, *_rights_of_others(live, wanted, by_uid)]
+        conflicts, owners = await acts.apply(brokers, answering, asked, (*going, *self._strangers(by_uid)))
         self._owners = tuple(filter(_UID.fullmatch, owners))
         for uid, why in conflicts.items():
             verdicts[uid] = Verdict(False, "Conflict", why)
@@ -281,6 +282,15 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
             )
         )
     return users, wrong
+
+
+def _rights_of_others(
+    users: Sequence[User], prepared: Sequence[admin.WantedUser], by_uid: Mapping[str, Object]
+) -> list[admin.WantedUser]:
+    """SAFETY: rights that are taken away end also for a user whose Secret has become another's, or cannot be written."""
+    done = {each.owner for each in prepared}
+    left = (each for each in users if each.uid not in done and _secret_in_use(by_uid[each.uid]))
+    return [acts.rights_only(each.uid, each.about, each.spec) for each in left]
 
 
 def _secret_in_use(resource: Object) -> str:
