@@ -4,6 +4,8 @@ import mmap
 import os
 import platform
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -44,6 +46,20 @@ class Busy:
         """In percent; waiting for a disk is not work."""
         spent = [now - before for now, before in zip(_cpu_fields(), self._start, strict=True)]
         return 100 * (1 - (spent[3] + spent[4]) / sum(spent)) if sum(spent) else 0.0
+
+
+@contextmanager
+def awake() -> Iterator[bool]:
+    """Idle CPUs poll instead of sleeping; whether the system allowed it, which takes root.
+
+    A virtual CPU that sleeps has to be woken by its host, and on a busy one that wait is most of a p99.
+    """
+    with ExitStack() as stack:
+        is_awake = False
+        with suppress(PermissionError, FileNotFoundError):
+            stack.enter_context(open("/dev/cpu_dma_latency", "r+b", buffering=0)).write(bytes(4))
+            is_awake = True
+        yield is_awake
 
 
 def describe(directory: Path) -> list[str]:

@@ -22,6 +22,7 @@ _TOPIC = "table"
 _SETTINGS = {"log.cleaner.backoff.ms": "200", "s3.wal.upload.interval.ms": "2000"}
 _CONFIGS = {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
 _STEADY_RATE = 5000
+_FORGET_THE_PEAK = "5"
 
 
 @dataclass
@@ -75,9 +76,17 @@ def many_keys(bench: Bench) -> list[Row]:
     """More keys than one pass holds."""
     keys = bench.messages(10_000_000)
     with _dirty_log(bench, records=keys, keys=keys, value_bytes=100) as log:
+        assert log.broker.process is not None
+        Path(f"/proc/{log.pid}/clear_refs").write_text(_FORGET_THE_PEAK)
+        before = log.broker.process.rss_bytes()
         speed = _row("compaction, values of 100 B", "MB/CPU s", log.compact(), None)
+        grown_mib = (log.broker.process.rss_peak_bytes() - before) / (1 << 20)
     limit = Demand(must=256, is_least=False)
-    return [speed, _row(f"RSS peak of the cleaner, {keys:,} keys", "MiB", log.cleaner_peak_mib, limit)]
+    memory = _row(f"memory of a pass over {keys:,} keys", "MiB", log.cleaner_peak_mib + grown_mib, limit)
+    memory.notes.append(
+        f"the cleaner's peak of {log.cleaner_peak_mib:.0f} MiB, and what the broker's lay above its start"
+    )
+    return [speed, memory]
 
 
 def produce_meanwhile(bench: Bench) -> list[Row]:

@@ -9,7 +9,7 @@ from twins.kafka_peer import java_command
 
 from bench import programs
 from bench.lanes import Bench, Lane
-from bench.outcome import Demand, Row, middle, spread
+from bench.outcome import Demand, NotMeasured, Row, middle, spread
 from bench.warm_memory import warm_memory
 
 _RECORD_BYTES = 1000
@@ -19,7 +19,8 @@ _GROUPS = 3
 _SECONDS = 60.0
 _WARM_S = 10.0
 _LAP_RECORDS = 1_100_000
-_PERCENTILES = re.compile(r"(\d+) ms 50th, \d+ ms 95th, (\d+) ms 99th")
+_RATE_SHARE_MIN = 0.97
+_FIGURES = re.compile(r"([\d.]+) records/sec.* (\d+) ms 50th, \d+ ms 95th, (\d+) ms 99th")
 
 
 def steady(bench: Bench) -> list[Row]:
@@ -77,8 +78,10 @@ def _produce(lane: Lane, topic: str, seconds: float) -> tuple[float, float]:
         "--command-property", f"bootstrap.servers={lane.server.bootstrap}", "linger.ms=1", "acks=all",
     )  # fmt: skip
     finished = subprocess.run(command, capture_output=True, text=True, timeout=seconds + 60, check=True)
-    p50, p99 = _PERCENTILES.findall(finished.stdout)[-1]
-    return float(p50), float(p99)
+    rate, p50, p99 = map(float, _FIGURES.findall(finished.stdout)[-1])
+    if rate < _RATE_SHARE_MIN * _RECORDS_PER_S:
+        raise NotMeasured(f"{lane.name} took only {rate:.0f} records a second")
+    return p50, p99
 
 
 def _row(figure: str, found: dict[str, list[float]], demand: Demand) -> Row:

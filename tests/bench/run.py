@@ -92,6 +92,9 @@ CLUSTER_ROWS: dict[str, Measure] = {
 }
 """Rows of several brokers: no peer has anything like them, so none is started."""
 
+_LATENCY_ROWS = {"steady", "compaction_produce", "login_flood", "login_flood_kafka"}
+"""Played with the CPUs kept awake, for all lanes alike."""
+
 
 def play(bench: Bench, names: list[str]) -> list[Row]:
     """Play the named rows; one that cannot be measured, or breaks, becomes a row that says so."""
@@ -99,7 +102,7 @@ def play(bench: Bench, names: list[str]) -> list[Row]:
     for name in names:
         steal, start = machine.Steal(), time.monotonic()
         try:
-            found = (ROWS | CLUSTER_ROWS)[name](bench)
+            found = _measured(bench, name)
         except NotMeasured as reason:
             found = [not_measured(name, str(reason))]
         except Exception as problem:  # noqa: BLE001 (the other rows are still wanted; this one shows why it has no figure)
@@ -112,6 +115,16 @@ def play(bench: Bench, names: list[str]) -> list[Row]:
         print(f"# {name}: {time.monotonic() - start:.0f} s", file=sys.stderr, flush=True)
         rows += found
     return rows
+
+
+def _measured(bench: Bench, name: str) -> list[Row]:
+    if name not in _LATENCY_ROWS:
+        return (ROWS | CLUSTER_ROWS)[name](bench)
+    with machine.awake() as is_awake:
+        found = ROWS[name](bench)
+    if not is_awake:
+        found[0].notes.append("idle CPUs slept, and the time to wake them is in the figures: root keeps them awake")
+    return found
 
 
 def main() -> int:
