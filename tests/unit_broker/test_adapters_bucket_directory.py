@@ -304,3 +304,79 @@ def test_a_put_during_which_the_directory_goes_away_does_not_succeed(tmp_path, m
             await bucket.close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("leaves_mount_point", [False, True])
+def test_a_directory_that_is_away_is_an_outage_and_no_empty_bucket(tmp_path: Path, leaves_mount_point: bool) -> None:
+    async def scenario() -> None:
+        root = tmp_path / "b"
+        bucket = DirectoryBucket(root)
+        try:
+            await bucket.put("meta/head", [b"first"])
+            await bucket.put("data/1", [b"records"])
+            root.rename(tmp_path / "away")
+            if leaves_mount_point:
+                root.mkdir()
+            for call in (bucket.get, bucket.get_with_etag, bucket.head, bucket.list):
+                with pytest.raises(BucketUnavailable, match="unmounted"):
+                    await call("data/1")
+            with pytest.raises(BucketUnavailable, match="unmounted"):
+                await bucket.delete_many(["data/1"])
+            (tmp_path / "away").rename(root)
+            assert await bucket.get("data/1") == b"records"
+            with pytest.raises(NotFound):
+                await bucket.get("data/2")
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("key", ["wal/1/2", "data/1"])
+@pytest.mark.parametrize("leaves_mount_point", [False, True])
+def test_a_put_that_has_begun_does_not_make_the_directory_anew(tmp_path, monkeypatch, key, leaves_mount_point):
+    async def scenario():
+        root = tmp_path / "b"
+        bucket = DirectoryBucket(root)
+        make_directory = bucket._names.make_directory
+
+        def gone_just_before(path):
+            if not (tmp_path / "away").exists():
+                root.rename(tmp_path / "away")
+                if leaves_mount_point:
+                    root.mkdir()
+            make_directory(path)
+
+        try:
+            await bucket.put("wal/1/claim", [b"first"])
+            monkeypatch.setattr(bucket._names, "make_directory", gone_just_before)
+            with pytest.raises(BucketUnavailable, match="unmounted"):
+                await bucket.put(key, [b"acknowledged"], if_absent=True)
+            assert root.exists() == leaves_mount_point
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_write_whose_temporary_file_is_taken_away_is_to_be_tried_again(tmp_path, monkeypatch):
+    async def scenario():
+        bucket = DirectoryBucket(tmp_path)
+        locked = bucket._locked
+
+        def tidied_up_just_before():
+            for path in (tmp_path / ".tmp").iterdir():
+                path.unlink()
+            return locked()
+
+        try:
+            etag = await bucket.put("meta/head", [b"first"])
+            monkeypatch.setattr(bucket, "_locked", tidied_up_just_before)
+            with pytest.raises(BucketUnavailable):
+                await bucket.put("data/1", [b"records"], if_absent=True)
+            with pytest.raises(BucketUnavailable):
+                await bucket.put_if_match("meta/head", b"second", etag)
+        finally:
+            await bucket.close()
+
+    asyncio.run(scenario())

@@ -58,7 +58,7 @@ class DirectoryBucket:
     """Port Bucket over a directory, which is created when missing. Several processes may use one directory at a time.
 
     Raises BucketUnavailable when the disk is full or fails, BucketDenied when rights are missing. A directory that
-    goes away under a running process reads as an empty bucket; if it held a cluster, it takes no object until it is back.
+    held a cluster and goes away under a running process is an outage: BucketUnavailable until it is back.
     """
 
     def __init__(self, root: Path) -> None:
@@ -66,7 +66,6 @@ class DirectoryBucket:
         self._threads = BucketThreads("bucket", _THREADS)
         self._names = DurableNames(self.root)
         self._read_durably: dict[Path, tuple[int, int]] = {}
-        self._landmark: Path | None = None
         with translated(str(self.root)):
             self._names.make_directory(self.root / _TEMPORARY)
             remove_abandoned(self.root / _TEMPORARY, _ABANDONED_S, time.time())
@@ -88,11 +87,11 @@ class DirectoryBucket:
 
     async def put(self, key: str, segments: Sequence[Buffer], *, if_absent: bool = False) -> str:
         """See Bucket.put. With `if_absent`, of several writers in any processes exactly one wins."""
-        return await self._threads.write(self._guarded(key, partial(self._store, key, segments, if_absent)))
+        return await self._write(key, partial(self._store, key, segments, if_absent))
 
     async def put_if_match(self, key: str, data: bytes, etag: str) -> str:
         """See Bucket.put_if_match; a missing object is a failed precondition too."""
-        return await self._threads.write(self._guarded(key, partial(self._replace, key, data, etag)))
+        return await self._write(key, partial(self._replace, key, data, etag))
 
     async def head(self, key: str) -> ObjectStat:
         """See Bucket.head."""
@@ -104,16 +103,26 @@ class DirectoryBucket:
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         """See Bucket.delete_many; empty directories stay."""
-        await self._threads.write(self._guarded("", partial(self._delete, list(keys))))
+        await self._write("", partial(self._delete, list(keys)))
 
     async def close(self) -> None:
         """Release the threads. No lock is held between calls."""
         self._threads.close()
 
+    async def _write(self, key: str, work: Callable[[], T]) -> T:
+        try:
+            return await self._threads.write(self._guarded(key, work))
+        except NotFound as gone:  # no answer to a write: a folder or its temporary file was taken away meanwhile
+            raise BucketUnavailable(str(gone)) from None
+
     def _guarded(self, key: str, work: Callable[[], T]) -> Callable[[], T]:
         def run() -> T:
             with translated(key or str(self.root)):
-                return work()
+                self._check_in_place()
+                try:
+                    return work()
+                finally:
+                    self._check_in_place()
 
         return run
 
@@ -148,7 +157,6 @@ class DirectoryBucket:
             if self._read_durably.get(path) != this_write:
                 sync()
                 self._read_durably[path] = this_write
-            self._find_landmark()  # another process may have founded the cluster, and this one has stored nothing since
             return data, _etag(status, lambda: data)
 
     def _stat(self, key: str) -> ObjectStat:
@@ -163,7 +171,6 @@ class DirectoryBucket:
 
     def _store(self, key: str, segments: Sequence[Buffer], if_absent: bool) -> str:
         target = self._path(key)
-        self._check_in_place()
         self._names.make_directory(target.parent)
         with self._temporary(segments) as (path, etag), self._names.durable(target) as sync:
             try:
@@ -174,22 +181,18 @@ class DirectoryBucket:
                 sync()  # that attempt may still be under way, between its link and its fsync
                 raise PreconditionFailed(f"{key} exists") from None
             sync()
-        self._check_in_place()
         return etag
 
     def _check_in_place(self) -> None:
-        """SAFETY: what is written where a mount has dropped, or the directory was moved from, is gone when that returns."""
-        self._find_landmark()
-        if self._landmark is not None and not self._landmark.is_dir():
-            raise BucketUnavailable(f"{self._landmark} is gone: was the directory moved, or its volume unmounted?")
-
-    def _find_landmark(self) -> None:
-        if self._landmark is None and (found := [name for name in _LANDMARKS if (self.root / name).is_dir()]):
-            self._landmark = self.root / found[0]
+        """SAFETY: where a mount has dropped, or the directory was moved from, all objects seem lost and new ones will be."""
+        names = self._names
+        if names.landmark is None and (found := [name for name in _LANDMARKS if (self.root / name).is_dir()]):
+            names.landmark = self.root / found[0]
+        if names.landmark is not None and not names.landmark.is_dir():
+            raise BucketUnavailable(f"{names.landmark} is gone: was the directory moved, or its volume unmounted?")
 
     def _replace(self, key: str, data: bytes, etag: str) -> str:
         target = self._path(key)
-        self._check_in_place()
         with self._temporary([data]) as (path, new_etag), self._names.durable(target) as sync:
             with self._locked():
                 try:

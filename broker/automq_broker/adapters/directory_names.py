@@ -20,6 +20,8 @@ class DurableNames:
         self._root = root
         self._known: set[Path] = set()
         self.in_doubt: set[Path] = set()
+        self.landmark: Path | None = None
+        """A folder whose absence says that the root is away. So neither it nor those above it are made anew."""
 
     @contextmanager
     def durable(self, *names: Path) -> Iterator[Callable[[], None]]:
@@ -53,6 +55,8 @@ class DurableNames:
     def _make(self, directory: Path) -> None:
         if directory.is_dir() and not os.access(directory.parent, os.R_OK):
             return  # where a volume was mounted for us: nothing of ours is above it, and we could not sync that
+        if self.landmark is not None and self.landmark.is_relative_to(directory):
+            directory.stat()  # raises where it is gone
         with self.durable(directory) as sync:
             if directory in self.in_doubt:
                 with suppress(OSError):  # one that is in use was synced by the process that uses it
