@@ -3,6 +3,7 @@
 import io
 import json
 import logging
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.logging_setup import FloodGuard, set_up_logging
@@ -87,3 +88,17 @@ def test_a_flood_is_cut_and_errors_are_not() -> None:
     assert sum(guard.filter(record) for _ in range(1000)) == 50
     other = logging.makeLogRecord({"name": "automq.x", "msg": "again", "levelno": logging.ERROR})
     assert all(guard.filter(other) for _ in range(1000))
+
+
+def test_what_was_left_out_is_told_whichever_event_comes_next(monkeypatch: pytest.MonkeyPatch) -> None:
+    guard = FloodGuard()
+
+    def passed(event: str, at_s: float) -> logging.LogRecord | None:
+        monkeypatch.setattr("automq_broker.adapters.logging_setup.time", SimpleNamespace(monotonic=lambda: at_s))
+        record = logging.makeLogRecord({"name": "automq.front", "msg": event, "levelno": logging.WARNING})
+        return record if guard.filter(record) else None
+
+    assert sum(passed("slow request", 100) is not None for _ in range(1000)) == 50
+    assert not hasattr(passed("another", 111), "left_out_before")
+    assert vars(passed("slow request", 200))["left_out_before"] == 950
+    assert not hasattr(passed("slow request", 200), "left_out_before")

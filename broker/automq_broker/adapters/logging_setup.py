@@ -10,6 +10,7 @@ import logging
 import re
 import sys
 import time
+from collections import Counter
 from datetime import UTC, datetime
 from typing import Any, Literal, TextIO
 
@@ -85,6 +86,8 @@ class FloodGuard(logging.Filter):
         super().__init__()
         self._window_start = 0.0
         self._seen: dict[tuple[str, str], int] = {}
+        self._left_out: Counter[tuple[str, str]] = Counter()
+        """Until the next line of that event, which tells it."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Whether the event is written."""
@@ -93,12 +96,14 @@ class FloodGuard(logging.Filter):
         now = time.monotonic()
         key = (record.name, str(record.msg))
         if now - self._window_start > _WINDOW_S:
-            left_out = self._seen.get(key, 0) - _EVENTS_PER_WINDOW
             self._window_start, self._seen = now, {}
-            if left_out > 0:
-                record.left_out_before = left_out
         self._seen[key] = count = self._seen.get(key, 0) + 1
-        return count <= _EVENTS_PER_WINDOW
+        if count > _EVENTS_PER_WINDOW:
+            self._left_out[key] += 1
+            return False
+        if key in self._left_out:
+            record.left_out_before = self._left_out.pop(key)
+        return True
 
 
 def _time(record: logging.LogRecord) -> str:
