@@ -98,3 +98,22 @@ def test_compaction_goes_on_once_the_records_below_the_told_offset_are_deleted(
                 assert await read(partition) == {1: WRITTEN[1], 5: WRITTEN[5]}
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("where", ["block", "index"])
+def test_the_complaint_names_the_object_that_is_to_be_restored(where: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        world = World()
+        span = (await stored(world, 1))[1]
+        key = data_key(span.object_id)
+        async with world.life(config=SMALL) as life:
+            await opened(life, 1)
+            if where == "block":
+                await lose(life, span, "damaged")
+            else:
+                world.store.plant(key, world.store.data(key)[:-1] + b"?")
+            await look_for_hours(life)
+        (line,) = [each for each in caplog.records if each.message == "a partition cannot be compacted by key"]
+        assert vars(line)["reason"].count(key) == 1
+
+    run_virtual(scenario())

@@ -10,8 +10,8 @@ Memory here: one object to be, and two pieces of an old one. The keys are in a p
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
 
 from automq_broker.cache.tail import TailCache
@@ -19,10 +19,10 @@ from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cleaner_rests import CleanerRests
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads, Unreadable
+from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads
 from automq_broker.engine.object_compaction.work import CompactionWork
 from automq_broker.engine.partition import Partition
-from automq_broker.kernel.errors import Corrupt, NotMine
+from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.checkpoint import EMPTY_BYTES
 from automq_broker.log.transactions import Aborted
@@ -31,7 +31,6 @@ from automq_broker.metadata.rows import RangeRow
 from automq_broker.objects.cleaning import Cleaning, Piece, Rules, Trail
 from automq_broker.objects.cleaning_plan import CleaningPolicy, Dirt
 from automq_broker.objects.compaction import PlannedRead
-from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import Batch, IndexEntry
 from automq_broker.ports import Clock, Helper, Metadata, Workers
 
@@ -134,7 +133,7 @@ class CleanerPass:
             async with aclosing(self._pieces(span, known)) as pieces:
                 async for piece in pieces:
                     aborted = await self._aborted_among(partition, piece)
-                    with _blaming(span):
+                    with self._reads.blaming(span.object_id):
                         known = Offset(await cleaning.call(Cleaning.learn, piece, aborted))
                     self.bytes_total += len(piece.data)
                     if known <= piece.entries[-1].last_offset:
@@ -170,7 +169,7 @@ class CleanerPass:
         async with aclosing(self._pieces(span, span.start)) as pieces:
             async for piece in pieces:
                 aborted = await self._aborted_among(partition, piece)
-                with _blaming(span):
+                with self._reads.blaming(span.object_id):
                     left = await cleaning.call(Cleaning.clean, piece, aborted, trail)
                 size_bytes = len(left.data or piece.data)
                 batches = await self._workers.run(left.batches, piece)
@@ -250,15 +249,6 @@ class CleanerPass:
             await asyncio.sleep(_THROTTLE_STEP_S)
             size -= share
         await asyncio.sleep(size / self.config.bytes_per_s)
-
-
-@contextmanager
-def _blaming(span: RangeRow) -> Iterator[None]:
-    """The helper checks the blocks, and does not know whose they are."""
-    try:
-        yield
-    except Corrupt as damage:
-        raise Unreadable({span.object_id: f"{data_key(span.object_id)}: {damage}"}) from damage
 
 
 def _runs(entries: Sequence[IndexEntry], piece_bytes: int) -> list[list[IndexEntry]]:

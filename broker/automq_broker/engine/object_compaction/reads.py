@@ -136,7 +136,7 @@ class CompactionReads:
     async def batches(self, piece: RangeView, pieces: Pieces) -> list[Batch]:
         """The blocks of a piece, their CRCs checked."""
         entries = await self.entries(piece)
-        with self._blaming(piece.object_id):
+        with self.blaming(piece.object_id):
             body, position = pieces.around(piece)
             return batches_of_blocks(entries, body, position)
 
@@ -151,7 +151,7 @@ class CompactionReads:
 
     async def _from_index(self, object_id: ObjectId, ask: Callable[[ObjectRow], Awaitable[T]]) -> T:
         """The cache of indexes asks the bucket without end, and all other plans wait for this one."""
-        with self._blaming(object_id):
+        with self.blaming(object_id):
             while True:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_INDEX_S):
@@ -185,10 +185,10 @@ class CompactionReads:
         """
         aborted: list[Aborted] = []
         for object_id, told in earlier:
-            with self._blaming(object_id):
+            with self.blaming(object_id):
                 aborted += decode_aborted(told)[1]
                 compacted_to = max(compacted_to, decode_compacted(told))
-        with self._blaming(last.object_id):
+        with self.blaming(last.object_id):
             data = await self._stored_checkpoint(last) if last.checkpoint_length else b""
             if not (aborted or compacted_to or without):
                 return data
@@ -212,7 +212,7 @@ class CompactionReads:
     async def check(self, object_id: ObjectId) -> None:
         """Read the whole object, a block at a time, and compare its checksums."""
         row, key = self._row(object_id), keys.data_key(object_id)
-        with self._blaming(object_id):
+        with self.blaming(object_id):
             for entry in decode_index(await self._handed_out(key, row.index_position, row.size, tries=1)).entries:
                 check_block(entry, await self._handed_out(key, entry.position, entry.position + entry.length))
 
@@ -227,7 +227,7 @@ class CompactionReads:
         """Bytes of a live object."""
         async with self._lane:
             self._row(read.object_id)
-            with self._blaming(read.object_id):
+            with self.blaming(read.object_id):
                 key, end = keys.data_key(read.object_id), read.position + read.length
                 return await self._handed_out(key, read.position, end)
 
@@ -245,12 +245,14 @@ class CompactionReads:
             await backoff.wait()
 
     @contextlib.contextmanager
-    def _blaming(self, object_id: ObjectId) -> Iterator[None]:
+    def blaming(self, object_id: ObjectId) -> Iterator[None]:
+        """Trouble inside is this object's. What checks its bytes does not know whose they are, so the key is added."""
         try:
             yield
         except (NotFound, Corrupt, Refused, BucketUnavailable, BucketDenied) as trouble:
             self._row(object_id)  # what expired meanwhile may be deleted
-            raise Unreadable({object_id: str(trouble)}) from trouble
+            key, reason = keys.data_key(object_id), str(trouble)
+            raise Unreadable({object_id: reason if key in reason else f"{key}: {reason}"}) from trouble
 
     def _row(self, object_id: ObjectId) -> ObjectRow:
         row = self._metadata.state.objects.get(object_id)
