@@ -122,7 +122,9 @@ def _reads(engine: Engine) -> Iterator[Sample]:
     yield Sample(metrics.READ_BYTES, engine.cold.bytes_total, ("bucket",))
     yield Sample(metrics.STORAGE_ERRORS, reader.storage_errors_total + engine.producers.errors_total)
     yield Sample(metrics.FETCH_WAITERS, engine.waiters.waiting)
-    yield Sample(metrics.PARTITIONS, len(engine.open_partitions.by_stream))
+    partitions = engine.open_partitions.by_stream.values()
+    yield Sample(metrics.PARTITIONS, len(partitions))
+    yield Sample(metrics.PRODUCERS, sum(len(each.log.producers) for each in partitions))
 
 
 def control_samples(control: MetadataNode) -> Iterator[Sample]:

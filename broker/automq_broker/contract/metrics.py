@@ -191,6 +191,10 @@ PARTITION_END = _gauge(
 PARTITION_END_OMITTED = _gauge(
     "automq_partition_end_omitted", "Rows of it that were left out because there are too many."
 )
+PRODUCERS = _gauge(
+    "automq_remembered_producers",
+    "Idempotent producers, counted once for each partition that knows them. Each takes some 450 bytes beside the budgets.",
+)
 FETCH_WAITERS = _gauge("automq_fetch_waited_partitions", "Partitions for whose next records a Fetch waits.")
 
 # --- compaction by key
@@ -398,6 +402,7 @@ __all__ = [
     "PARTITIONS",
     "PARTITION_END",
     "PARTITION_END_OMITTED",
+    "PRODUCERS",
     "READY",
     "READ_BYTES",
     "RECOVERY_AGE",
