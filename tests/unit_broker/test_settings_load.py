@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from automq_broker.assembly.config import balancer_config
+from automq_broker.assembly.inter_broker import cluster_config
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.kernel.errors import Refused
@@ -98,6 +99,7 @@ def test_every_value_knows_where_it_came_from(tmp_path: Path) -> None:
         ("max.connections.per.ip.overrides=1.2.3.4", "is not understood; allowed: address:count"),
         ("s3.wal.upload.threshold=1073741824", "needs a larger write-ahead log"),
         ("s3.wal.capacity=67108863", "allowed are -1, and 67108864 or more"),
+        ("s3.wal.bandwidth=125", "is in bytes per second; 125 MiB/s are 131072000"),
         ("group.max.session.timeout.ms=1", "must not be larger"),
         ("group.consumer.session.timeout.ms=10000", "must be from group.consumer.min.session.timeout.ms=45000 to"),
         ("group.consumer.heartbeat.interval.ms=16000", "to group.consumer.max.heartbeat.interval.ms=15000"),
@@ -276,3 +278,15 @@ def test_a_log_that_has_its_volume_to_itself_gets_its_size_when_that_is_measured
         unknown.with_wal_capacity(1 << 20)
     with pytest.raises(Refused, match="in a bucket has none"):
         _load("s3.wal.capacity=-1", "s3.wal.path=s3")
+
+
+@pytest.mark.parametrize(
+    ("given", "heartbeat_s"),
+    [
+        ("broker.heartbeat.interval.ms=3000", 3.0),
+        ("broker.heartbeat.interval.ms=20000", 4.5),
+        ("broker.session.timeout.ms=1000", 0.5),
+    ],
+)
+def test_a_broker_speaks_twice_in_its_session_whatever_the_interval(given: str, heartbeat_s: float) -> None:
+    assert cluster_config(_load(given)).heartbeat_s == heartbeat_s

@@ -140,7 +140,8 @@ def cluster_config(settings: Settings) -> ClusterConfig:
     return ClusterConfig(
         control=ControllerConfig(renew_interval_s=session_s / 3, session_s=session_s),
         session_s=session_s,
-        heartbeat_s=settings.cluster.heartbeat_interval_ms / 1000,
+        # With heartbeats further apart than the session, a sound broker is fenced between any two of them.
+        heartbeat_s=min(settings.cluster.heartbeat_interval_ms / 1000, session_s / 2),
     )
 
 

@@ -25,7 +25,8 @@ class ClusterSettings(Group):
         low=100,
         high=INT_MAX,
         unit="ms",
-        meaning="How often a broker tells the controller that it lives, and its load.",
+        meaning="How often a broker tells the controller that it lives, and its load; at least twice in "
+        "broker.session.timeout.ms.",
         why="Kafka's default.",
     )
     session_timeout_ms: int = integer(

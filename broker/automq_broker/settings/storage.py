@@ -142,7 +142,7 @@ class WalSettings(Group):
         -1,
         low=-1,
         unit="bytes/s",
-        meaning="Bytes per second that the volume allows.",
+        meaning="Bytes per second that the volume allows; 1 to 4095 are refused.",
         why="-1: no limit. A gp3 volume has 131072000.",
     )
 
