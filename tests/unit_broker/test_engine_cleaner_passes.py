@@ -237,3 +237,22 @@ def test_a_pass_reads_nothing_while_a_filling_wal_slows_producers() -> None:
         assert await read(partition) == {1: (b"k", b"new")}
 
     play(scenario)
+
+
+@pytest.mark.parametrize(("last_keys", "objects"), [(4, 1), (8, 2)])
+def test_a_pass_holds_no_more_than_one_object_may_have(last_keys: int, objects: int) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(APART, compaction=CompactionConfig(own_bytes=10_000), block_size_bytes=500)
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life, segment_ms="1")
+            for keys in (range(3), range(3, 3 + last_keys)):
+                for key in (keys[0], *keys):
+                    await put(life, partition, {b"%d" % key: random.Random(key).randbytes(1000)})
+                await upload(life)
+            await asyncio.sleep(1)
+            assert await life.running.engine.cleaner.look() == 1
+            lengths = [span.length for span in life.control.state.stream(partition.stream_id).ranges]
+            assert (len(lengths), len(await read(partition))) == (objects, 3 + last_keys)
+            assert max(lengths) <= 10_000
+
+    run_virtual(scenario())

@@ -151,7 +151,13 @@ class CleanerPass:
             span = self._range_at(partition, position)
             if span.start != position:
                 raise NotMine(f"stream {partition.stream_id} has a range from {span.start} on, not from {position}")
-            written, trail = await self._left_of(cleaning, partition, span, trail)
+            written = _Written([span])
+            async with aclosing(self._pieces(span, span.start)) as pieces:
+                async for piece in pieces:
+                    if waiting.spans and waiting.size_bytes + written.size_bytes + len(piece.data) > object_bytes:
+                        yield waiting  # COST: with this range it might be more than an object
+                        waiting = _Written()
+                    trail = await self._add_rest(cleaning, partition, piece, trail, written)
             position = span.end
             if waiting.spans and 2 * written.size_bytes >= object_bytes and not written.is_changed:
                 yield waiting
@@ -162,20 +168,16 @@ class CleanerPass:
                 yield waiting
                 waiting = _Written()
 
-    async def _left_of(
-        self, cleaning: Helper[Cleaning], partition: Partition, span: RangeRow, trail: Trail
-    ) -> tuple[_Written, Trail]:
-        written = _Written([span])
-        async with aclosing(self._pieces(span, span.start)) as pieces:
-            async for piece in pieces:
-                aborted = await self._aborted_among(partition, piece)
-                with self._reads.blaming(span.object_id):
-                    left = await cleaning.call(Cleaning.clean, piece, aborted, trail)
-                size_bytes = len(left.data or piece.data)
-                batches = await self._workers.run(left.batches, piece)
-                written.add(_Written([], batches, left.markers, size_bytes, is_changed=bool(left.blocks)))
-                trail = left.trail
-        return written, trail
+    async def _add_rest(
+        self, cleaning: Helper[Cleaning], partition: Partition, piece: Piece, trail: Trail, written: _Written
+    ) -> Trail:
+        """What is left of a piece goes to that of its range."""
+        aborted = await self._aborted_among(partition, piece)
+        with self._reads.blaming(written.spans[0].object_id):
+            left = await cleaning.call(Cleaning.clean, piece, aborted, trail)
+        batches = await self._workers.run(left.batches, piece)
+        written.add(_Written([], batches, left.markers, len(left.data or piece.data), is_changed=bool(left.blocks)))
+        return left.trail
 
     async def _replace(self, partition: Partition, written: _Written, pass_end: Offset) -> None:
         *others, last = written.spans
