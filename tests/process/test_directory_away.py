@@ -1,5 +1,7 @@
 """The directory of the bucket is away for a while, as when its mount drops: an outage like any other."""
 
+import os
+import signal
 from pathlib import Path
 
 import pytest
@@ -7,6 +9,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
+from twins.up_process import UpProcess
 
 
 @pytest.mark.parametrize("wal", [{}, {"s3.wal.path": "s3"}], ids=["disk", "bucket"])
@@ -27,3 +30,30 @@ def test_a_broker_waits_for_its_directory_and_goes_on(tmp_path: Path, wal: dict[
         assert read_back(broker.bootstrap, "orders", 2) == [b"1", b"2"]
     finally:
         broker.stop()
+
+
+def test_a_broker_without_a_disk_that_starts_meanwhile_makes_no_new_cluster(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path, wal="s3")
+    bucket, away = up.data / "bucket", tmp_path / "away"
+    try:
+        up.start()
+        wait_until(lambda: "3 of 3 brokers serve" in up.log(), 20, "automq up has seen its cluster")
+        make_topic(up.bootstrap, "orders")
+        assert produce(up.bootstrap, "orders", [b"1"]) == [b"1"]
+        bucket.rename(away)
+        for node_id in (1, 2, 3):  # with a survivor, a takeover would wait for the bucket first
+            os.kill(up.pid(node_id), signal.SIGKILL)
+        wait_until(
+            lambda: any("holds no cluster" in each.read_text() for each in up.data.glob("brokers/*/broker.log")),
+            40,
+            "the start is refused",
+        )
+        assert not (bucket / "meta").exists()
+        for each in away.iterdir():  # the refused starts have made the directory anew
+            if each.name in ("wal", "data", "producers"):
+                each.rename(bucket / each.name)
+        (away / "meta").rename(bucket / "meta")
+        wait_until(up.is_ready, 60, "it serves again")
+        assert read_back(up.bootstrap, "orders", 1) == [b"1"]
+    finally:
+        up.end_leftovers()

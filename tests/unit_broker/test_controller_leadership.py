@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
 from random import Random
 from uuid import UUID
 
@@ -123,6 +124,32 @@ def test_the_prefix_of_another_cluster_is_refused():
         first = await world.started()
         with pytest.raises(Refused, match=f"belongs to cluster {first.state.cluster_id}, the WAL to cluster other"):
             await world.process(wal="other").start()
+
+    run_virtual(scenario())
+
+
+def test_a_broker_that_was_told_its_cluster_makes_none_and_joins_no_other():
+    async def scenario():
+        world = ControlWorld()
+        with pytest.raises(Refused, match="is ours, but the bucket prefix holds no cluster"):
+            await world.process(named_cluster_id="ours").start()
+        assert not world.history
+        first = await world.started()
+        kill(first)
+        with pytest.raises(Refused, match="this broker to cluster ours"):
+            await world.process(named_cluster_id="ours").start()
+        await world.started(named_cluster_id=first.state.cluster_id)
+
+    run_virtual(scenario())
+
+
+def test_a_broker_with_a_new_log_follows_no_other_cluster_than_its_first():
+    async def scenario():
+        world = ControlWorld()
+        first = await world.started()
+        foreign = replace(world.heads()[-1], cluster_id="foreign")
+        with pytest.raises(Refused, match=f"this broker to cluster {first.state.cluster_id}"):
+            first._leadership.see(foreign)
 
     run_virtual(scenario())
 

@@ -298,6 +298,7 @@ class Broker:
             endpoint=f"{endpoint.host}:{endpoint.port}",
             volume_uuid=leadership_uuid(self._device, identity.volume_uuid),
             wal_cluster_id="" if superblock is None else superblock.cluster_id,
+            named_cluster_id=self._settings.node.cluster_id or "",
         )
         if self._inter_broker is None:
             config = cluster_config(self._settings)

@@ -48,6 +48,7 @@ class ControllerLeadership:
         self._config = config
         self._rng = rng
         self._nonces = 0
+        self._cluster_id = identity.named_cluster_id
         self._missing_at = ("", 0)
         self._base: Confirmed | None = None
         self.head: Head | None = None
@@ -89,6 +90,11 @@ class ControllerLeadership:
         expected = self._identity.wal_cluster_id
         if expected and head.cluster_id != expected:
             raise Refused(f"the bucket prefix belongs to cluster {head.cluster_id}, the WAL to cluster {expected}")
+        self._cluster_id = self._cluster_id or head.cluster_id
+        if head.cluster_id != self._cluster_id:
+            raise Refused(
+                f"the bucket prefix belongs to cluster {head.cluster_id}, this broker to cluster {self._cluster_id}"
+            )
         self.head = head
 
     def leave(self, found: Confirmed) -> None:
@@ -200,6 +206,11 @@ class ControllerLeadership:
             raise Refused(
                 f"the WAL belongs to cluster {self._identity.wal_cluster_id}, but the bucket prefix holds no cluster: "
                 "wrong bucket or prefix? If its head was lost, `automq rescue` rebuilds it"
+            )
+        if self._cluster_id:
+            raise Refused(
+                f"automq.cluster.id is {self._cluster_id}, but the bucket prefix holds no cluster: "
+                "wrong bucket or prefix, or a directory that is not mounted?"
             )
         for prefix in (DELTA_PREFIX, SNAPSHOT_PREFIX, DATA_PREFIX, WAL_PREFIX, PRODUCERS_PREFIX):
             if page := await self._bucket.list(prefix):

@@ -40,6 +40,8 @@ class Identity:
     endpoint: str
     volume_uuid: UUID
     wal_cluster_id: str = ""
+    named_cluster_id: str = ""
+    """The cluster that it was told to join, if any."""
     is_candidate: bool = True
     """Whether it may become the active controller. An adopter never does: it only follows, and makes no cluster."""
 

@@ -19,6 +19,12 @@ class NodeSettings(Group):
         meaning="The id of this broker. It is tied to its write-ahead log for life.",
         why="1, so that a laptop needs no configuration; give each broker of a cluster its own.",
     )
+    cluster_id: str | None = text(
+        "automq.cluster.id",
+        None,
+        meaning="The cluster that the bucket must hold; with another one or none the broker does not start.",
+        why="Unset: a broker with a new log joins what is in the bucket, and makes a cluster in an empty one.",
+    )
     broker_rack: str | None = text(
         "broker.rack",
         None,

@@ -106,8 +106,8 @@ class Fleet:
             health.quick_ends = health.quick_ends + 1 if is_quick else 0
         return InstanceState.ENDED, process.ended_at, process.how_it_ended(), Proof.PROCESS_ENDED
 
-    async def start_broker(self, node_id: int) -> None:
-        """Run it on its own volume. Nothing happens if it runs already."""
+    async def start_broker(self, node_id: int, cluster_id: str = "") -> None:
+        """Run it on its own volume, in this cluster if one is known. Nothing happens if it runs already."""
         process = self.brokers.get(node_id)
         if process is not None and process.is_alive():
             return
@@ -119,6 +119,7 @@ class Fleet:
             "serve",
             "--config",
             str(self._layout.properties_file(node_id)),
+            *(["--set", f"automq.cluster.id={cluster_id}"] if cluster_id else []),
         ]
         started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about={})
         self.brokers[node_id] = started
