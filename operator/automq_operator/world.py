@@ -106,6 +106,8 @@ class Instance:
     """Why it did not even begin to run, in the platform's own words, reason first: its image is missing, for one."""
     reachable_since: float | None = None
     """Since when the platform sends clients to it; None while it does not."""
+    unready_since: float | None = None
+    """Since when it runs without being ready, and is not about to go; None otherwise."""
 
     @property
     def comes_and_goes(self) -> bool:

@@ -40,6 +40,10 @@ class Controllers:
     """Pods whose end is announced, and why."""
     missing_images: set[str] = field(default_factory=set)
     """Images that no registry has."""
+    hanging_images: set[str] = field(default_factory=set)
+    """Images whose broker runs and never gets to register, as one that waits for a bucket at a wrong address."""
+    denied_images: set[str] = field(default_factory=set)
+    """Images whose running brokers the bucket denies, as with a key that was revoked: not ready, and not to be drained."""
     missing_secrets: set[str] = field(default_factory=set)
     """Secrets that nobody made."""
     missing_classes: set[str] = field(default_factory=set)
@@ -436,7 +440,9 @@ class Controllers:
             ]
         if "running" in (status.get("containerStatuses") or [{"state": {}}])[0]["state"]:
             ready = next((each for each in status.get("conditions", ()) if each["type"] == "Ready"), None)
-            ready = ready or {"type": "Ready", "status": "True", "lastTransitionTime": self.api.stamp()}
+            is_ready = str(image not in self.hanging_images | self.denied_images)
+            if ready is None or ready["status"] != is_ready:
+                ready = {"type": "Ready", "status": is_ready, "lastTransitionTime": self.api.stamp()}
             status["conditions"] = [ready, *self._announced(pod)]
 
     def _announced(self, pod: Object) -> list[Object]:

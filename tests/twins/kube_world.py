@@ -208,9 +208,11 @@ class KubeWorld:
     # --- brokers
 
     def lives(self, node_id: int) -> bool:
-        """Whether its process runs, whoever can see it."""
+        """Whether its process runs and has got so far as to be a broker, whoever can see it."""
         pod = self.pod(node_id)
-        return pod is not None and "running" in _state(pod) and pod["spec"]["nodeName"] not in self.controllers.dead
+        if pod is None or pod["spec"]["containers"][0]["image"] in self.controllers.hanging_images:
+            return False
+        return "running" in _state(pod) and pod["spec"]["nodeName"] not in self.controllers.dead
 
     def _follow(self) -> None:
         running = {node: each for each in self.api.of("Pod") if (node := pods.node_id_of(each)) is not None}
@@ -375,6 +377,9 @@ class Brokers:
                 broker.status, broker.clean = admin.BrokerStatus.STOPPED, True
                 return model(node_id=question.node_id, status=broker.status)
             case "drain":
+                pod = self.world.pod(question.node_id)
+                if pod and pod["spec"]["containers"][0]["image"] in self.world.controllers.denied_images:
+                    raise NoAnswerError("no controller has answered")
                 if question.by and not self.world.tells_cordons:
                     raise NotUnderstoodError("by: Extra inputs are not permitted")
                 if not broker.cordoned or question.by in ("", broker.cordoned_by):

@@ -10,7 +10,7 @@ from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import missing
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
-from automq_operator.world import PROOFS_ABOUT_HOSTS, Status
+from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status
 
 
 async def carry_out(step: StartBroker | StopBroker, context: StepContext) -> None:
@@ -36,15 +36,20 @@ async def _start(step: StartBroker, context: StepContext) -> None:
         return
     instance = context.world.instance(step.node_id)
     pod = context.pod(instance.uid) if instance is not None else None
-    if instance is None or pod is None or instance.proof is None or not instance.host:
+    if instance is None or pod is None or not instance.host:
         return
-    is_of_dead_machine = instance.proof in PROOFS_ABOUT_HOSTS
-    if pod.get("status", {}).get("phase") in ("Failed", "Succeeded") or is_of_dead_machine:
-        if is_of_dead_machine:
-            await declare_dead(instance.host, instance.proof, context)
-        await _delete(pod, context, 0 if is_of_dead_machine else None)
-    elif instance.restarts_in_place and instance.is_stuck and instance.revision != context.world.revision:
+    if instance.proof is not None and instance.proof in PROOFS_ABOUT_HOSTS:
+        await declare_dead(instance.host, instance.proof, context)
+        await _delete(pod, context, 0)
+    elif instance.proof is not None and pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
+        await _delete(pod, context)
+    elif _does_not_serve(instance) and instance.revision != context.world.revision:
         await _restart(step.node_id, pod, context)
+
+
+def _does_not_serve(instance: Instance) -> bool:
+    """In its form: it cannot run, or runs and is not ready."""
+    return (instance.restarts_in_place and instance.is_stuck) or instance.unready_since is not None
 
 
 async def _make_in_new_form(node_id: int, stateful_set: Object, context: StepContext) -> None:

@@ -18,6 +18,8 @@ class Round:
     """Zone of every node whose log is being drained."""
     busy_survivors: frozenset[int]
     braked: str | None
+    has_restart: bool = False
+    """A broker that has served is given another form without a drain."""
 
     def limit(self, case: Case) -> str | None:
         """Why one more log may not be drained now; names what is waited for, which is always at work."""

@@ -202,8 +202,8 @@ def _is_one_made_anew(stateful_set: Object, pods: list[Object], wanted: str) -> 
         return True
     if any(is_outdated(pod, wanted) for pod in pods):
         return True
-    seen = (instance(pod, 0, None) for pod in pods)
-    return any(each.is_stuck and each.revision != wanted for each in seen if each is not None)
+    seen = (each for pod in pods if (each := instance(pod, 0, None)) is not None and each.revision != wanted)
+    return any(each.is_stuck or each.unready_since is not None for each in seen)
 
 
 def _zone(obj: Object) -> str:

@@ -146,7 +146,16 @@ def instance(
         cannot_start=_cannot_start(pod) if is_ready else "",
         leaving=_leaving(pod),
         reachable_since=_reachable_since(pod) if is_ready else None,
+        unready_since=_unready_since(pod, since) if state is InstanceState.RUNNING else None,
     )
+
+
+def _unready_since(pod: Object, started: float) -> float | None:
+    """Each start of its container begins anew."""
+    ready = _condition(pod, "Ready")
+    if ready.get("status") == "True" or "deletionTimestamp" in pod["metadata"]:
+        return None
+    return max(started, seconds(ready.get("lastTransitionTime")))
 
 
 def _reachable_since(pod: Object) -> float | None:
