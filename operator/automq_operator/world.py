@@ -108,6 +108,8 @@ class Instance:
     """Since when the platform sends clients to it; None while it does not."""
     unready_since: float | None = None
     """Since when it runs without being ready, and is not about to go; None otherwise."""
+    was_ready: bool = False
+    """It is not ready, but was since its start: it may still have clients."""
 
     @property
     def comes_and_goes(self) -> bool:

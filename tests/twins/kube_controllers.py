@@ -43,7 +43,8 @@ class Controllers:
     hanging_images: set[str] = field(default_factory=set)
     """Images whose broker runs and never gets to register, as one that waits for a bucket at a wrong address."""
     denied_images: set[str] = field(default_factory=set)
-    """Images whose running brokers the bucket denies, as with a key that was revoked: not ready, and not to be drained."""
+    """Images whose brokers the bucket denies, as with a key that was revoked: those that run are not ready, and can neither be
+    drained nor end in order; others end at each start."""
     missing_secrets: set[str] = field(default_factory=set)
     """Secrets that nobody made."""
     missing_classes: set[str] = field(default_factory=set)
@@ -403,7 +404,8 @@ class Controllers:
         running = containers[0]["state"].get("running") if containers else None
         if "deletionTimestamp" in pod["metadata"]:
             if running:
-                self._end(pod, self.exit_codes.get(node, 0))
+                is_denied = pod["spec"]["containers"][0]["image"] in self.denied_images
+                self._end(pod, 1 if is_denied else self.exit_codes.get(node, 0))
             if self.is_quick or not running:
                 self.api.remove(pod, is_forced=True)
             return
@@ -424,7 +426,7 @@ class Controllers:
                     {"restartCount": 0, "state": {"waiting": {"reason": "ContainerCreating"}}}
                 ]
                 return
-        if pod["metadata"]["name"] in self.crashing:
+        if pod["metadata"]["name"] in self.crashing or (image in self.denied_images and not running):
             if running or not containers:
                 self._end(pod, 1)
             containers = status["containerStatuses"]

@@ -225,7 +225,8 @@ class KubeWorld:
             if broker.status in (admin.BrokerStatus.ACTIVE, admin.BrokerStatus.RECOVERING) and not is_heard:
                 self._end(node_id, broker, pod)
         for adopter in self.adopters():
-            if "running" in _state(adopter):
+            image = adopter["spec"]["containers"][0]["image"]
+            if "running" in _state(adopter) and image not in self.controllers.hanging_images:
                 self._drain(adopter)
         self._spread()
 

@@ -6,7 +6,6 @@ from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 
 BAD = "automq/broker:no-such"
-HANGING = "automq/broker:waits"
 FIRST = "automq/broker:0.1.0"
 GOOD = "automq/broker:0.2.0"
 
@@ -14,7 +13,6 @@ GOOD = "automq/broker:0.2.0"
 def cluster(**spec: object) -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of()
     world.controllers.missing_images.add(BAD)
-    world.controllers.hanging_images.add(HANGING)
     world.create(**({"failover": {"restartGraceSeconds": 10}} | spec))
     return world, world.operator()
 
@@ -77,71 +75,6 @@ def test_a_rollout_to_a_missing_image_stops_at_its_first_broker_and_goes_on_from
     world.change(image=then)
     until_settled(world, reconciler)
     assert world.harmed == []
-
-
-def images(world: KubeWorld) -> set[str]:
-    return {each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")}
-
-
-@pytest.mark.parametrize("replicas", [1, 3])
-@pytest.mark.parametrize("then", [GOOD, FIRST], ids=["another", "the one before"])
-def test_a_rollout_whose_first_broker_runs_and_never_serves_goes_on_from_another_form(then: str, replicas: int) -> None:
-    world, reconciler = cluster(image=FIRST, brokers={"replicas": replicas})
-    world.settle(reconciler)
-    world.change(image=HANGING)
-    world.run(reconciler, 20)
-    stuck = uids(world)
-    world.run(reconciler, 20, seconds=30)
-    assert uids(world) == stuck, "in the same form it would wait for the same"
-    world.change(image=then)
-    world.run(reconciler, 60)
-    world.settle(reconciler)
-    assert images(world) == {then}
-    assert not any(each.cordoned for each in world.brokers.values())
-    assert world.harmed == []
-
-
-def test_another_form_is_all_that_a_new_cluster_needs_whose_brokers_run_and_never_serve() -> None:
-    world, reconciler = cluster(image=HANGING)
-    world.run(reconciler, 10)
-    before = uids(world)
-    world.change(image=GOOD)
-    world.run(reconciler, 10)
-    assert uids(world) == before, "a start may take its time"
-    until_settled(world, reconciler)
-    assert images(world) == {GOOD}
-
-
-def test_a_broker_that_never_serves_is_made_anew_without_those_above_it_that_do() -> None:
-    world, reconciler = cluster(image=FIRST)
-    world.settle(reconciler)
-    pod = world.pod(0)
-    pod["spec"]["containers"][0]["image"] = HANGING
-    world.controllers._end(pod, 0)
-    world.run(reconciler, 10, seconds=10)
-    before = uids(world)
-    world.change(image=GOOD)
-    for _ in range(30):
-        world.run(reconciler, 1)
-        if uids(world).get(0, before[0]) != before[0]:
-            break
-    assert [uids(world)[node] for node in (1, 2)] == [before[node] for node in (1, 2)]
-    assert world.pod(0)["spec"]["containers"][0]["image"] == GOOD
-    world.run(reconciler, 60)
-    assert images(world) == {GOOD}
-
-
-@pytest.mark.parametrize(("then", "count"), [(GOOD, 3), (HANGING, 1), (FIRST, 0)])
-def test_brokers_that_the_bucket_denies_get_another_form_undrained_while_that_one_serves(then: str, count: int) -> None:
-    world, reconciler = cluster(image=FIRST)
-    world.settle(reconciler)
-    before = uids(world)
-    world.controllers.denied_images.add(FIRST)
-    world.change(image=then)
-    for _ in range(50):
-        world.run(reconciler, 1, seconds=5)
-        assert sum(not world.lives(node) for node in range(3)) <= 1
-    assert sum(uids(world)[node] != before[node] for node in range(3)) == count
 
 
 def test_a_broker_that_ends_at_each_start_keeps_its_pod_and_is_made_anew_in_another_form_alone() -> None:

@@ -81,15 +81,14 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
 
 
 def _vacate(world: World, paused: frozenset[int]) -> list[Step]:
-    """Take the last place of a zone away if its broker is unwanted, and never came or has ended with nothing left."""
+    """Take the last place of a zone away if its broker is unwanted, and never came, or has nothing left and does not serve."""
     last = {place.zone: place.node_id for place in sorted(world.places, key=lambda place: place.node_id)}
     steps: list[Step] = []
     for node_id in last.values():
         broker, instance = world.broker(node_id), world.instance(node_id)
+        is_up = instance is not None and is_well(world, instance) and instance.unready_since is None
         is_over = broker is None or (
-            broker.status in (Status.STOPPED, Status.FENCED)
-            and not broker.partitions_open
-            and not is_well(world, instance)
+            broker.status in (Status.STOPPED, Status.FENCED) and not broker.partitions_open and not is_up
         )
         if is_over and node_id not in paused and not world.is_wanted(node_id):
             uid = instance.uid if instance is not None and instance.host else ""

@@ -19,15 +19,9 @@ from automq_operator.decide.cases import Case, case_of
 from automq_operator.decide.progress import progress_of, remembered
 from automq_operator.decide.proof import is_well
 from automq_operator.decide.rounds import Outcome, Round, round_of
-from automq_operator.decide.starting import (
-    is_down,
-    release_unwanted,
-    start_blindly,
-    start_clean,
-    start_in_other_form,
-    wait_for_proof,
-)
+from automq_operator.decide.starting import is_down, release_unwanted, start_blindly, start_clean, wait_for_proof
 from automq_operator.decide.takeover import confirm, create_adopter, grant, watch_adopter
+from automq_operator.decide.unready import renew_unready
 from automq_operator.decide.values import Deferral, FailoverPolicy, Plan
 from automq_operator.memory import Recovery, Stage
 from automq_operator.steps import DeleteAdopter, Step
@@ -145,7 +139,7 @@ def _judge(case: Case, this_round: Round) -> tuple[Stage | None, Outcome]:
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_round)
     if outcome.step is None:
-        outcome = start_in_other_form(case, this_round) or outcome
+        outcome = renew_unready(case, this_round) or outcome
     if stage is Stage.DRAINING and case.adopter is not None and case.adopter.state is AdopterState.PENDING:
         stage = Stage.ADOPTER_WAITING
     if stage is Stage.PROVEN and outcome.gate == "restart grace":

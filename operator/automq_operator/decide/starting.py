@@ -7,13 +7,10 @@ from automq_operator.decide.cases import Case
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import ReleaseVolume, StartBroker
-from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status, World
+from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status
 
 _DOUBLINGS_MAX = 16
 """Of the pause between starts; it is at its longest long before, and powers of two without a bound overflow."""
-
-_UNREADY_S = 60.0
-"""A broker that can reach its bucket and the controller has registered long before."""
 
 
 def is_down(case: Case) -> bool:
@@ -87,38 +84,6 @@ def _leave_to_platform(case: Case, instance: Instance) -> Outcome:
     return Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)
 
 
-def start_in_other_form(case: Case, this_round: Round) -> Outcome | None:
-    """For one that runs and is not ready, in a form that is not wanted any more; None for all others.
-
-    A broker waits for ever for a bucket at a wrong address, and cannot be drained while the bucket denies its key. A rollout
-    waits for it, so the correction would never reach it. One that reads its log is left alone: the controller limits that.
-    """
-    instance, status = case.instance, case.broker.status if case.broker else None
-    if instance is None or instance.unready_since is None or not case.world.has_other_form(instance.revision):
-        return None
-    is_patient = elapsed(instance.unready_since, this_round.now) < _UNREADY_S
-    if is_patient or status is Status.RECOVERING or case.adopters or not case.may_start:
-        return None
-    if status in (Status.ACTIVE, Status.FENCED):  # it may still serve the clients that it has: one at a time
-        if this_round.has_restart or not _is_other_form_sound(case.world):
-            return None
-        this_round.has_restart = True
-    reason = f"it has not been ready for {_UNREADY_S:.0f} s, and another form of it is wanted"
-    return Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)
-
-
-def _is_other_form_sound(world: World) -> bool:
-    """Whether no broker is between two forms, and each one in the wanted form is ready."""
-    unplaced = dict(world.unplaced)
-    for instance in (world.instance(slot.node_id) for slot in world.slots if slot.node_id not in unplaced):
-        if instance is None:
-            return False
-        is_waiting = instance.revision != world.revision and instance.unready_since is not None
-        if instance.reachable_since is None and not is_waiting:
-            return False
-    return True
-
-
 def _is_volume_in_the_way(case: Case) -> bool:
     """What is restarted where it is needs its own volume, and that is not taken away for it."""
     return case.is_held_by_the_dead and case.key is not None and not case.is_restarted_in_place
@@ -180,7 +145,6 @@ __all__ = [
     "start",
     "start_blindly",
     "start_clean",
-    "start_in_other_form",
     "start_under_brake",
     "start_without_survivor",
     "wait_for_proof",

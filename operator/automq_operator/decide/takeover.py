@@ -12,6 +12,7 @@ from automq_operator.decide.starting import (
     start_without_survivor,
     wait_for_proof,
 )
+from automq_operator.decide.unready import PATIENCE_S, is_form_ready, is_log_at_stake
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, GrantRescue, ReleaseVolume
 from automq_operator.world import Adopter, AdopterState, Proof
@@ -89,7 +90,15 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
         case AdopterState.RUNNING:
             assert case.broker is not None
             left = f"{case.broker.partitions_open} partitions are still to be closed"
-            return Outcome(reason=f"{left}{_why(adopter.detail)}")
+            return _let_run(case, adopter, this_round, f"{left}{_why(adopter.detail)}")
+
+
+def _let_run(case: Case, adopter: Adopter, this_round: Round, doing: str) -> Outcome:
+    """It may wait for a bucket at an address that was corrected since. The next one keeps what this one has uploaded."""
+    is_late = case.world.has_other_form(adopter.revision) and elapsed(adopter.since, this_round.now) >= PATIENCE_S
+    if not is_late or is_form_ready(case.world, adopter.revision) or is_log_at_stake(case):
+        return Outcome(reason=doing)
+    return _delete(case, adopter, f"the adopter has run for {PATIENCE_S:.0f} s, and another form of it is wanted")
 
 
 def _give_up_lost(case: Case, adopter: Adopter, lost: Proof) -> Outcome:
@@ -133,14 +142,14 @@ def _leave_to_kubelet(case: Case, adopter: Adopter) -> Outcome:
     )
 
 
-def confirm(case: Case, _: Round) -> Outcome:
+def confirm(case: Case, this_round: Round) -> Outcome:
     """No partition is open in its name any more. A running adopter says so itself, after marking the log clean."""
     assert case.broker is not None
     assert case.key is not None
     if case.adopter is not None and case.adopter.state is AdopterState.RUNNING:
         if (lost := proof_of_lost_adopter(case.world, case.adopter)) is not None:
             return _give_up_lost(case, case.adopter, lost)
-        return Outcome(reason="the adopter marks the log clean")
+        return _let_run(case, case.adopter, this_round, "the adopter marks the log clean")
     reason = "no partition is open in its name any more"
     return Outcome(ConfirmDrained(key=case.key, granted_epoch=case.broker.broker_epoch, reason=reason), reason=reason)
 

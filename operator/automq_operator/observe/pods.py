@@ -130,6 +130,7 @@ def instance(
         since = seconds(_condition(node, "Ready").get("lastTransitionTime")) if node is not None else since
         detail = "its node is gone" if node is None else "its node is not ready"
     last = _terminated(pod)
+    unready_since = _unready_since(pod, since) if state is InstanceState.RUNNING else None
     return Instance(
         node_id=node_id,
         uid=pod["metadata"]["uid"],
@@ -146,7 +147,8 @@ def instance(
         cannot_start=_cannot_start(pod) if is_ready else "",
         leaving=_leaving(pod),
         reachable_since=_reachable_since(pod) if is_ready else None,
-        unready_since=_unready_since(pod, since) if state is InstanceState.RUNNING else None,
+        unready_since=unready_since,
+        was_ready=unready_since is not None and unready_since > since and is_reported,
     )
 
 

@@ -28,7 +28,7 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: f
     failed = next(iter(failures.values()), "")
     moves = _why_progressing(world, planned)
     return [
-        _ready(world, planned, down),
+        _ready(world, planned, down, now),
         Told("Progressing", bool(moves), "Working" if moves else "Settled", moves),
         _degraded(recovering, failed, down),
         _recovered(world, len(recovering)),
@@ -38,14 +38,14 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: f
     ]
 
 
-def _ready(world: World, planned: Plan, down: list[int]) -> Told:
+def _ready(world: World, planned: Plan, down: list[int], now: float) -> Told:
     """Clients are served; else the cause, as far as anybody knows one."""
     if world.held and not world.is_metadata_known:
         return Told("Ready", False, "Held", world.held)
     if world.is_metadata_known and not down:
         return Told("Ready", True, "AllServe", f"{len(world.slots)} brokers serve")
     seen = f"brokers that do not serve: {', '.join(map(str, down))}"
-    reason, cause = why_not(world, planned, down)
+    reason, cause = why_not(world, planned, down, now)
     if cause:
         return Told("Ready", False, reason, f"{cause} ({seen})")
     if not world.is_metadata_known:

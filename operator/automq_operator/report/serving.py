@@ -6,10 +6,13 @@ from typing import Final
 
 from automq_operator.decide.values import Plan
 from automq_operator.decide.waits import elapsed
-from automq_operator.world import InstanceState, Status, World
+from automq_operator.world import Instance, InstanceState, Status, World
 
 REACHABLE_S: Final = 3.0
 """From a pod that is ready to connections that Services bring to it, on every node."""
+
+_START_S: Final = 20.0
+"""A broker with nothing to recover is ready within seconds."""
 
 _WAITS: Final = {
     "no proof": "FencingPending",
@@ -38,12 +41,23 @@ def is_about_to_serve(world: World, now: float) -> bool:
     return any(elapsed(each, now) < REACHABLE_S for each in since)
 
 
-def why_not(world: World, planned: Plan, down: list[int]) -> tuple[str, str]:
+def why_not(world: World, planned: Plan, down: list[int], now: float) -> tuple[str, str]:
     """A reason in a word, and the same for people, about the first of these brokers that anything is known of."""
     for node_id in down:
         for reason, why in _causes(world, planned, node_id):
             return reason, f"broker {node_id}: {why}"
+    for node_id in down:
+        if _stays_unready(world.instance(node_id), now):
+            hint = "its log says what it waits for, often the bucket: look at storage.s3 and the credentials"
+            return "BrokerNotReady", f"broker {node_id}: it runs and is not ready; {hint}"
     return "", ""
+
+
+def _stays_unready(instance: Instance | None, now: float) -> bool:
+    """One with a detail is still being started, and has no log yet."""
+    if instance is None or instance.unready_since is None or instance.detail:
+        return False
+    return elapsed(instance.unready_since, now) >= _START_S
 
 
 def _causes(world: World, planned: Plan, node_id: int) -> Iterator[tuple[str, str]]:

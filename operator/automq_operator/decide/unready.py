@@ -1,0 +1,80 @@
+"""Brokers that run and are not ready, in a form that is not wanted any more.
+
+A broker waits for ever for a bucket at a wrong address, and cannot be drained while the bucket denies its key. A rollout waits
+for it and nothing of it is dead, so only this brings it the correction. Its log stays as after a crash.
+"""
+
+from typing import Final
+
+from automq_operator.decide.cases import Case
+from automq_operator.decide.rounds import Outcome, Round
+from automq_operator.decide.waits import elapsed
+from automq_operator.steps import StartBroker
+from automq_operator.world import Instance, Status, World
+
+PATIENCE_S: Final = 60.0
+"""What can reach its bucket and the controller has done so long before."""
+
+_DOUBT_S: Final = 600.0
+"""So long a broker that may yet come is spared a form that has failed so far. Not for ever: those that have it may fail for
+reasons of their own."""
+
+
+def renew_unready(case: Case, this_round: Round) -> Outcome | None:
+    """The step, or what holds it up; None for all other brokers. One that reads its log has a deadline at the controller."""
+    instance, status = case.instance, case.broker.status if case.broker else None
+    if instance is None or instance.unready_since is None or not case.world.has_other_form(instance.revision):
+        return None
+    unready_s = elapsed(instance.unready_since, this_round.now)
+    if unready_s < PATIENCE_S or status is Status.RECOVERING:
+        return None
+    may_serve = instance.was_ready or status is Status.ACTIVE
+    why_not = _why_not_its_turn(case, this_round) if may_serve else _why_in_doubt(case.world, unready_s)
+    if is_log_at_stake(case):
+        why_not = (
+            "its volume was deleted and may hold the only copy of records: let it reach its bucket, or delete its pod"
+        )
+    seen = f"it has not been ready for {PATIENCE_S:.0f} s, and another form of it is wanted"
+    if why_not:
+        return Outcome(gate="not ready", reason=f"{seen}, but {why_not}")
+    this_round.has_restart |= may_serve
+    return Outcome(StartBroker(node_id=case.node_id, reason=seen), reason=seen)
+
+
+def is_log_at_stake(case: Case) -> bool:
+    """SAFETY: a deleted volume goes with the pod that has it, and with it what could not be uploaded."""
+    may_hold_records = case.has_open_partitions or not case.world.is_metadata_known
+    return case.volume is not None and case.volume.is_going and may_hold_records
+
+
+def is_form_ready(world: World, revision: str) -> bool:
+    """Whether a broker of this form is ready, which shows that the form works."""
+    return any(each.revision == revision and each.reachable_since is not None for each in world.instances)
+
+
+def _why_not_its_turn(case: Case, this_round: Round) -> str:
+    """Its clients may still get answers, so a form that fails must cost one such broker and no more."""
+    world = case.world
+    away = [slot.node_id for slot in world.slots if not _is_settled(world, world.instance(slot.node_id))]
+    if away:
+        return f"it may still serve its clients, and broker {away[0]} has to be ready first"
+    return "it may still serve its clients, and another one is restarted first" if this_round.has_restart else ""
+
+
+def _is_settled(world: World, instance: Instance | None) -> bool:
+    """Whether it is ready, or waits for its own turn."""
+    if instance is None:
+        return False
+    is_waiting = instance.unready_since is not None and instance.revision != world.revision
+    return is_waiting or instance.reachable_since is not None
+
+
+def _why_in_doubt(world: World, unready_s: float) -> str:
+    """A rollout that has halted must not spread to those that only wait for the end of an outage."""
+    is_tried = any(each.revision == world.revision for each in world.instances)
+    if not is_tried or is_form_ready(world, world.revision) or unready_s >= _DOUBT_S:
+        return ""
+    return f"no broker in that form is ready, which is waited for for another {_DOUBT_S - unready_s:.0f} s at most"
+
+
+__all__ = ["PATIENCE_S", "is_form_ready", "is_log_at_stake", "renew_unready"]
