@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
+from automq_operator.decide.cordons import without_lifted
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import Plan, Policy
 from automq_operator.memory import Memory
@@ -55,6 +56,9 @@ async def reconcile(platform: Platform, reporter: Reporter, policy: Policy, now:
             await platform.act(step)
         except StepFailedError as error:
             failures[step] = str(error)
+    after = without_lifted(planned.memory, (step for step in planned.steps if step not in failures))
+    if after != planned.memory:
+        await platform.remember(after)
     reporter.reconciled(world, planned, failures)
     return planned
 

@@ -4,6 +4,7 @@ import random
 from dataclasses import replace
 
 import pytest
+from automq_operator.decide.cordons import without_lifted
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Policy
 from automq_operator.memory import Memory
@@ -71,7 +72,7 @@ class Story:
     def turn(self) -> bool:
         """Whether nothing was left to do."""
         planned = plan(self.twin.world(), self.twin.now, self.policy)
-        self.twin.memory = planned.memory
+        self.twin.memory = without_lifted(planned.memory, planned.steps)
         for step in planned.steps:
             self.twin.carry_out(step)
         self.twin.pass_time()
@@ -92,17 +93,27 @@ class Story:
         return not self.twin.adopters
 
 
+def play(seed: int, events: tuple[int, int], turns_between: int) -> None:
+    story = Story(seed)
+    for _ in range(story.chance.randint(*events)):
+        story.event()
+        for _ in range(story.chance.randint(0, turns_between)):
+            story.turn()
+    heal(story.twin)
+    turns = 0
+    while not (story.turn() and story.is_as_wanted()):
+        turns += 1
+        assert turns < 900, (seed, story.told, story.blocked, story.twin.memory, story.twin.brokers)
+    assert story.twin.harmed == []
+
+
 @pytest.mark.parametrize("first", range(0, 400, 50))
 def test_from_every_state_a_cluster_comes_to_what_is_wanted(first: int) -> None:
     for seed in range(first, first + 50):
-        story = Story(seed)
-        for _ in range(story.chance.randint(3, 12)):
-            story.event()
-            for _ in range(story.chance.randint(0, 12)):
-                story.turn()
-        heal(story.twin)
-        turns = 0
-        while not (story.turn() and story.is_as_wanted()):
-            turns += 1
-            assert turns < 900, (seed, story.told, story.blocked, story.twin.memory, story.twin.brokers)
-        assert story.twin.harmed == []
+        play(seed, (3, 12), 12)
+
+
+@pytest.mark.parametrize("seed", range(926_000, 926_020))
+def test_also_where_much_happens_in_quick_succession(seed: int) -> None:
+    """In 926018 a person drains an old broker right after the operator has lifted its own cordon."""
+    play(seed, (10, 40), 6)

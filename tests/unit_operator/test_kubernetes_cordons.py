@@ -113,6 +113,18 @@ def test_a_cordon_that_a_person_sets_between_the_operators_look_and_its_step_sta
     assert world.condition("Progressing")["status"] == "False"
 
 
+def test_an_old_broker_that_a_person_drains_right_after_the_operator_gave_it_back_stays_so() -> None:
+    world, operator = three()
+    world.tells_cordons = False
+    change(world, operator, "rollout")
+    (node_id,) = idle(world)
+    while world.brokers[node_id].cordoned:
+        world.run(operator, 1)
+    world.brokers[node_id].cordoned = True
+    world.run(world.operator(), 100, seconds=5.0)
+    assert idle(world) == [node_id]
+
+
 def test_a_scale_in_to_the_broker_that_a_rollout_has_just_emptied_comes_to_an_end() -> None:
     world, operator = three()
     world.change(image=IMAGE)

@@ -3,7 +3,7 @@
 The cordon says so itself, in the cluster's metadata. Brokers from before that do not, so it is remembered as well.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from automq_operator.memory import Memory
@@ -32,10 +32,17 @@ def with_cordons(world: World, memory: Memory, steps: Sequence[Step]) -> Memory:
     return memory if not found and not _remembered(memory) else replace(memory, cordons=found)
 
 
+def without_lifted(memory: Memory, done: Iterable[Step]) -> Memory:
+    """What is to be remembered once these steps have succeeded: a cordon that is there at the next look is a person's."""
+    lifted = {step.node_id for step in done if isinstance(step, UncordonBroker)}
+    before = _remembered(memory)
+    return replace(memory, cordons=tuple(sorted(before - lifted))) if before & lifted else memory
+
+
 def _remembered(memory: Memory) -> frozenset[int]:
     if memory.cordons is not None:
         return frozenset(memory.cordons)
     return frozenset(memory.drains) | ({memory.rolling} if memory.rolling is not None else set())
 
 
-__all__ = ["is_ours", "uncordon", "with_cordons"]
+__all__ = ["is_ours", "uncordon", "with_cordons", "without_lifted"]
