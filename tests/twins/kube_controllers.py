@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 
 from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.observe.pods import seconds
+from automq_operator.shapes import config
 from twins.kube_api import KubeTwin, copied
 
 _ADOPTERS_FIRST = {names.ADOPTER: 0}
@@ -45,6 +47,8 @@ class Controllers:
     denied_images: set[str] = field(default_factory=set)
     """Images whose brokers the bucket denies, as with a key that was revoked: those that run are not ready, and can neither be
     drained nor end in order; others end at each start."""
+    dead_endpoints: dict[str, float] = field(default_factory=dict)
+    """Host names at which no bucket answers, and since when. Brokers that ran by then stay ready; later ones wait for it."""
     missing_secrets: set[str] = field(default_factory=set)
     """Secrets that nobody made."""
     missing_classes: set[str] = field(default_factory=set)
@@ -404,8 +408,7 @@ class Controllers:
         running = containers[0]["state"].get("running") if containers else None
         if "deletionTimestamp" in pod["metadata"]:
             if running:
-                is_denied = pod["spec"]["containers"][0]["image"] in self.denied_images
-                self._end(pod, 1 if is_denied else self.exit_codes.get(node, 0))
+                self._end(pod, 1 if self.lacks_bucket(pod) and not self.hangs(pod) else self.exit_codes.get(node, 0))
             if self.is_quick or not running:
                 self.api.remove(pod, is_forced=True)
             return
@@ -426,8 +429,12 @@ class Controllers:
                     {"restartCount": 0, "state": {"waiting": {"reason": "ContainerCreating"}}}
                 ]
                 return
-        if pod["metadata"]["name"] in self.crashing or (image in self.denied_images and not running):
-            if running or not containers:
+        is_denied = image in self.denied_images and not running and self._is_attached(pod, node)
+        if is_denied and pod["spec"].get("restartPolicy") == "Never":
+            self.finish(pod, 1)
+            return
+        if pod["metadata"]["name"] in self.crashing or is_denied:
+            if running or not containers or is_denied:
                 self._end(pod, 1)
             containers = status["containerStatuses"]
             containers[0]["restartCount"] += 1
@@ -442,10 +449,28 @@ class Controllers:
             ]
         if "running" in (status.get("containerStatuses") or [{"state": {}}])[0]["state"]:
             ready = next((each for each in status.get("conditions", ()) if each["type"] == "Ready"), None)
-            is_ready = str(image not in self.hanging_images | self.denied_images)
+            is_ready = str(image not in self.denied_images and not self.hangs(pod))
             if ready is None or ready["status"] != is_ready:
                 ready = {"type": "Ready", "status": is_ready, "lastTransitionTime": self.api.stamp()}
             status["conditions"] = [ready, *self._announced(pod)]
+
+    def lacks_bucket(self, pod: Object) -> bool:
+        """Whether its calls of the bucket fail."""
+        return pod["spec"]["containers"][0]["image"] in self.denied_images or self._cut_off_since(pod) is not None
+
+    def hangs(self, pod: Object) -> bool:
+        """Whether what runs in it never gets past its start."""
+        since = self._cut_off_since(pod)
+        state = (pod["status"].get("containerStatuses") or [{"state": {}}])[0]["state"]
+        is_late = since is not None and seconds(state.get("running", {}).get("startedAt")) > since
+        return is_late or pod["spec"]["containers"][0]["image"] in self.hanging_images
+
+    def _cut_off_since(self, pod: Object) -> float | None:
+        if not self.dead_endpoints:
+            return None
+        key = "ConfigMap", pod["metadata"]["namespace"], config.mounted(pod["spec"])[0]
+        text = self.api.objects.get(key, {}).get("data", {}).get(names.COMMON_KEY, "")
+        return next((since for host, since in self.dead_endpoints.items() if host in text), None)
 
     def _announced(self, pod: Object) -> list[Object]:
         why = self.disrupted.get(pod["metadata"]["uid"])

@@ -77,6 +77,20 @@ def test_a_rollout_to_a_missing_image_stops_at_its_first_broker_and_goes_on_from
     assert world.harmed == []
 
 
+def test_ends_that_follow_each_other_sooner_than_the_restart_grace_do_not_renew_it() -> None:
+    world, reconciler = cluster(image=GOOD, failover={"restartGraceSeconds": 60})
+    world.settle(reconciler)
+    pod = world.pod(0)
+    pod["spec"]["containers"][0]["image"] = FIRST
+    world.controllers.denied_images.add(FIRST)
+    world.controllers._end(pod, 1)
+    world.run(reconciler, 10, seconds=5)
+    assert world.brokers[0].open
+    assert not world.adopters()
+    world.run(reconciler, 20, seconds=5)
+    assert uids(world)[0] != pod["metadata"]["uid"]
+
+
 def test_a_broker_that_ends_at_each_start_keeps_its_pod_and_is_made_anew_in_another_form_alone() -> None:
     world, reconciler = cluster()
     world.settle(reconciler)

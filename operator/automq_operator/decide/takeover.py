@@ -15,7 +15,7 @@ from automq_operator.decide.starting import (
 from automq_operator.decide.unready import PATIENCE_S, is_form_ready, is_log_at_stake
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, GrantRescue, ReleaseVolume
-from automq_operator.world import Adopter, AdopterState, Proof
+from automq_operator.world import Adopter, AdopterState, Instance, Proof
 
 _ANYWHERE_FROM: Final = 2
 """Attempts from this one on run on any machine of the zone."""
@@ -26,7 +26,7 @@ def grant(case: Case, this_round: Round) -> Outcome:
     assert case.key is not None
     assert case.proof is not None
     assert case.instance is not None
-    grace_left_s = this_round.policy.restart_grace_s - elapsed(case.instance.since, this_round.now)
+    grace_left_s = _grace_left_s(case, case.instance, this_round)
     if case.proof in RESTARTABLE and grace_left_s > 0:
         return Outcome(gate="restart grace", reason=f"it may come back by itself for another {grace_left_s:.0f} s")
     if this_round.braked is not None:
@@ -41,6 +41,14 @@ def grant(case: Case, this_round: Round) -> Outcome:
     this_round.at_work[case.node_id] = case.zone
     reason = f"{case.proof}: {case.instance.detail or 'no more is known'}"
     return Outcome(GrantRescue(key=case.key, proof=case.proof, reason=reason), reason=reason)
+
+
+def _grace_left_s(case: Case, instance: Instance, this_round: Round) -> float:
+    """Ends in quick succession do not renew it, and a form that keeps failing is not waited for when another is wanted."""
+    if instance.is_stuck and case.world.has_other_form(instance.revision):
+        return 0.0
+    since = case.failed_at if instance.comes_and_goes else instance.since
+    return this_round.policy.restart_grace_s - elapsed(since, this_round.now)
 
 
 def create_adopter(case: Case, this_round: Round) -> Outcome:
