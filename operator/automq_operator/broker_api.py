@@ -35,6 +35,7 @@ _READ = (
     metrics.WAL_USED,
     metrics.WAL_CAPACITY,
     metrics.BUCKET_BYTES,
+    metrics.BUCKET_TROUBLE,
     metrics.INTER_BROKER_SECRETS,
 )
 _SAMPLES = {
@@ -68,6 +69,7 @@ class Figures:
     bucket_out: float = 0.0
     secrets: float = 0.0
     """How many inter-broker secrets it accepts; 0 for a release that reads its secret only at the start."""
+    is_bucket_failing: bool = False
 
     @property
     def network_in(self) -> float:
@@ -170,6 +172,7 @@ class BrokerApi:
             found.get((metrics.BUCKET_BYTES.name, "in"), 0.0),
             found.get((metrics.BUCKET_BYTES.name, "out"), 0.0),
             found.get((metrics.INTER_BROKER_SECRETS.name, ""), 0.0),
+            bool(found.get((metrics.BUCKET_TROUBLE.name, ""))),
         )
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: admin.Question) -> A:

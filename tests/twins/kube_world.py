@@ -210,7 +210,7 @@ class KubeWorld:
     def lives(self, node_id: int) -> bool:
         """Whether its process runs and has got so far as to be a broker, whoever can see it."""
         pod = self.pod(node_id)
-        if pod is None or pod["spec"]["containers"][0]["image"] in self.controllers.hanging_images:
+        if pod is None or self.controllers.hangs(pod):
             return False
         return "running" in _state(pod) and pod["spec"]["nodeName"] not in self.controllers.dead
 
@@ -225,8 +225,7 @@ class KubeWorld:
             if broker.status in (admin.BrokerStatus.ACTIVE, admin.BrokerStatus.RECOVERING) and not is_heard:
                 self._end(node_id, broker, pod)
         for adopter in self.adopters():
-            image = adopter["spec"]["containers"][0]["image"]
-            if "running" in _state(adopter) and image not in self.controllers.hanging_images:
+            if "running" in _state(adopter) and not self.controllers.hangs(adopter):
                 self._drain(adopter)
         self._spread()
 
@@ -338,7 +337,9 @@ class Brokers:
         """Counters that grow with time."""
         if not self._answering([node_id]):
             return None
-        return Figures(self.world.moved, self.world.moved, 0.0, 1.0, secrets=self.world.secrets.get(node_id, 1))
+        moved, secrets = self.world.moved, self.world.secrets.get(node_id, 1)
+        is_failing = self.world.controllers.lacks_bucket(self.world.pod(node_id))
+        return Figures(moved, moved, 0.0, 1.0, secrets=secrets, is_bucket_failing=is_failing)
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: Any) -> A:
         """As the controller does it."""
@@ -379,7 +380,7 @@ class Brokers:
                 return model(node_id=question.node_id, status=broker.status)
             case "drain":
                 pod = self.world.pod(question.node_id)
-                if pod and pod["spec"]["containers"][0]["image"] in self.world.controllers.denied_images:
+                if pod and self.world.lives(question.node_id) and self.world.controllers.lacks_bucket(pod):
                     raise NoAnswerError("no controller has answered")
                 if question.by and not self.world.tells_cordons:
                     raise NotUnderstoodError("by: Extra inputs are not permitted")

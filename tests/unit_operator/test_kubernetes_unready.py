@@ -4,7 +4,7 @@ import pytest
 from automq_broker.contract.admin import BrokerStatus
 from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from twins.kube_world import KubeWorld
+from twins.kube_world import S3, KubeWorld
 from unit_operator.test_kubernetes_cannot_start import BAD, FIRST, GOOD, uids, until_settled
 
 HANGING = "automq/broker:waits"
@@ -224,6 +224,30 @@ def test_an_adopter_in_the_form_of_ready_brokers_is_left_to_a_long_drain(monkeyp
     world.change(image=BAD)
     world.run(reconciler, 30, seconds=10)
     assert [each["metadata"]["uid"] for each in world.adopters()] == [before]
+
+
+def at(host: str) -> dict[str, object]:
+    return {"s3": S3 | {"endpoint": f"http://{host}:9000"}}
+
+
+@pytest.mark.parametrize(
+    ("change", "count"),
+    [({"storage": at("new.example")}, 3), ({"storage": at("typo.example")}, 1), ({"image": GOOD}, 0)],
+    ids=["its new address", "a wrong address", "another change"],
+)
+def test_ready_brokers_whose_bucket_is_gone_are_restarted_undrained_for_its_new_address_alone(
+    change: dict[str, object], count: int
+) -> None:
+    world, reconciler = cluster(image=FIRST, storage=at("old.example"))
+    world.settle(reconciler)
+    before = uids(world)
+    world.controllers.dead_endpoints = {"old.example": world.api.now, "typo.example": 0.0}
+    world.change(**change)
+    for _ in range(80):
+        world.run(reconciler, 1, seconds=5)
+        assert sum(not world.lives(node) for node in range(3)) <= 1
+    assert len(renewed(world, before)) == count
+    assert (world.condition("Progressing")["status"] == "False") == (count == 3)
 
 
 def test_brokers_that_run_and_are_not_ready_are_named_with_where_to_look() -> None:

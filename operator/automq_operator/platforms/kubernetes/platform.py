@@ -21,6 +21,7 @@ from automq_operator.observe.look import Look, Shared, look
 from automq_operator.observe.machines import Provider, Verdicts
 from automq_operator.observe.objects import stale_objects, wanted_objects
 from automq_operator.observe.rates import MBPS, Rates
+from automq_operator.observe.stranded import Stranded, at_other_address
 from automq_operator.observe.waiting import Waiting
 from automq_operator.observe.world import replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
@@ -78,6 +79,7 @@ class KubernetesPlatform:
         self._rates = Rates()
         self._samples: tuple[tuple[float, float], ...] = ()
         self._waiting = Waiting()
+        self._stranded = Stranded()
         self._written_at = shared.clock()
         self._measured_at = shared.clock() - _MINUTE_S
         self._loads_seen: tuple[Load, ...] = ()
@@ -123,6 +125,7 @@ class KubernetesPlatform:
             # The token may be another one than it was.
             self._shared.expire_secret(self._namespace, self._name)
         seen = await self._with_secrets_accepted(seen, brokers, answering)
+        seen = await self._with_stranded(seen, cluster, brokers, answering)
         wanted = wanted_objects(seen, cluster)
         world = world_of(
             seen,
@@ -174,6 +177,13 @@ class KubernetesPlatform:
                 told = None if node_id is None else figures.get(node_id)
                 accepted[pod["metadata"]["name"]] = None if told is None else told.secrets
         return replace(seen, secrets_accepted=accepted)
+
+    async def _with_stranded(self, seen: Look, cluster: Cluster, brokers: Brokers, answering: tuple[int, ...]) -> Look:
+        """Brokers that are to get another address of their bucket are asked whether the one they have still works."""
+        asked = {node_id: uid for node_id, uid in at_other_address(seen, cluster).items() if node_id in answering}
+        told = zip(asked.values(), await asyncio.gather(*map(brokers.figures, asked)), strict=True)
+        failing = [uid for uid, figures in told if figures is not None and figures.is_bucket_failing]
+        return self._stranded.marked(seen, failing, self._now())
 
     async def _ask(self, brokers: Brokers, answering: tuple[int, ...], memory: Memory) -> Metadata | None:
         """What the controller says, while nothing goes on; else the newest of what all say."""
