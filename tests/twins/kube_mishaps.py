@@ -8,9 +8,10 @@ from automq_operator import names
 from automq_operator.kube import InvalidError, KubeError, Object
 from automq_operator.observe import pods
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from twins.kube_world import KubeWorld
+from twins.kube_world import S3, KubeWorld
 
-IMAGE, MISSING = "automq/broker:0.2.0", "automq/broker:nowhere"
+FIRST, IMAGE, MISSING = "automq/broker:0.1.0", "automq/broker:0.2.0", "automq/broker:nowhere"
+TYPO = "typo.example"
 DRAINED = "karpenter.sh/disrupted"
 BASELINE = 937 * 125_000.0
 """Bytes per second of the twin's machines."""
@@ -47,6 +48,13 @@ class Mishaps:
             spec["brokers"]["replicas"] = self.chance.randint(2, 5)
         self.drained: set[int] = set()
         """Brokers that people drained, and want so."""
+        spec["image"] = FIRST
+        self._stores = 0
+        """How many times the bucket has moved."""
+        self._image_wanted = IMAGE
+        """One that the bucket does not deny: images stand for keys."""
+        self.world.controllers.dead_endpoints[TYPO] = 0.0
+        spec["storage"] = _at(TYPO if self.chance.random() < 0.15 else self._store)
         self.told.append(f"create {spec}")
         self.world.create(**spec)
         self.reconciler = self.world.operator()
@@ -87,6 +95,9 @@ class Mishaps:
                 self._lag,
                 self._restart_operator,
                 self._cut,
+                self._endpoint,
+                self._move,
+                self._revoke,
             )
         )
         at = self.world.api.now - 1.7e9
@@ -110,7 +121,7 @@ class Mishaps:
         return self._spec("brokers", config={name: value})
 
     def _image(self) -> str:
-        image = self.chance.choice((IMAGE, MISSING))
+        image = self.chance.choice((self._image_wanted, MISSING))
         self.world.controllers.missing_images = {MISSING}
         self.world.change(image=image)
         return f"image {image}"
@@ -161,6 +172,29 @@ class Mishaps:
         ratio = self.chance.choice((0.1, 0.6, 0.95))
         self.world.traffic = ratio * BASELINE
         return f"utilisation {ratio}"
+
+    # --- the bucket
+
+    @property
+    def _store(self) -> str:
+        return f"store{self._stores}.example"
+
+    def _endpoint(self) -> str:
+        host = self.chance.choice((self._store, TYPO))
+        self.world.change(storage=_at(host))
+        return f"endpoint {host}"
+
+    def _move(self) -> str:
+        """For good: only a change of the resource helps."""
+        self.world.controllers.dead_endpoints[self._store] = self.world.api.now
+        self._stores += 1
+        return f"the bucket moves to {self._store}"
+
+    def _revoke(self) -> str:
+        """For good too."""
+        self.world.controllers.denied_images |= {FIRST, self._image_wanted}
+        revoked, self._image_wanted = self._image_wanted, f"{self._image_wanted}.1"
+        return f"the bucket denies {revoked}"
 
     # --- machines
 
@@ -282,7 +316,7 @@ class Mishaps:
     # --- the end
 
     def heal(self) -> None:
-        """Every fault ends; what users want stays, but for an image that there is not."""
+        """Every fault ends; what users want stays, but for an image, a key or an endpoint that there is not."""
         world, controllers = self.world, self.world.controllers
         self.told.append(f"{world.api.now - 1.7e9:.0f} all faults end")
         world.api.fault_rate, world.api.denied = 0.0, frozenset()
@@ -296,8 +330,9 @@ class Mishaps:
             spec = controllers.node(name)["spec"]
             spec["taints"] = [each for each in spec.get("taints", ()) if pods.is_own_taint(each)]
         wanted = world.resource["spec"]["brokers"] | {"paused": []}
-        is_missing = world.resource["spec"].get("image") == MISSING
-        world.change(paused=False, brokers=wanted, **({"image": IMAGE} if is_missing else {}))
+        is_bad = world.resource["spec"].get("image") in {MISSING, *controllers.denied_images}
+        image = {"image": self._image_wanted} if is_bad else {}
+        world.change(paused=False, brokers=wanted, storage=_at(self._store), **image)
 
     def lack(self) -> str:
         """What the cluster still differs in from its resource; "" if in nothing."""
@@ -325,6 +360,10 @@ class Mishaps:
         if (conditions["Ready"], conditions["Progressing"], conditions["Degraded"]) != ("True", "False", "False"):
             return f"conditions {world.status['conditions']}"
         return ""
+
+
+def _at(host: str) -> Object:
+    return {"s3": S3 | {"endpoint": f"http://{host}:9000"}}
 
 
 __all__ = ["Mishaps"]
