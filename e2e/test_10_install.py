@@ -6,11 +6,16 @@ from collections.abc import Callable
 import pytest
 
 from e2e import budgets
+from e2e.brokers import status
+from e2e.cluster import waiting
 from e2e.cluster.kubectl import Kubectl, Manifest
-from e2e.conftest import Figure, Orders
+from e2e.conftest import Figure, Orders, merged
 from e2e.helm import CLUSTER, OPERATOR, Helm, operator_values
 from e2e.platform import Platform
 from e2e.pods import consume, produce
+
+NO_STORE = "http://127.0.0.1:9"
+"""Nothing listens there in a broker's pod."""
 
 
 @pytest.mark.smoke
@@ -31,6 +36,22 @@ def test_the_first_message_is_acknowledged_after_helm_install_and_fifteen_lines_
 
     kubectl.run("delete", "amq", "orders", seconds=budgets.CLUSTER_ENDED)
     kubectl.run("wait", "statefulset", "--all", "--for=delete", "--timeout=30s", seconds=35)
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_wrong_endpoint_is_told_and_its_correction_is_all_that_is_needed(
+    kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str], figure: Figure
+) -> None:
+    kubectl.apply(manifest("client"))
+    kubectl.apply(merged(orders_manifest, {"spec": {"storage": {"s3": {"endpoint": NO_STORE}}}}))
+    waiting.until(lambda: "storage.s3" in str(status(kubectl)), "the cause is told", seconds=budgets.CLUSTER_READY)
+    kubectl.apply(orders_manifest)
+    corrected = time.monotonic()
+    kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CORRECTED)
+    figure("wrong endpoint corrected -> Ready", time.monotonic() - corrected, most=budgets.CORRECTED)
+    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
+    produce(kubectl, status(kubectl)["bootstrap"], range(100))
+    assert consume(kubectl, status(kubectl)["bootstrap"]) == list(range(100))
 
 
 def test_the_clusters_chart_makes_the_same_cluster(

@@ -1,11 +1,14 @@
 """What brokers stand on is away for a while, under load: first the bucket, then Kubernetes itself."""
 
 import time
+from collections.abc import Callable
+from urllib.parse import urlsplit
 
 import pytest
 
 from e2e import budgets
 from e2e.aws import services
+from e2e.aws.endpoints import S3
 from e2e.brokers import has_ready, starts
 from e2e.cluster import control_plane, local, waiting
 from e2e.cluster.kubectl import Kubectl
@@ -37,6 +40,28 @@ def test_a_bucket_that_is_away_for_a_minute_ends_no_broker_and_loses_nothing(
     clients.judge()
     assert starts(kubectl) == before
     figure("bucket away for 60 s, longest produce stall meanwhile", away, most=budgets.STALL)
+
+
+def test_brokers_follow_a_store_that_has_moved_and_lose_nothing(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, manifest: Callable[..., str], figure: Figure
+) -> None:
+    store = urlsplit(S3)
+    kubectl.apply(manifest("relay", host=str(store.hostname), port=str(store.port)))
+    kubectl.wait("pod/relay", "condition=Ready", seconds=budgets.POD_RUNS)
+    old = f"http://{kubectl.get('pod', 'relay')['status']['podIP']}:{store.port}"
+    clients = load(orders(storage={"s3": {"endpoint": old}}))
+    before = {uid for uid, _ in starts(kubectl).values()}
+    kubectl.run("delete", "pod", "relay")
+    kubectl.patch("amq", "orders", {"spec": {"storage": {"s3": {"endpoint": S3}}}})
+    began = time.monotonic()
+
+    def has_followed() -> bool:
+        return before.isdisjoint(uid for uid, _ in starts(kubectl).values()) and has_ready(kubectl, 3)
+
+    waiting.until(has_followed, "every broker is another one and well", seconds=budgets.FOLLOWED, every_seconds=1.0)
+    figure("store moved, endpoint changed -> three brokers are well", time.monotonic() - began, most=budgets.FOLLOWED)
+    clients.writable_after(time.monotonic(), seconds=120)
+    clients.judge()
 
 
 def test_clients_do_not_notice_that_kubernetes_is_away_for_two_minutes(
