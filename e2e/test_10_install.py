@@ -54,6 +54,14 @@ def test_a_wrong_endpoint_is_told_and_its_correction_is_all_that_is_needed(
     assert consume(kubectl, status(kubectl)["bootstrap"]) == list(range(100))
 
 
+@pytest.mark.usefixtures("operator")
+def test_brokers_that_never_got_to_their_logs_leave_their_volumes(kubectl: Kubectl, orders_manifest: Manifest) -> None:
+    kubectl.apply(merged(orders_manifest, {"spec": {"storage": {"s3": {"endpoint": NO_STORE}}}}))
+    waiting.until(lambda: "storage.s3" in str(status(kubectl)), "the cause is told", seconds=budgets.CLUSTER_READY)
+    kubectl.run("delete", "amq", "orders", seconds=budgets.CLUSTER_ENDED)
+    assert len(kubectl.list("pvc")) == 3
+
+
 def test_the_clusters_chart_makes_the_same_cluster(
     kubectl: Kubectl, helm: Helm, platform: Platform, manifest: Callable[..., str], orders_manifest: Manifest
 ) -> None:

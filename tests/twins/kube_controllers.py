@@ -482,7 +482,9 @@ class Controllers:
         ended = {"exitCode": code, "startedAt": started, "finishedAt": self.api.stamp(), "reason": "Completed"}
         pod["status"]["containerStatuses"] = containers
         containers[0] |= {"state": {"terminated": ended}, "lastState": {"terminated": ended}}
-        pod["status"]["conditions"] = []
+        before = pod["status"].get("conditions", ())
+        unready = {"type": "Ready", "status": "False", "lastTransitionTime": self.api.stamp()}
+        pod["status"]["conditions"] = [next((each for each in before if _is_unready(each)), unready)]
 
     def finish(self, pod: Object, code: int) -> None:
         """An adopter's end."""
@@ -520,6 +522,10 @@ def _is_ready(pod: Object) -> bool:
     conditions = pod["status"].get("conditions", ())
     is_going = "deletionTimestamp" in pod["metadata"]
     return not is_going and any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
+
+
+def _is_unready(condition: Object) -> bool:
+    return (condition["type"], condition["status"]) == ("Ready", "False")
 
 
 def _allowed(pod: Object, name: str) -> list[str]:

@@ -59,6 +59,21 @@ def test_a_cluster_that_is_deleted_with_its_volumes_loses_those_that_are_empty()
     assert world.api.of("PersistentVolume") == []
 
 
+@pytest.mark.parametrize("is_quick", [False, True], ids=["its end is seen", "its pod goes at once"])
+def test_a_broker_that_is_stopped_before_it_has_recovered_its_log_keeps_its_volume(is_quick: bool) -> None:
+    """It ends with 0 as well."""
+    world, reconciler = running(deletionPolicy="Delete")
+    world.controllers.hanging_images.add("waits")
+    world.pod(1)["spec"]["containers"][0]["image"] = "waits"
+    world.controllers._end(world.pod(1), 137)
+    world.run(reconciler, 5)
+    assert world.brokers[1].open
+    world.controllers.is_quick = is_quick
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    assert claims(world) == ["wal-orders-broker-1"]
+
+
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
 @pytest.mark.parametrize("forbidden", ["", "Namespace", "Secret"])
 def test_a_namespace_that_is_deleted_with_a_cluster_in_it_ends_and_the_volumes_stay(

@@ -141,7 +141,7 @@ def instance(
         detail=detail,
         revision=pod["metadata"].get("annotations", {}).get(names.REVISION, ""),
         quick_ends=_quick_ends(pod, last) if state is InstanceState.ENDED else 0,
-        is_clean_end=state is InstanceState.ENDED and is_reported and last.get("exitCode") == 0,
+        is_clean_end=state is InstanceState.ENDED and ended_in_order(pod),
         wants_restart=pod["metadata"].get("annotations", {}).get(names.RESTART_BROKER, "false") != "false",
         restarts_in_place=proof is Proof.CONTAINERS_TERMINATED and _is_restarted(pod),
         cannot_start=_cannot_start(pod) if is_ready else "",
@@ -198,9 +198,15 @@ def is_outdated(pod: Object, revision: str) -> bool:
 
 
 def ended_in_order(pod: Object) -> bool:
-    """Whether the kubelet's last word on a pod that is gone is that its container ended with 0."""
+    """Whether the kubelet's last word is that its container ended with 0, after it had been ready.
+
+    SAFETY: a broker that is stopped during its start ends with 0 too, and leaves its log as it found it.
+    """
     state, _, _, is_reported = _container(pod)
-    return state is InstanceState.ENDED and is_reported and _terminated(pod).get("exitCode") == 0
+    last, ready = _terminated(pod), _condition(pod, "Ready")
+    unready_since = seconds(ready.get("lastTransitionTime"))
+    was_never_ready = ready.get("status") == "False" and unready_since <= seconds(last.get("startedAt"))
+    return state is InstanceState.ENDED and is_reported and last.get("exitCode") == 0 and not was_never_ready
 
 
 def _container(pod: Object) -> tuple[InstanceState, float, str, bool]:
