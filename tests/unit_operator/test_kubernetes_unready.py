@@ -135,6 +135,20 @@ def test_a_broker_that_cannot_empty_its_log_keeps_the_pod_that_holds_its_deleted
     assert "its volume was deleted" in waits(world)
 
 
+def test_a_lone_broker_whose_volume_was_deleted_is_restarted_only_when_another_has_its_partitions() -> None:
+    world, reconciler = cluster(image=FIRST, brokers={"replicas": 1})
+    world.settle(reconciler)
+    before = uids(world)
+    world.controllers.delete_claim("wal-orders-broker-0")
+    world.change(image=GOOD)
+    world.run(reconciler, 20, seconds=5)
+    assert renewed(world, before) == []
+    assert world.condition("RolloutHalted")["reason"] == "VolumeDeleted"
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 40, seconds=5)
+    assert images(world) == {GOOD}
+
+
 def test_brokers_that_start_while_the_bucket_is_away_do_not_get_the_form_at_which_a_rollout_halted() -> None:
     world, reconciler = cluster(image=FIRST)
     world.settle(reconciler)

@@ -29,12 +29,12 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
         is_coming = any(slot.node_id == memory.rolling for slot in world.slots)
         return Plan(memory=replace(memory, moving_since=None, rolling=memory.rolling if is_coming else None))
     free = [each for each in due if not _is_held(world, each, due, policy.paused)]
-    gate, why = _why_halted(world, memory, now, policy, free, busy)
+    target = min(free, key=lambda each: _restart_order(world, memory, each), default=None)
+    gate, why = _why_halted(world, memory, now, policy, target, busy)
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
-    if gate:
+    if gate or target is None:
         reason = f"{len(due)} brokers are to be restarted, but {why}"
         return Plan(deferrals=(Deferral(subject=_SUBJECT, gate=gate, reason=reason),), memory=memory)
-    target = min(free, key=lambda each: _restart_order(world, memory, each))
     return Plan(steps=_next_steps(world, target, len(due)), memory=replace(memory, rolling=target.node_id))
 
 
@@ -97,7 +97,7 @@ def _wanted_instances(world: World) -> list[Instance]:
 
 
 def _why_halted(
-    world: World, memory: Memory, now: float, policy: Policy, free: list[Instance], busy: str | None
+    world: World, memory: Memory, now: float, policy: Policy, target: Instance | None, busy: str | None
 ) -> tuple[str, str]:
     """Gate and reason why no broker is restarted now; "" and "" if one may be. What was begun waits for no window."""
     unwell, is_expected = _why_not_well(world, memory)
@@ -107,11 +107,21 @@ def _why_halted(
         ("busy", busy or unwell),
         ("form", "" if world.is_form_known else "their new form is not taken yet"),
         ("growing", _why_growing(world, memory, now)),
-        ("paused", "" if free else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),
+        ("paused", "" if target else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),
+        ("volume deleted", _why_log_is_at_stake(world, target.node_id) if target else ""),
         ("moving", "" if is_begun else _why_moving(world, memory, now)),
         ("window", "" if is_begun or is_open(windows, now) else _why_closed(windows, now)),
     )
     return next((each for each in found if each[1]), ("", ""))
+
+
+def _why_log_is_at_stake(world: World, node_id: int) -> str:
+    """SAFETY: a stop that cannot upload in time leaves records in the log, and a deleted volume goes with its pod."""
+    volume, broker = world.volume(node_id), world.broker(node_id)
+    is_in_use = volume is not None and volume.is_going and broker is not None and broker.partitions_open > 0
+    if not is_in_use or is_anybody_else_there(world, node_id):
+        return ""
+    return f"the volume of broker {node_id} was deleted, and no other broker can take its partitions: add one"
 
 
 def _why_moving(world: World, memory: Memory, now: float) -> str:

@@ -98,6 +98,7 @@ _HALTS = {
     "growing": "VolumesGrow",
     "window": "OutsideWindow",
     "paused": "BrokerPaused",
+    "volume deleted": "VolumeDeleted",
 }
 """Gates at which a rollout stands still until an administrator, or a time, lifts them."""
 
