@@ -83,7 +83,7 @@ CORRECTED: Final = _seconds(150)
 """A wrong endpoint is corrected -> condition Ready: brokers that are not ready are left alone for 60 s, then started anew."""
 
 FOLLOWED: Final = _seconds(300)
-"""The store has moved, and the endpoint is changed -> three brokers are well: each fails for 60 s, then they restart in turn."""
+"""The store has moved, and the endpoint is changed -> three brokers are well: each fails for 60 s, then restarts in turn."""
 
 WATERMARK_SHARE: Final = _seconds(180)
 """Utilisation crosses the high mark -> a new broker carries its share: a window of 60 s, a start, a rebalance."""

@@ -7,7 +7,7 @@ from automq_broker.contract import admin
 from automq_operator import kube, names
 from automq_operator.kube import UnavailableError
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from twins.kube_world import KubeWorld
+from twins.kube_world import Brokers, KubeWorld
 
 
 def running(nodes: int = 4, zones: tuple[str, ...] = ("a",), **spec: object) -> tuple[KubeWorld, Reconciler]:
@@ -32,6 +32,19 @@ def until_recovered(world: KubeWorld, reconciler: Reconciler, turns: int = 60) -
         if is_recovered(world):
             return
     raise AssertionError((world.status["recoveries"], world.status["blocked"], world.brokers))
+
+
+def test_a_broker_on_a_silent_node_is_not_asked_while_there_are_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where its packets are dropped, each question would take its whole limit: 20 s for the grant of its own takeover."""
+    world, reconciler = running()
+    asked: set[int] = set()
+    answering = Brokers._answering
+    monkeypatch.setattr(Brokers, "_answering", lambda brokers, nodes: asked.update(nodes) or answering(brokers, nodes))
+    world.controllers.kill_node(node_of(world, 0))
+    world.controllers.taint(node_of(world, 0), names.OUT_OF_SERVICE)
+    while not world.adopters():
+        world.run(reconciler, 1)
+    assert asked == {1, 2}
 
 
 def test_a_node_that_somebody_declared_out_of_service_gives_its_brokers_log_to_a_survivor() -> None:

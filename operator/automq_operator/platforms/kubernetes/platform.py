@@ -48,6 +48,13 @@ def brokers_of(found: Sequence[Object], secret: Object | None, connect: Connect)
     return connect(addresses, token_of(secret)), tuple(sorted(addresses))
 
 
+def _worth_asking(seen: Look) -> list[Object]:
+    """Brokers' pods on nodes that are ready, if there are any: a question to a dead machine takes its whole limit."""
+    ready = {each["metadata"]["name"] for each in seen.nodes or () if pods.is_ready(each)}
+    found = [each for each in seen.pods if pods.node_id_of(each) is not None and each["spec"].get("nodeName") in ready]
+    return found or seen.pods
+
+
 class GoneError(Exception):
     """There is no such resource any more."""
 
@@ -119,7 +126,7 @@ class KubernetesPlatform:
         memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
         has_monitors = await self._shared.has_kind(kube.POD_MONITOR)
         cluster = frame.cluster_of(seen, replace(self._installation, has_pod_monitors=has_monitors), memory)
-        brokers, answering = brokers_of(seen.pods, seen.secret, self._connect)
+        brokers, answering = brokers_of(_worth_asking(seen), seen.secret, self._connect)
         self._metadata = await self._ask(brokers, answering, memory)
         if self._metadata is None:
             # The token may be another one than it was.
