@@ -43,8 +43,7 @@ def test_a_wrong_endpoint_is_told_and_its_correction_is_all_that_is_needed(
     kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str], figure: Figure
 ) -> None:
     kubectl.apply(manifest("client"))
-    kubectl.apply(merged(orders_manifest, {"spec": {"storage": {"s3": {"endpoint": NO_STORE}}}}))
-    waiting.until(lambda: "storage.s3" in str(status(kubectl)), "the cause is told", seconds=budgets.CLUSTER_READY)
+    begin_without_store(kubectl, orders_manifest)
     kubectl.apply(orders_manifest)
     corrected = time.monotonic()
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CORRECTED)
@@ -56,8 +55,7 @@ def test_a_wrong_endpoint_is_told_and_its_correction_is_all_that_is_needed(
 
 @pytest.mark.usefixtures("operator")
 def test_brokers_that_never_got_to_their_logs_leave_their_volumes(kubectl: Kubectl, orders_manifest: Manifest) -> None:
-    kubectl.apply(merged(orders_manifest, {"spec": {"storage": {"s3": {"endpoint": NO_STORE}}}}))
-    waiting.until(lambda: "storage.s3" in str(status(kubectl)), "the cause is told", seconds=budgets.CLUSTER_READY)
+    begin_without_store(kubectl, orders_manifest)
     kubectl.run("delete", "amq", "orders", seconds=budgets.CLUSTER_ENDED)
     assert len(kubectl.list("pvc")) == 3
 
@@ -73,3 +71,9 @@ def test_the_clusters_chart_makes_the_same_cluster(
     produce(kubectl, kubectl.get("amq", "orders")["status"]["bootstrap"], range(100))
     helm.uninstall("orders")
     kubectl.run("wait", "statefulset", "--all", "--for=delete", "--timeout=60s", seconds=65)
+
+
+def begin_without_store(kubectl: Kubectl, resource: Manifest) -> None:
+    """Apply it with a wrong endpoint, and wait until its status points there."""
+    kubectl.apply(merged(dict(resource), {"spec": {"storage": {"s3": {"endpoint": NO_STORE}}}}))
+    waiting.until(lambda: "storage.s3" in str(status(kubectl)), "the cause is told", seconds=budgets.CLUSTER_READY)
