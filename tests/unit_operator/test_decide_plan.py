@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from automq_operator.decide.drain import is_anybody_else_there
+from automq_operator.decide.drain import is_anybody_else_there, why_draining
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy, RolloutPolicy, ScalePolicy, Window
 from automq_operator.decide.windows import is_open, opens_in
@@ -176,6 +176,17 @@ def test_the_cordon_of_a_person_is_never_taken_away() -> None:
     twin = ClusterTwin.of(3)
     twin.brokers[2] = replace(twin.brokers[2], is_cordoned=True)
     assert run(twin) == []
+
+
+@pytest.mark.parametrize(("cordoned", "is_named"), [((1, 2), True), ((1,), False)])
+def test_a_scale_in_names_the_cordons_that_hold_it_up(cordoned: tuple[int, ...], is_named: bool) -> None:
+    twin = ClusterTwin.of(3)
+    for node_id in cordoned:
+        twin.brokers[node_id] = replace(twin.brokers[node_id], is_cordoned=True)
+    world = replace(twin.world(), slots=twin.world().slots[:2])
+    told = why_draining(world, plan(world, twin.now, POLICY).memory)
+    assert told.startswith("broker 3 is being drained")
+    assert told.endswith("lift the cordon of broker 1 or 2") == is_named
 
 
 def test_a_rollout_takes_one_broker_at_a_time_and_the_controller_last() -> None:

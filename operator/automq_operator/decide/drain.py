@@ -115,7 +115,19 @@ def why_draining(world: World, memory: Memory, paused: frozenset[int] = frozense
     machine that was only cordoned may stay for ever) or that runs where the platform cannot stop it.
     """
     drained = [each for each in _active(world, memory) if each.node_id not in paused and not _is_left_over(world, each)]
-    return f"broker {drained[0].node_id} is being drained" if drained else ""
+    return f"broker {drained[0].node_id} is being drained{_why_no_target(world, drained[0])}" if drained else ""
+
+
+def _why_no_target(world: World, drained: Broker) -> str:
+    """The cordons that hold a drain up, which only a person lifts."""
+    cordoned = [
+        str(each.node_id)
+        for each in world.brokers
+        if each.is_cordoned and each.status is Status.ACTIVE and not _why_it_leaves(world, each)[0]
+    ]
+    if not cordoned or not drained.partitions_assigned or is_anybody_else_there(world, drained.node_id):
+        return ""
+    return f", and no broker takes its partitions: lift the cordon of broker {' or '.join(cordoned)}"
 
 
 def why_leaving(world: World, memory: Memory) -> str:
