@@ -280,12 +280,10 @@ def _permitted(topic: FetchTopic, context: RequestContext) -> str | ClientFault:
 
 def _read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     """Fill the row from memory; False if that needs the ring or the bucket."""
-    if ask.partition is None:
+    if ask.partition is None or (ask.partition.is_open and _fill_at_the_end(ask, ask.partition.log)):
         return True
     if not ask.partition.is_open:
         _refuse(ask, _why_closed(ask, context))
-        return True
-    if _fill_at_the_end(ask, ask.partition.log):
         return True
     limit = budget.limit(ask.want.partition_max_bytes)
     try:
