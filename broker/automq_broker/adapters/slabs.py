@@ -17,7 +17,7 @@ class SlabPool:
     A slab is free when every view cut from it is gone: a memoryview, and all slices of it, hold one reference to the
     mapping between them, so the mapping's reference count tells. When no slab is free, `take` maps one even if the pool is
     full: the bound on those in use is the budget of the caches that hold the views, not this pool. As many go back to the
-    system as soon as they are free. Not thread-safe: it belongs to the loop.
+    system at the next call that finds them free. Not thread-safe: it belongs to the loop.
     """
 
     def __init__(self, size_bytes: int = 4 << 20, max_bytes: int = 64 << 20) -> None:

@@ -29,14 +29,17 @@ from automq_broker.settings.sasl import PLAIN_JAAS, ListenerLogins, SaslSettings
 from automq_broker.settings.schema_registry import SchemaRegistrySettings, check_registry_url
 from automq_broker.settings.share_groups import ShareGroupSettings, check_share_groups
 from automq_broker.settings.sources import Given, from_dynamic, from_environment, from_properties
-from automq_broker.settings.storage import BucketSettings, CacheSettings, WalSettings, compaction_memory_bytes
+from automq_broker.settings.storage import (
+    BucketSettings,
+    CacheSettings,
+    WalSettings,
+    check_wal_bandwidth,
+    compaction_memory_bytes,
+)
 from automq_broker.settings.streams_groups import StreamsGroupSettings
 from automq_broker.settings.topics import TopicSettings
 from automq_broker.settings.transactions import TransactionSettings
 from automq_broker.settings.values import format_value
-
-_WAL_BANDWIDTH_MIN = 4096
-"""One block of the log in a second: what an idle broker writes."""
 
 _FIELDS: dict[str, tuple[str, str]] = {
     spec.name: (group, attribute) for group, model in GROUPS.items() for attribute, spec in specs_of(model)
@@ -343,7 +346,8 @@ def _check_together(settings: Settings) -> None:
     check_share_groups(settings.share_groups)
     check_registry_url(settings.schema_registry.url)
     _ = settings.compaction_memory_bytes
-    _check_wal_bandwidth(settings)
+    if settings.wal_bucket_uri is None:
+        check_wal_bandwidth(settings.wal)
     capacity = settings.wal.capacity
     if capacity == WHOLE_VOLUME:
         if settings.wal_bucket_uri is not None:
@@ -356,13 +360,6 @@ def _check_together(settings: Settings) -> None:
             f"allowed: at most half of s3.wal.capacity={settings.wal.capacity}"
         )
     _check_tls(settings)
-
-
-def _check_wal_bandwidth(settings: Settings) -> None:
-    """Volumes are sold by MiB/s. Paced by that number, writes take so long that the broker takes its disk for dead."""
-    given = settings.wal.bandwidth
-    if 0 < given < _WAL_BANDWIDTH_MIN and settings.wal_bucket_uri is None:
-        raise Refused(f"s3.wal.bandwidth={given} is in bytes per second; {given} MiB/s are {given * MIB}")
 
 
 def _check_group_times(kind: str, groups: Group) -> None:

@@ -6,6 +6,8 @@ from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer
 _AUTOMQ = "AutoMQ's default."
 _COMPACTION_SPLIT_BYTES = 64 * MIB
 _COMPACTION_BYTES_MIN = 32 * MIB
+_WAL_BANDWIDTH_MIN = 4096
+"""One block of the log in a second: what an idle broker writes."""
 
 
 class BucketSettings(Group):
@@ -197,4 +199,11 @@ def compaction_memory_bytes(bucket: BucketSettings, cache: CacheSettings) -> int
     return size
 
 
-__all__ = ["BucketSettings", "CacheSettings", "WalSettings", "compaction_memory_bytes"]
+def check_wal_bandwidth(wal: WalSettings) -> None:
+    """Volumes are sold by MiB/s. Paced by that number, writes take so long that the broker takes its disk for dead."""
+    given = wal.bandwidth
+    if 0 < given < _WAL_BANDWIDTH_MIN:
+        raise Refused(f"s3.wal.bandwidth={given} is in bytes per second; {given} MiB/s are {given * MIB}")
+
+
+__all__ = ["BucketSettings", "CacheSettings", "WalSettings", "check_wal_bandwidth", "compaction_memory_bytes"]
