@@ -621,10 +621,10 @@ def test_the_pool_gives_back_what_rested_and_nothing_that_is_looked_at():
     kept = held.pop()
     kept[:5] = b"still"
     held.clear()
-    pool.give_back()
+    pool.part_with_resting()
     assert pool.pooled_bytes == 6 * MIB, "all were needed a moment ago"
     pool.take()
-    pool.give_back()
+    pool.part_with_resting()
     assert pool.pooled_bytes == MIB, "one was needed since; the one that is looked at is not lost with the pool's"
     assert kept[:5] == b"still"
     del kept

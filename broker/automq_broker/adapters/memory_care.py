@@ -27,8 +27,7 @@ async def give_back_memory(slabs: SlabPool, rest_s: float = _REST_S) -> None:
             began_s = time.thread_time()
             gc.collect()
             collect_at = time.monotonic() + _REST_PER_PAUSE * (time.thread_time() - began_s)
-        slabs.give_back()
-        await asyncio.to_thread(release_free_pages)
+        await asyncio.to_thread(_release, slabs.part_with_resting(), is_enough=False)
 
 
 def make_room(slabs: SlabPool, size_bytes: int) -> None:
@@ -43,6 +42,7 @@ def make_room(slabs: SlabPool, size_bytes: int) -> None:
 
 
 def _release(idle: list[mmap.mmap], is_enough: bool) -> None:
+    """COST: not for the loop; unmapping what a burst has left takes milliseconds."""
     for slab in idle:
         slab.close()
     if not is_enough:

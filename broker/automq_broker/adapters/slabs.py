@@ -44,10 +44,10 @@ class SlabPool:
         self._slabs.append(slab)
         return memoryview(slab)
 
-    def give_back(self) -> None:
-        """Unmap free slabs that were not needed since the last call; to be called now and then."""
-        self._remove(len(self._slabs) - min(self._taken_since, self._slabs_max))
-        self._taken_since = 0
+    def part_with_resting(self) -> list[mmap.mmap]:
+        """Free slabs that were not needed since the last call, and are not the pool's any more; to be called now and then."""
+        taken, self._taken_since = self._taken_since, 0
+        return self._remove(len(self._slabs) - min(taken, self._slabs_max))
 
     def part_with(self, size_bytes: int) -> list[mmap.mmap]:
         """Free slabs of up to this size together, which are not the pool's any more."""
