@@ -3,7 +3,7 @@
 import contextlib
 import os
 import random
-import time
+from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,13 +15,15 @@ from twins.child_process import wait_until
 
 from bench import programs
 from bench.lanes import Bench, create_topic, wait_zeroed
-from bench.outcome import Demand, NotMeasured, Row, middle
+from bench.outcome import Demand, NotMeasured, Row, middle, not_measured, spread
 from bench.warm_memory import warm_memory
 
 _TOPIC = "table"
 _SETTINGS = {"log.cleaner.backoff.ms": "200", "s3.wal.upload.interval.ms": "2000"}
 _CONFIGS = {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
 _STEADY_RATE = 5000
+_VALUE_BYTES = 1000
+_WINDOWS_ALONE = 4
 _FORGET_THE_PEAK = "5"
 
 
@@ -68,7 +70,7 @@ class _DirtyLog:
 def compaction(bench: Bench) -> list[Row]:
     """Values of 1 KB, half of which are superseded."""
     records = bench.messages(1_000_000)
-    with _dirty_log(bench, records=records, keys=records // 2, value_bytes=1000) as log:
+    with _dirty_log(bench, records=records, keys=records // 2, value_bytes=_VALUE_BYTES) as log:
         return [_row("compaction, values of 1 KB", "MB/CPU s", log.compact(), Demand(must=50, aim=100))]
 
 
@@ -90,27 +92,39 @@ def many_keys(bench: Bench) -> list[Row]:
 
 
 def produce_meanwhile(bench: Bench) -> list[Row]:
-    """A steady producer before a pass and during it."""
-    records = bench.messages(2_000_000)
-    with _dirty_log(bench, records=records, keys=records // 2, value_bytes=1000) as log:
+    """A steady producer through whole passes, against the same before and behind each."""
+    passes = [_windows_of_a_pass(bench) for _ in range(bench.rounds)]
+    return [_phase_row(phase, passes) for phase in ("reads keys", "writes")]
+
+
+def _windows_of_a_pass(bench: Bench) -> dict[str, list[float]]:
+    """The p99 of each window, by what the cleaner did when it began."""
+    records = bench.messages(1_000_000)
+    windows: dict[str, list[float]] = defaultdict(list)
+    with _dirty_log(bench, records=records, keys=records // 2, value_bytes=_VALUE_BYTES) as log:
         create_topic(log.broker.bootstrap, "steady", partitions=4)
-        alone = _steady_p99_ms(bench, log.broker)
+        windows["nothing"] += [_window_p99_ms(bench, log.broker) for _ in range(_WINDOWS_ALONE)]
         log.begin()
-        began = time.monotonic()
-        beside = _steady_p99_ms(bench, log.broker)
-        speed = log.figure("automq_cleaner_bytes_total") / 1e6 / (time.monotonic() - began)
-        row = Row(figure="produce p99 during compaction / without", unit="ms", demand=Demand(must=1.3, is_least=False))
-        if log.is_compacted():
-            row.notes.append("the pass ended before the producer did")
-        else:
-            row.ours, row.value, row.value_unit = beside, beside / alone, "×"
-            row.notes.append(f"{alone:.1f} ms before; the cleaner read {speed:.0f} MB of dirty log a second meanwhile")
-    return [row]
+        while not log.is_compacted():
+            is_reading = log.figure("automq_cleaner_bytes_total") < records * _VALUE_BYTES
+            windows["reads keys" if is_reading else "writes"].append(_window_p99_ms(bench, log.broker))
+        windows["writes"] = windows["writes"][:-1]  # the pass ended in that one
+        windows["nothing"] += [_window_p99_ms(bench, log.broker) for _ in range(_WINDOWS_ALONE)]
+    return windows
 
 
-def _steady_p99_ms(bench: Bench, broker: BrokerProcess) -> float:
-    """The median of five windows: a single pause of the disk decides the p99 of a window."""
-    return middle([_window_p99_ms(bench, broker) for _ in range(5)])
+def _phase_row(phase: str, passes: list[dict[str, list[float]]]) -> Row:
+    """Medians of windows: a single pause of the disk decides the p99 of one."""
+    figure = f"produce p99 while compaction {phase} / without"
+    if not all(each[phase] for each in passes):
+        return not_measured(figure, "the pass was shorter than a window")
+    alone, beside = ([middle(each[name]) for each in passes] for name in ("nothing", phase))
+    ratios = [one / other for one, other in zip(beside, alone, strict=True)]
+    return Row(
+        figure=figure, unit="ms", ours=middle(beside), value=middle(ratios), value_unit="×",
+        demand=Demand(must=1.3, is_least=False), notes=[f"{spread(ratios)}; {middle(alone):.1f} ms without"],
+        samples={"alone": alone, "beside": beside},
+    )  # fmt: skip
 
 
 def _window_p99_ms(bench: Bench, broker: BrokerProcess) -> float:
