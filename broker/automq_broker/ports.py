@@ -155,6 +155,9 @@ class Workers(Protocol):
 class Helper(Protocol[S_co]):
     """An object that lives in a process of its own: neither its memory nor its work is felt by those who wait for requests."""
 
+    gives_way: bool
+    """While set, its work lets whoever wants a CPU go first, even if it hardly gets on then."""
+
     def call(self, method: Callable[Concatenate[S_co, P], R], /, *arguments: P.args, **named: P.kwargs) -> Awaitable[R]:
         """`method(object, *arguments)`, one call at a time; raises its AutomqErrors, and HelperLost for all else."""
 

@@ -20,6 +20,7 @@ class Helper:
 
     def __init__(self, held: Any) -> None:
         self._held = held
+        self.gives_way = False
 
     async def call(self, method: Callable[..., Any], /, *arguments: Any) -> Any:
         """Not at once, as from another process."""

@@ -10,10 +10,12 @@ import threading
 from pathlib import Path
 
 import pytest
+from automq_broker.adapters import directory_files
 from automq_broker.adapters.bucket_threads import BucketThreads
 from automq_broker.adapters.directory_bucket import DirectoryBucket
 from automq_broker.adapters.directory_errors import translated
 from automq_broker.adapters.directory_files import remove_abandoned, walk, write_all
+from automq_broker.adapters.giving_way import STEP_BYTES
 from automq_broker.kernel.errors import Bug
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound, PreconditionFailed
 from hypothesis import given, settings
@@ -104,6 +106,17 @@ def test_a_short_write_goes_on_where_it_ended(tmp_path, monkeypatch):
     with open(tmp_path / "file", "wb", 0) as file:
         write_all(file.fileno(), [b"abcde", b"", b"fgh", b"i"])
     assert (tmp_path / "file").read_bytes() == b"abcdefghi"
+
+
+def test_a_large_write_offers_its_cpu_between_steps_and_a_small_one_never(tmp_path, monkeypatch):
+    offered_at, path = [], tmp_path / "file"
+    monkeypatch.setattr(directory_files, "give_way", lambda: offered_at.append(path.stat().st_size))
+    segments = [bytes([number]) * (STEP_BYTES // 2) for number in range(5)]
+    with open(path, "wb", 0) as file:
+        write_all(file.fileno(), segments)
+        write_all(file.fileno(), [b"small"])
+    assert offered_at == [STEP_BYTES, 2 * STEP_BYTES]
+    assert path.read_bytes() == b"".join(segments) + b"small"
 
 
 def test_a_writer_whose_lock_file_was_deleted_while_it_waited_still_shuts_out_others(tmp_path, monkeypatch):

@@ -2,8 +2,12 @@
 
 import asyncio
 import os
+import time
+from pathlib import Path
+from random import Random
 
 import pytest
+from automq_broker.adapters import giving_way
 from automq_broker.adapters.helper import HelperProcess, HelperProcesses
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
@@ -14,10 +18,43 @@ from automq_broker.ports import HelperLost
 RULES = Rules(now_ms=0, delete_retention_ms=0, aborts_kept_from=0, unfold_bytes_max=99, block_bytes=99)
 
 
-def test_an_object_keeps_its_state_between_calls_and_an_unforeseen_error_is_named() -> None:
+class Busy:
+    """Counts the offers of its process's CPU while it computes."""
+
+    def __init__(self):
+        self.offers = 0
+        giving_way.give_way = self.offer
+
+    def offer(self):
+        self.offers += 1
+
+    def work(self, seconds):
+        before, end = self.offers, time.process_time() + seconds
+        while time.process_time() < end:
+            pass
+        return self.offers - before
+
+
+def test_work_offers_its_cpu_all_along_but_only_while_it_is_told_to(monkeypatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
+
+    async def scenario() -> None:
+        async with HelperProcesses().start(Busy) as helper:
+            assert await helper.call(Busy.work, 0.05) == 0
+            helper.gives_way = True
+            assert await helper.call(Busy.work, 0.2) > 20
+            helper.gives_way = False
+            assert await helper.call(Busy.work, 0.05) <= 1  # the last one may come late
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("gives_way", [False, True])
+def test_an_object_keeps_its_state_between_calls_and_an_unforeseen_error_is_named(gives_way) -> None:
     async def scenario() -> None:
         async with HelperProcesses().start(list) as helper:
-            large = memoryview(bytes(range(256)) * 4096)
+            helper.gives_way = gives_way
+            large = memoryview(Random(1).randbytes(3_000_001))
             await helper.call(list.append, large)
             await helper.call(list.append, os.getpid())
             assert await helper.call(list.pop) == os.getpid()

@@ -20,10 +20,11 @@ WORK_S = 0.1
     ("value_bytes", "slowdown"), [(0, 1), (1, 4), (3000, 1)], ids=["no producer", "a trickle", "as fast as the cleaner"]
 )
 def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkeypatch, value_bytes, slowdown):
-    call, worked = Helper.call, []
+    call, worked, gave_way = Helper.call, [], []
 
     async def slow(helper, *arguments):
         worked.append(WORK_S)
+        gave_way.append(helper.gives_way)
         await asyncio.sleep(WORK_S)
         return await call(helper, *arguments)
 
@@ -44,6 +45,7 @@ def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkey
                 await asyncio.sleep(WORK_S / 2)
             assert look.result() == 1
             assert (loop.time() - began) / sum(worked) == pytest.approx(slowdown, rel=0.2)
+            assert sum(gave_way) / len(gave_way) == pytest.approx(int(slowdown > 1), abs=0.2)
             assert await read(table) == last_of(written)
 
     run_virtual(scenario())

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from automq_broker.adapters.giving_way import STEP_BYTES, give_way
 from automq_broker.kernel.errors import Bug
 from automq_broker.ports import Buffer
 
@@ -22,11 +23,27 @@ def check_key(key: str) -> None:
 
 
 def write_all(descriptor: int, segments: Sequence[Buffer]) -> None:
-    """Write the segments one behind the other, without joining them."""
-    for start in range(0, len(segments), _VECTORS_MAX):  # COST: a pass over all at once would hold the interpreter lock
-        pending = [segment for segment in segments[start : start + _VECTORS_MAX] if len(segment)]
+    """Write the segments one behind the other, without joining them. Requests need not wait for a CPU until all is copied."""
+    for number, step in enumerate(_steps(segments)):
+        if number:
+            give_way()
+        pending = step
         while pending:
             pending = _behind(pending, os.writev(descriptor, pending))
+
+
+def _steps(segments: Sequence[Buffer]) -> Iterator[list[Buffer]]:
+    """What goes into one call each. COST: a pass over all at once would hold the interpreter lock."""
+    step: list[Buffer] = []
+    size = 0
+    for segment in filter(len, segments):
+        step.append(segment)
+        size += len(segment)
+        if size >= STEP_BYTES or len(step) == _VECTORS_MAX:
+            yield step
+            step, size = [], 0
+    if step:
+        yield step
 
 
 def _behind(segments: list[Buffer], size: int) -> list[Buffer]:

@@ -42,6 +42,7 @@ class HelperProcess(Generic[S]):
     """See ports.Helper. A thread of its own waits for the answers."""
 
     def __init__(self) -> None:
+        self.gives_way = False
         self._process: subprocess.Popen[bytes] | None = None
         self._thread = ThreadPoolExecutor(1, "helper")
 
@@ -65,8 +66,8 @@ class HelperProcess(Generic[S]):
             calls, answers = self._process.stdin, self._process.stdout
             assert calls is not None
             assert answers is not None
-            helper_child.send(calls, request)
-            is_error, answer = helper_child.receive(answers)
+            helper_child.send(calls, request, gives_way=self.gives_way)
+            (is_error, answer), _ = helper_child.receive(answers)
         except (OSError, EOFError, ValueError) as error:
             raise HelperLost(f"the helper's process ended or did not start: {error}") from error
         if is_error and isinstance(answer, AutomqError):

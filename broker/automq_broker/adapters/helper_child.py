@@ -10,15 +10,19 @@ import mmap
 import os
 import pickle
 import signal
+from collections.abc import Callable
 from io import BytesIO
 from struct import Struct
 from typing import IO, Any
 
+from automq_broker.adapters.giving_way import STEP_BYTES, give_way, giving_way
+
 _LENGTH = Struct("<Q")
-_COUNT = Struct("<I")
+_HEAD = Struct("<I?")
 _MAPPED_BYTES = 1 << 18
 """COST: a larger buffer is mapped. A bytearray is filled with zeros first, which holds up every thread."""
-_MAPPING = mmap.MAP_PRIVATE | getattr(mmap, "MAP_POPULATE", 0)
+_AT_ONCE = getattr(mmap, "MAP_POPULATE", 0)
+"""COST: cheaper than a fault for each page, but one step of milliseconds."""
 _PIPE_BYTES = 1 << 20
 """COST: at the usual 64 KiB both ends wake each other 16 times as often, and each read takes the broker's interpreter lock."""
 _YOUNG_OBJECTS = 100_000
@@ -33,43 +37,44 @@ class _Pickler(pickle.Pickler):
         return (memoryview, (pickle.PickleBuffer(held),)) if isinstance(held, memoryview) else NotImplemented
 
 
-def send(pipe: IO[bytes], message: object) -> None:
+def send(pipe: IO[bytes], message: object, *, gives_way: bool = False) -> None:
     """Write one message."""
     buffers: list[pickle.PickleBuffer] = []
     data = BytesIO()
     _Pickler(data, protocol=5, buffer_callback=buffers.append).dump(message)
     parts = [data.getbuffer(), *(buffer.raw() for buffer in buffers)]
-    _write(pipe, _COUNT.pack(len(parts)) + b"".join(_LENGTH.pack(len(part)) for part in parts))
-    for part in parts:
-        _write(pipe, part)
+    head = _HEAD.pack(len(parts), gives_way) + b"".join(_LENGTH.pack(len(part)) for part in parts)
+    for part in (memoryview(head), *parts):
+        _in_steps(pipe.write, part, gives_way)
 
 
-def receive(pipe: IO[bytes]) -> Any:
-    """Read one message; raises EOFError when the other end is gone."""
-    (count,) = _COUNT.unpack(_read(pipe, _COUNT.size))
+def receive(pipe: IO[bytes]) -> tuple[Any, bool]:
+    """Read one message, and whether its sender gives way. Raises EOFError when the other end is gone."""
+    count, gives_way = _HEAD.unpack(_read(pipe, _HEAD.size))
     lengths = [_LENGTH.unpack(_read(pipe, _LENGTH.size))[0] for _ in range(count)]
-    data, *buffers = [_read(pipe, length) for length in lengths]
-    return pickle.loads(data, buffers=buffers)
+    data, *buffers = [_read(pipe, length, gives_way) for length in lengths]
+    return pickle.loads(data, buffers=buffers), gives_way
 
 
-def _write(pipe: IO[bytes], data: bytes | memoryview) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[pipe.write(view) :]
-
-
-def _read(pipe: Any, length: int) -> memoryview:
-    view = data = memoryview(mmap.mmap(-1, length, flags=_MAPPING) if length > _MAPPED_BYTES else bytearray(length))
-    while view:
-        size = pipe.readinto(view)
-        if not size:
-            raise EOFError("the other end is gone")
-        view = view[size:]
+def _read(pipe: Any, length: int, gives_way: bool = False) -> memoryview:
+    flags = mmap.MAP_PRIVATE | (0 if gives_way else _AT_ONCE)
+    data = memoryview(mmap.mmap(-1, length, flags=flags) if length > _MAPPED_BYTES else bytearray(length))
+    _in_steps(pipe.readinto, data, gives_way)
     return data
 
 
-def _give_way() -> None:
-    """To other processes for the CPU, and first if memory is short."""
+def _in_steps(move: Callable[[memoryview], int], view: memoryview, gives_way: bool) -> None:
+    while view:
+        size = move(view[:STEP_BYTES] if gives_way else view)
+        if not size:
+            raise EOFError("the other end is gone")
+        view = view[size:]
+        if view and gives_way:
+            give_way()
+
+
+def _step_back() -> None:
+    """Behind other processes for the CPU, and first if memory is short."""
     os.nice(_NICE)
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
         score.write("1000")
@@ -85,7 +90,7 @@ def _widen(pipe: IO[bytes]) -> None:
 def serve() -> None:
     """Hold one object and answer calls of its methods, until the pipe ends: however the broker does, this does, too."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the broker
-    _give_way()
+    _step_back()
     gc.set_threshold(_YOUNG_OBJECTS)
     calls, answers = os.fdopen(os.dup(0), "rb", 0), os.fdopen(os.dup(1), "wb", 0)
     os.dup2(2, 1)  # whatever prints must not talk into the answers
@@ -94,18 +99,19 @@ def serve() -> None:
     held: Any = None
     while True:
         try:
-            method, arguments = receive(calls)
+            (method, arguments), gives_way = receive(calls)
         except EOFError:
             return
         try:
             if isinstance(method, type):
                 held, answer = method(), None
             else:
-                answer = method(held, *arguments)
+                with giving_way() if gives_way else contextlib.nullcontext():
+                    answer = method(held, *arguments)
         except Exception as error:  # noqa: BLE001 - the caller's to judge
             send(answers, (True, error))
         else:
-            send(answers, (False, answer))
+            send(answers, (False, answer), gives_way=gives_way)
 
 
 if __name__ == "__main__":

@@ -133,6 +133,7 @@ class CleanerPass:
             async with aclosing(self._pieces(span, known)) as pieces:
                 async for piece in pieces:
                     aborted = await self._aborted_among(partition, piece)
+                    cleaning.gives_way = self.rests.is_making_way
                     with self._reads.blaming(span.object_id):
                         known = Offset(await cleaning.call(Cleaning.learn, piece, aborted))
                     self.bytes_total += len(piece.data)
@@ -173,6 +174,7 @@ class CleanerPass:
     ) -> Trail:
         """What is left of a piece goes to that of its range."""
         aborted = await self._aborted_among(partition, piece)
+        cleaning.gives_way = self.rests.is_making_way
         with self._reads.blaming(written.spans[0].object_id):
             left = await cleaning.call(Cleaning.clean, piece, aborted, trail)
         batches = await self._workers.run(left.batches, piece)
