@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from automq_broker.adapters import directory_files
+from automq_broker.adapters import giving_way
 from automq_broker.adapters.bucket_threads import BucketThreads
 from automq_broker.adapters.directory_bucket import DirectoryBucket
 from automq_broker.adapters.directory_errors import translated
@@ -110,13 +110,22 @@ def test_a_short_write_goes_on_where_it_ended(tmp_path, monkeypatch):
 
 def test_a_large_write_offers_its_cpu_between_steps_and_a_small_one_never(tmp_path, monkeypatch):
     offered_at, path = [], tmp_path / "file"
-    monkeypatch.setattr(directory_files, "give_way", lambda: offered_at.append(path.stat().st_size))
-    segments = [bytes([number]) * (STEP_BYTES // 2) for number in range(5)]
+    monkeypatch.setattr(giving_way, "give_way", lambda: offered_at.append(path.stat().st_size))
+    segments = [bytes([number]) * (STEP_BYTES // 2) for number in range(3)]
     with open(path, "wb", 0) as file:
         write_all(file.fileno(), segments)
         write_all(file.fileno(), [b"small"])
-    assert offered_at == [STEP_BYTES, 2 * STEP_BYTES]
+    assert offered_at == [STEP_BYTES]
     assert path.read_bytes() == b"".join(segments) + b"small"
+
+
+@pytest.mark.parametrize(("offer_s", "offers"), [(0, 99), (10, 10)], ids=["nobody takes them", "a busy CPU"])
+def test_offers_make_a_write_twice_as_long_at_most(monkeypatch, offer_s, offers):
+    spent = []
+    monkeypatch.setattr(giving_way, "give_way", lambda: spent.append(offer_s))
+    for _ in giving_way.with_offers(range(100), lambda: sum(spent)):
+        spent.append(1)
+    assert spent.count(offer_s) == offers
 
 
 def test_a_writer_whose_lock_file_was_deleted_while_it_waited_still_shuts_out_others(tmp_path, monkeypatch):

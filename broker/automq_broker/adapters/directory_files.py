@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from automq_broker.adapters.giving_way import STEP_BYTES, give_way
+from automq_broker.adapters.giving_way import STEP_BYTES, with_offers
 from automq_broker.kernel.errors import Bug
 from automq_broker.ports import Buffer
 
@@ -24,9 +24,7 @@ def check_key(key: str) -> None:
 
 def write_all(descriptor: int, segments: Sequence[Buffer]) -> None:
     """Write the segments one behind the other, without joining them. Requests need not wait for a CPU until all is copied."""
-    for number, step in enumerate(_steps(segments)):
-        if number:
-            give_way()
+    for step in with_offers(_steps(segments)):
         pending = step
         while pending:
             pending = _behind(pending, os.writev(descriptor, pending))

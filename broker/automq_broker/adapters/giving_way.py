@@ -8,8 +8,11 @@ the rest of the turn, so work that gives way gets little of a CPU that is wanted
 import contextlib
 import ctypes
 import signal
-from collections.abc import Iterator
-from typing import Final
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, TypeVar
+
+T = TypeVar("T")
 
 STEP_BYTES: Final = 512 * 1024
 """What the system copies between two offers, in about a quarter of a millisecond."""
@@ -22,6 +25,16 @@ _LIBC: Final = ctypes.CDLL(None)
 def give_way() -> None:
     """One offer. Not `os.sched_yield`, which keeps the interpreter lock meanwhile."""
     _LIBC.sched_yield()
+
+
+def with_offers(steps: Iterable[T], monotonic: Callable[[], float] = time.monotonic) -> Iterator[T]:
+    """An offer between each two, for work that must get on: no more time is given away than the steps took."""
+    began, given_s = monotonic(), 0.0
+    for number, step in enumerate(steps):
+        if number and 2 * given_s <= (now := monotonic()) - began:
+            give_way()
+            given_s += monotonic() - now
+        yield step
 
 
 @contextlib.contextmanager
@@ -42,4 +55,4 @@ def giving_way() -> Iterator[None]:
         is_on = False
 
 
-__all__ = ["STEP_BYTES", "give_way", "giving_way"]
+__all__ = ["STEP_BYTES", "give_way", "giving_way", "with_offers"]
