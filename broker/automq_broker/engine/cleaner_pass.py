@@ -36,6 +36,8 @@ from automq_broker.ports import Clock, Helper, Metadata, Workers
 
 _PRESSED_S = 1.0
 _THROTTLE_STEP_S = 1.0
+_SMALL_PIECES = 4
+"""COST: beside producers a piece is so much smaller. Reading it and freeing it are steps that give no way."""
 
 
 @dataclass(slots=True)
@@ -219,24 +221,31 @@ class CleanerPass:
 
         The next are on their way while these are worked on; beside producers, during the rest that follows.
         """
-        entries = await self._reads.entries(span)
-        runs = deque(_runs([each for each in entries if each.last_offset >= start], self.config.piece_bytes))
-        following = asyncio.ensure_future(self._piece(span, runs.popleft()))
+        left = deque(each for each in await self._reads.entries(span) if each.last_offset >= start)
+        following = self._next_piece(span, left)
         try:
             while True:
-                piece, is_last, is_ahead = await following, not runs, not self.rests.is_making_way
+                piece, is_last, is_ahead = await following, not left, not self.rests.is_making_way
                 if is_ahead and not is_last:
-                    following = asyncio.ensure_future(self._piece(span, runs.popleft()))
+                    following = self._next_piece(span, left)
                 began = self._clock.monotonic()
                 yield piece
                 if not is_ahead and not is_last:
-                    following = asyncio.ensure_future(self._piece(span, runs.popleft()))
+                    following = self._next_piece(span, left)
                 await asyncio.sleep(self.rests.after(len(piece.data), self._clock.monotonic() - began))
                 if is_last:
                     return
         finally:
             following.cancel()
             await asyncio.gather(following, return_exceptions=True)
+
+    def _next_piece(self, span: RangeRow, left: deque[IndexEntry]) -> asyncio.Task[Piece]:
+        """Takes its blocks off `left`, one at least."""
+        size_bytes = self.config.piece_bytes // (_SMALL_PIECES if self.rests.is_making_way else 1)
+        run = [left.popleft()]
+        while left and left[0].position + left[0].length - run[0].position <= size_bytes:
+            run.append(left.popleft())
+        return asyncio.ensure_future(self._piece(span, run))
 
     async def _piece(self, span: RangeRow, entries: Sequence[IndexEntry]) -> Piece:
         position = entries[0].position
@@ -253,16 +262,6 @@ class CleanerPass:
             await asyncio.sleep(_THROTTLE_STEP_S)
             size -= share
         await asyncio.sleep(size / self.config.bytes_per_s)
-
-
-def _runs(entries: Sequence[IndexEntry], piece_bytes: int) -> list[list[IndexEntry]]:
-    runs: list[list[IndexEntry]] = []
-    for entry in entries:
-        if runs and entry.position + entry.length - runs[-1][0].position <= piece_bytes:
-            runs[-1].append(entry)
-        else:
-            runs.append([entry])
-    return runs
 
 
 __all__ = ["CleanerPass"]
