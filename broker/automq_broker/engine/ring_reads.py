@@ -11,6 +11,7 @@ from itertools import accumulate, islice, pairwise
 
 from automq_broker.cache.tail import Entry
 from automq_broker.engine.upload_cut import DENSE
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.ports import WalDevice
 from automq_broker.store.damage import Damage
@@ -33,8 +34,8 @@ class RingReads:
         self._device = device
         self.bytes_total = 0
 
-    async def batches(self, entries: Sequence[Entry]) -> list[memoryview]:
-        """The batches of these entries, which ascend in LSN, in their order.
+    async def batches(self, entries: Sequence[Entry], turns: UploadTurns | None = None) -> list[memoryview]:
+        """The batches of these entries, which ascend in LSN, in their order; for an upload, at the pace of its `turns`.
 
         Raises Retry if one was trimmed meanwhile (it is in the bucket), Corrupt if its bytes are stored wrong.
         """
@@ -48,6 +49,8 @@ class RingReads:
                 run, read = under_way[0]
                 found += await self._take_apart(run, await read)
                 under_way.popleft()
+                if turns is not None:  # ORDER: before the next read begins, which shares the disk with the log's writes
+                    await turns.after(len(run), summed_bytes=sum(entry.size_bytes for entry in run))
                 under_way += ((run, asyncio.ensure_future(self._read(run))) for run in islice(runs, 1))
                 if under_way:
                     await asyncio.sleep(0)  # the next run may be there already, and others want their turn

@@ -131,7 +131,7 @@ class UploadBodies:
                 entries += some.entries()
                 await self._turns.after(len(some))
         entries.sort(key=attrgetter("lsn"))
-        return dict(zip(map(attrgetter("lsn"), entries), await self._ring.batches(entries), strict=True))
+        return dict(zip(map(attrgetter("lsn"), entries), await self._ring.batches(entries, self._turns), strict=True))
 
 
 def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:

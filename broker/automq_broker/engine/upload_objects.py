@@ -105,17 +105,17 @@ class ObjectWriter:
             self.gate.leave(size)
 
     async def _put_object(self, object_id: ObjectId, parts: list[Part], stretch: Stretch | None = None) -> ObjectRow:
-        blocks = await self._bodies.gather([part.batches for part in parts], stretch)
-        slices = await _slices(parts, blocks)
-        header = objects.ObjectHeader(
-            cluster_id=self._metadata.state.cluster_id,
-            node_id=self._node_id,
-            broker_epoch=self._broker_epoch,
-            object_id=object_id,
-            created_ms=self._clock.now_ms(),
-            kind=objects.ObjectKind.STREAM if len(slices) == 1 else objects.ObjectKind.STREAM_SET,
-        )
-        encoded = await self._encode(header, slices)
+        async with self._turns.of_one_object():
+            slices = await _slices(parts, await self._bodies.gather([part.batches for part in parts], stretch))
+            header = objects.ObjectHeader(
+                cluster_id=self._metadata.state.cluster_id,
+                node_id=self._node_id,
+                broker_epoch=self._broker_epoch,
+                object_id=object_id,
+                created_ms=self._clock.now_ms(),
+                kind=objects.ObjectKind.STREAM if len(slices) == 1 else objects.ObjectKind.STREAM_SET,
+            )
+            encoded = await self._encode(header, slices)
         await self._store.put_new(keys.data_key(object_id), encoded)
         self.bytes_total += encoded.size
         self.objects_total += 1

@@ -7,7 +7,7 @@ from automq_broker.engine.config import EngineConfig
 from automq_broker.ports import Clock
 
 _FAST_S = 5.0
-"""Records come fast when a wave of them takes less, and goes into objects of few partitions."""
+"""Records come fast when a wave of them takes less, and is mostly of partitions that would have objects of their own at the threshold."""
 
 _VERY_FAST_S = 1.0
 """The same whatever partitions they belong to. Below that, large uploads are better: they keep more of a partition together."""
@@ -57,7 +57,10 @@ class UploadPace:
         wave_bytes = self._config.upload_wave_bytes
         if bytes_per_s * _FAST_S < wave_bytes or bytes_per_s * _VERY_FAST_S >= wave_bytes:
             return bytes_per_s * _FAST_S >= wave_bytes
-        return 2 * self._cache.uncommitted_bytes_from(self._config.split_size_bytes) >= self._cache.uncommitted_bytes
+        # By their shares: once they have really got so large, the cache has begun to let them go.
+        waiting_bytes = self._cache.uncommitted_bytes
+        grown = min(1.0, waiting_bytes / self._config.upload_threshold_bytes)
+        return 2 * self._cache.uncommitted_bytes_from(int(grown * self._config.split_size_bytes)) >= waiting_bytes
 
 
 __all__ = ["UploadPace"]

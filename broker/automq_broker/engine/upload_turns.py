@@ -6,6 +6,7 @@ while uploads are what producers wait for. Otherwise shares are small, with a re
 
 import asyncio
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
 
 TURN_BATCHES = 500
 """COST: handled in one turn of the loop, in about half a millisecond."""
@@ -14,8 +15,10 @@ _TURN_BYTES = 1 << 20
 """Copied in one turn of the loop: about 0.1 ms."""
 
 _CALM_SHARE = 4
-_REST_S = 0.001
-"""The shortest timer of the loop. Uploads that fall behind by their rests count as hurried."""
+_REST_S = 0.003
+"""A share takes up to half a millisecond, and requests queue once the loop is nearly always busy.
+
+Uploads that fall behind by their rests count as hurried."""
 
 
 class UploadTurns:
@@ -24,7 +27,12 @@ class UploadTurns:
     def __init__(self, is_hurried: Callable[[], bool]) -> None:
         self._is_hurried = is_hurried
         self._resting = asyncio.Lock()
+        self._laying_out = asyncio.Lock()
         self._batches = self._bytes = 0
+
+    def of_one_object(self) -> AbstractAsyncContextManager[None]:
+        """Held while it is laid out. Side by side all would be ready at the same moment, and their PUTs would take all CPUs."""
+        return nullcontext() if self._is_hurried() else self._laying_out
 
     async def after(self, batches: int, copied_bytes: int = 0, *, summed_bytes: int = 0) -> None:
         """So much was done. Checksums end no turn in a hurry: with a turn for each block, producers would outrun the upload."""
