@@ -45,6 +45,7 @@ def test_a_dead_brokers_log_is_drained_by_a_survivor_of_another_zone_without_any
     for stage in status(kubectl)["recoveries"][-1]["stages"]:
         figure(f"of these: {stage['name']}", stage["seconds"])
     assert brokers(kubectl)[pod] == other.name
+    assert status(kubectl).get("clusterIdCheckedBy"), "the broker that came back was told the cluster's id"
     clients.judge()
     assert kubectl.list("pvc") == []
     assert disks.all(Volume) == volumes

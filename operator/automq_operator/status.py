@@ -148,7 +148,9 @@ class AutoMQClusterStatus(_Part):
     listeners: list[ListenerStatus] = []
     """Bootstrap addresses."""
     cluster_id: str = ""
-    """Kafka's id of the cluster; it stays when the resource is made anew on the same bucket."""
+    """Kafka's id of the cluster, learned once; the annotation automq.io/forget-cluster with this id gives it up."""
+    cluster_id_checked_by: str | None = None
+    """The image whose brokers start only on a bucket that holds this cluster. Unset for 0.1.0, and until all run one image."""
     recovering: int = 0
     """Recoveries under way."""
     brokers: list[BrokerStatus] = []
@@ -167,7 +169,7 @@ class AutoMQClusterStatus(_Part):
     ] = []
     """Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused; and while they hold FencingPending,
     WALUnavailable, WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied,
-    SecretRotationPending, PermissionsMissing, ReconciliationFailed."""
+    SecretRotationPending, ClusterIdMismatch, PermissionsMissing, ReconciliationFailed."""
 
 
 class AutoMQTopicStatus(_Part):

@@ -282,6 +282,8 @@ class World:
     """What the operator has no permission to look at, in words."""
     rotation_wait: str = ""
     """What holds up a rotation of the brokers' secrets, as "Reason: message"."""
+    mismatch: str = ""
+    """How brokers show that the bucket does not hold the cluster that they had, as "Reason: message"."""
     memory: Memory = field(default_factory=Memory)
 
     def has_other_form(self, revision: str) -> bool:

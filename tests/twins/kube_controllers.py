@@ -4,6 +4,7 @@ Rules as watched on a real 1.34: a ReadWriteOncePod claim admits one scheduled p
 node that is not ready confirms nothing, so its pods and attachments stay until somebody takes them away.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from automq_operator import names
@@ -59,6 +60,8 @@ class Controllers:
     """What a LimitRange allows a container."""
     is_careful: bool = False
     """As early patches of 1.35: no pod of a set is made anew while one of it is not ready."""
+    start: Callable[[Object], str] = lambda _: ""
+    """Starts what is in a pod: the line with which that refuses, "" if it runs."""
 
     def add_node(self, name: str, zone: str) -> None:
         """Ready."""
@@ -441,11 +444,15 @@ class Controllers:
             containers[0]["state"] = {"waiting": {"reason": "CrashLoopBackOff"}}
             return
         if not running and self._is_attached(pod, node):
+            if refusal := self.start(pod):
+                self._refuse(pod, refusal)
+                return
             count = containers[0]["restartCount"] if containers else 0
+            last = {"lastState": containers[0].get("lastState", {})} if containers else {}
             status["phase"] = "Running"
             status["podIP"] = f"10.0.0.{pod['metadata']['uid'][1:]}"
             status["containerStatuses"] = [
-                {"restartCount": count, "state": {"running": {"startedAt": self.api.stamp()}}}
+                {"restartCount": count, "state": {"running": {"startedAt": self.api.stamp()}}, **last}
             ]
         if "running" in (status.get("containerStatuses") or [{"state": {}}])[0]["state"]:
             ready = next((each for each in status.get("conditions", ()) if each["type"] == "Ready"), None)
@@ -453,6 +460,13 @@ class Controllers:
             if ready is None or ready["status"] != is_ready:
                 ready = {"type": "Ready", "status": is_ready, "lastTransitionTime": self.api.stamp()}
             status["conditions"] = [ready, *self._announced(pod)]
+
+    def _refuse(self, pod: Object, line: str) -> None:
+        self._end(pod, 1)
+        (container,) = pod["status"]["containerStatuses"]
+        container["lastState"]["terminated"]["message"] = f"automq: {line}\n"
+        container["restartCount"] += 1
+        container["state"] = {"waiting": {"reason": "CrashLoopBackOff"}}
 
     def lacks_bucket(self, pod: Object) -> bool:
         """Whether its calls of the bucket fail."""

@@ -23,6 +23,7 @@ from automq_operator.observe.look import Polled, Shared, Views
 from automq_operator.observe.machines import MachineState, ProviderError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Installation
 from twins.admin_api import FixedClock
 from twins.kube_api import KubeTwin
@@ -87,6 +88,18 @@ class KubeWorld:
     secrets: dict[int, int] = field(default_factory=dict)
     """How many inter-broker secrets each broker has seen; one unless it stands here."""
     stopped: set[str] = field(default_factory=set)
+    clusters: list[str] = field(default_factory=list)
+    """Ids of all that brokers have founded; the bucket holds the last one, unless it is empty."""
+    is_bucket_empty: bool = True
+    empty_endpoints: set[str] = field(default_factory=set)
+    """Host names of other stores, with an empty bucket of the same name."""
+    old_images: set[str] = field(default_factory=set)
+    """Images of release 0.1.0."""
+    refusals: list[str] = field(default_factory=list)
+    """Last lines of brokers that did not start."""
+
+    def __post_init__(self) -> None:
+        self.controllers.start = self._start
 
     @classmethod
     def of(cls, nodes: int = 4, zones: Sequence[str] = ("a",), **changes: Any) -> "KubeWorld":
@@ -207,6 +220,35 @@ class KubeWorld:
 
     # --- brokers
 
+    def file_of(self, pod: Object) -> str:
+        """The settings that a broker reads when it starts now."""
+        maps = (self.api.objects.get(("ConfigMap", "shop", name), {}) for name in config.mounted(pod["spec"]))
+        return "".join(each.get("data", {}).get(names.config_file(pods.node_id_of(pod)), "") for each in maps)
+
+    def is_old(self, pod: Object) -> bool:
+        """Whether release 0.1.0 is in it."""
+        return pod["spec"]["containers"][0]["image"] in self.old_images
+
+    def _start(self, pod: Object) -> str:
+        """A broker founds a cluster in an empty bucket, unless it is told of one."""
+        if pods.node_id_of(pod) is None:
+            return ""
+        text = self.file_of(pod)
+        told = text.partition("\nautomq.cluster.id=")[2].partition("\n")[0]
+        is_empty = self.is_bucket_empty or any(each in text for each in self.empty_endpoints)
+        if told and self.is_old(pod):
+            refusal = f"automq.cluster.id={told} is not a setting; `automq config` lists all"
+        elif told and is_empty:
+            refusal = f"automq.cluster.id is {told}, but the bucket prefix holds no cluster: wrong bucket or prefix"
+        elif told and told != self.clusters[-1]:
+            refusal = f"the bucket prefix belongs to cluster {self.clusters[-1]}, this broker to cluster {told}"
+        else:
+            self.clusters += [f"kafka-{len(self.clusters) + 1}"] if is_empty else []
+            self.is_bucket_empty = False
+            return ""
+        self.refusals.append(refusal)
+        return refusal
+
     def lives(self, node_id: int) -> bool:
         """Whether its process runs and has got so far as to be a broker, whoever can see it."""
         pod = self.pod(node_id)
@@ -308,7 +350,7 @@ class Brokers:
         brokers = self.world.brokers
         active = [each for each, broker in sorted(brokers.items()) if broker.status is admin.BrokerStatus.ACTIVE]
         cluster = admin.Cluster(
-            cluster_id="kafka-1",
+            cluster_id=self.world.clusters[-1],
             answered_by=answering[0],
             controller=admin.Controller(node_id=active[0] if active else None, epoch=1),
             brokers={},
@@ -320,7 +362,7 @@ class Brokers:
             configs=self.world.configs,
             features_available=self.world.features_available,
         )
-        tells = self.world.tells_cordons
+        tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(answering[0]))
         return Metadata(cluster, tuple(_as_answer(each, broker, tells) for each, broker in sorted(brokers.items())))
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:

@@ -1025,7 +1025,12 @@ spec:
                   - bootstrap
               clusterId:
                 type: string
-                description: Kafka's id of the cluster; it stays when the resource is made anew on the same bucket.
+                description: Kafka's id of the cluster, learned once; the annotation automq.io/forget-cluster with this id
+                  gives it up.
+              clusterIdCheckedBy:
+                type: string
+                description: The image whose brokers start only on a bucket that holds this cluster. Unset for 0.1.0, and
+                  until all run one image.
               recovering:
                 type: integer
                 description: Recoveries under way.
@@ -1160,7 +1165,7 @@ spec:
                 type: array
                 description: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused; and while they
                   hold FencingPending, WALUnavailable, WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted,
-                  ConfigNotApplied, SecretRotationPending, PermissionsMissing, ReconciliationFailed.
+                  ConfigNotApplied, SecretRotationPending, ClusterIdMismatch, PermissionsMissing, ReconciliationFailed.
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
@@ -2265,7 +2270,12 @@ spec:
                   - bootstrap
               clusterId:
                 type: string
-                description: Kafka's id of the cluster; it stays when the resource is made anew on the same bucket.
+                description: Kafka's id of the cluster, learned once; the annotation automq.io/forget-cluster with this id
+                  gives it up.
+              clusterIdCheckedBy:
+                type: string
+                description: The image whose brokers start only on a bucket that holds this cluster. Unset for 0.1.0, and
+                  until all run one image.
               recovering:
                 type: integer
                 description: Recoveries under way.
@@ -2400,7 +2410,7 @@ spec:
                 type: array
                 description: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused; and while they
                   hold FencingPending, WALUnavailable, WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted,
-                  ConfigNotApplied, SecretRotationPending, PermissionsMissing, ReconciliationFailed.
+                  ConfigNotApplied, SecretRotationPending, ClusterIdMismatch, PermissionsMissing, ReconciliationFailed.
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map

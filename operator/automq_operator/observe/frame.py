@@ -11,6 +11,7 @@ from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.names import NODE_IDS_PER_ZONE
 from automq_operator.observe.certificates import trusted_by_clients
+from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
 from automq_operator.observe.pods import instance, is_outdated, node_id_of
 from automq_operator.shapes import brokers, config, zones
@@ -128,7 +129,8 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
     current, earlier = _configured(cluster, look), _configured(replace(cluster, counts_cleaner=False), look)
     # A new operator restarts no broker: new memory budgets wait for a rollout that has another cause.
     is_kept = config.common(earlier) != config.common(current) and _revisions(look) == {revision(earlier)}
-    return earlier if is_kept else current
+    cluster = earlier if is_kept else current
+    return replace(cluster, cluster_id=told_id(look, cluster))
 
 
 def _published(look: Look, cluster: str) -> str:

@@ -224,14 +224,19 @@ def _container(pod: Object) -> tuple[InstanceState, float, str, bool]:
     if "terminated" in state or state.get("waiting", {}).get("reason") in _NEVER_RAN:
         why = state.get("waiting", {}).get("reason") or last.get("reason", "")
         code = f", exit code {last['exitCode']}" if "exitCode" in last else ""
-        text = str(last.get("message", "")).strip().splitlines()[-1:]
+        text = last_line(pod)
         return (
             InstanceState.ENDED,
             seconds(last.get("finishedAt")) or created,
-            f"{why}{code}{': ' + text[0] if text else ''}",
+            f"{why}{code}{': ' + text if text else ''}",
             True,
         )
     return InstanceState.RUNNING, created, "it is being started", False
+
+
+def last_line(pod: Object) -> str:
+    """What its container said last when it ended last; "" if it never did."""
+    return "".join(str(_terminated(pod).get("message", "")).strip().splitlines()[-1:])
 
 
 def _status(pod: Object) -> Object:
@@ -386,6 +391,7 @@ __all__ = [
     "is_outdated",
     "is_own_taint",
     "is_ready",
+    "last_line",
     "leftover",
     "matters",
     "node_id_of",

@@ -10,7 +10,7 @@ from automq_operator import broker_api, names
 from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
-from automq_operator.observe import pods, secret_rotation
+from automq_operator.observe import identity, pods, secret_rotation
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
@@ -86,6 +86,7 @@ def world_of(
         unplaced=_unplaced(look, waited),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
+        mismatch=identity.mismatch(look, cluster, metadata),
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
     )

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from automq_operator import names
 from automq_operator.decide.drain import why_draining, why_leaving
 from automq_operator.decide.values import Deferral, Plan
 from automq_operator.report.serving import not_serving, why_not
@@ -42,6 +43,9 @@ def _ready(world: World, planned: Plan, down: list[int], now: float) -> Told:
     """Clients are served; else the cause, as far as anybody knows one."""
     if world.held and not world.is_metadata_known:
         return Told("Ready", False, "Held", world.held)
+    reason, _, cause = world.mismatch.partition(": ")
+    if reason == names.ANOTHER_CLUSTER or (reason and down):
+        return Told("Ready", False, reason, cause)
     if world.is_metadata_known and not down:
         return Told("Ready", True, "AllServe", f"{len(world.slots)} brokers serve")
     seen = f"brokers that do not serve: {', '.join(map(str, down))}"
@@ -133,7 +137,8 @@ def _while_they_hold(world: World, planned: Plan, failures: Mapping[Step, str]) 
     if world.unseen and not world.is_ending:
         message = f"no permission to look at {', '.join(world.unseen)}{_what_waits(world.unseen)}"
         found["PermissionsMissing"] = Told("PermissionsMissing", True, "NotGranted", message)
-    found |= _cannot_start(world) | _rotation_pending(world)
+    found |= _cannot_start(world) | _worded("SecretRotationPending", world.rotation_wait, world)
+    found |= _worded(names.CLUSTER_MISMATCH, world.mismatch, world)
     for why in (failure for step, failure in failures.items() if isinstance(step, SetConfigs)):
         found["ConfigNotApplied"] = Told("ConfigNotApplied", True, why.partition(":")[0], why)
     leaving = [each.name for each in world.hosts if each.is_leaving]
@@ -142,11 +147,11 @@ def _while_they_hold(world: World, planned: Plan, failures: Mapping[Step, str]) 
     return [found[each] for each in sorted(found)]
 
 
-def _rotation_pending(world: World) -> dict[str, Told]:
-    if not world.rotation_wait or world.is_ending:
+def _worded(kind: str, text: str, world: World) -> dict[str, Told]:
+    if not text or world.is_ending:
         return {}
-    reason, _, message = world.rotation_wait.partition(": ")
-    return {"SecretRotationPending": Told("SecretRotationPending", True, reason, message)}
+    reason, _, message = text.partition(": ")
+    return {kind: Told(kind, True, reason, message)}
 
 
 def _losing_volumes(world: World) -> dict[str, Told]:

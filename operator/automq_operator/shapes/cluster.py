@@ -63,6 +63,8 @@ class Cluster:
     """Over how many ConfigMaps the brokers' files are spread."""
     authorities: str = ""
     """PEM of the authorities of its own that clients trust; "" where there are none yet."""
+    cluster_id: str = ""
+    """The Kafka cluster that starting brokers must find in the bucket; "" where they are not told."""
 
     @property
     def image(self) -> str:

@@ -1,7 +1,8 @@
 """The brokers' settings: a part that all share, whose digest names the ConfigMap, and a few lines for each broker.
 
-A ConfigMap never changes what it once said, so a broker that comes back in the middle of a rollout finds what it had. Each
-holds 1 MiB at most: where hundreds of brokers with many settings need more, their files are spread over several.
+The shared part of a ConfigMap never changes, so a broker that comes back in the middle of a rollout finds what it had. The
+cluster's id stands among each broker's own lines: it comes and goes without a restart. A ConfigMap holds 1 MiB at most: where
+hundreds of brokers with many settings need more, their files are spread over several.
 """
 
 import hashlib
@@ -14,6 +15,7 @@ from automq_operator.shapes.cluster import Cluster, Manifest, filled
 from automq_operator.spec import REPLICAS_MAX, Listener
 
 INTERNAL: Final = "INTERNAL"
+CLUSTER_ID: Final = "automq.cluster.id"
 _MECHANISMS: Final = {
     "ScramSha512": "SCRAM-SHA-512",
     "ScramSha256": "SCRAM-SHA-256",
@@ -185,7 +187,8 @@ def _node(cluster: Cluster, node_id: int) -> str | None:
         told.append(f"{name}://{address[0]}:{address[1]}")
     zone = cluster.zone_of(node_id)
     rack = f"broker.rack={zone}\n" if zone else ""
-    return f"node.id={node_id}\n{rack}advertised.listeners={','.join(told)}\n"
+    expected = f"{CLUSTER_ID}={escaped(cluster.cluster_id)}\n" if cluster.cluster_id else ""
+    return f"node.id={node_id}\n{rack}advertised.listeners={','.join(told)}\n{expected}"
 
 
 def _listeners(cluster: Cluster) -> list[tuple[str, int]]:
@@ -278,6 +281,7 @@ def escaped(value: str) -> str:
 
 
 __all__ = [
+    "CLUSTER_ID",
     "advertised",
     "common",
     "config_maps",

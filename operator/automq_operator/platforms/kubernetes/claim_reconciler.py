@@ -106,8 +106,7 @@ class ClaimReconciler:
         pods = await self.shared.views.of(kube.POD, self.namespace, self.cluster)
         brokers, answering = brokers_of(pods, secret, self._connect)
         try:
-            if not (owner.get("status") or {}).get("clusterId"):
-                raise NoAnswerError("the cluster did not begin to serve yet")
+            _check_serves(owner.get("status") or {})
             return await self.settle(resources, owner, brokers, answering)
         except (NoAnswerError, RefusedError) as error:
             self.shared.expire_secret(self.namespace, self.cluster)
@@ -154,6 +153,15 @@ class ClaimReconciler:
                 await self.tell(resource, Verdict(False, "NoCluster", why))
 
         await each_of(resources, tell)
+
+
+def _check_serves(status: Object) -> None:
+    """Raises NoAnswerError. Topics and users in a cluster that was founded by mistake would draw clients to it."""
+    if not status.get("clusterId"):
+        raise NoAnswerError("the cluster did not begin to serve yet")
+    for each in status.get("conditions") or ():
+        if (each["type"], each["reason"]) == (names.CLUSTER_MISMATCH, names.ANOTHER_CLUSTER):
+            raise NoAnswerError(each["message"])
 
 
 def _waits_for_cluster(resource: Object) -> bool:

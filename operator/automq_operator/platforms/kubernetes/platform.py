@@ -14,7 +14,7 @@ from automq_operator.broker_api import Metadata
 from automq_operator.decide.values import Plan, Policy
 from automq_operator.kube import ConflictError, KubeApi, NotFoundError, Object
 from automq_operator.memory import Memory
-from automq_operator.observe import frame, pods, secret_rotation
+from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.complaints import missing
 from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look
@@ -256,6 +256,7 @@ class KubernetesPlatform:
         if "zones" not in before and not context.world.held:
             return
         await self._announce_replicas(context)
+        answered = self._metadata.cluster.cluster_id if self._metadata else ""
         after = status(
             before,
             context.cluster,
@@ -264,7 +265,8 @@ class KubernetesPlatform:
             failures,
             generation=int(self._resource["metadata"].get("generation", 0)),
             replicas=sum(int(each.get("status", {}).get("replicas", 0)) for each in context.look.stateful_sets),
-            cluster_id=self._metadata.cluster.cluster_id if self._metadata else "",
+            cluster_id=identity.binding_id(context.look, context.cluster) or answered,
+            checked_by=identity.checking_image(context.look, context.cluster, self._metadata),
             memory=before.get("memory") or {},
             bases=frame.bases_of(replace(context.look, resource=self._resource), context.cluster.spec),
             now=now,
