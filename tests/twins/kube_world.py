@@ -6,6 +6,7 @@
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Any, TypeVar
 from uuid import UUID, uuid5
 
@@ -97,6 +98,8 @@ class KubeWorld:
     """Images of release 0.1.0."""
     refusals: list[str] = field(default_factory=list)
     """Last lines of brokers that did not start."""
+    waited_for: list[int] = field(default_factory=list)
+    """Brokers that were asked, one after the other, and kept the operator waiting until its limit."""
 
     def __post_init__(self) -> None:
         self.controllers.start = self._start
@@ -342,6 +345,11 @@ class Brokers:
                 found.append(node_id)
         return found
 
+    def _wait_for_first(self, node_ids: Sequence[int]) -> bool:
+        """Whether any answers."""
+        self.world.waited_for += takewhile(lambda each: not self._answering([each]), node_ids)
+        return bool(self._answering(node_ids))
+
     async def metadata(self, node_ids: Sequence[int]) -> Metadata | None:
         """What any of them says."""
         answering = self._answering(node_ids)
@@ -367,7 +375,7 @@ class Brokers:
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
         """Topics, by the broker's own code."""
-        if not self._answering([node_id]):
+        if not self._wait_for_first([node_id]):
             raise NoAnswerError("it does not answer")
         if self.world.meta is None:
             raise RefusedError("there is nothing here")
@@ -385,7 +393,7 @@ class Brokers:
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: Any) -> A:
         """As the controller does it."""
-        if not self._answering(node_ids):
+        if not self._wait_for_first(node_ids):
             raise NoAnswerError("no broker answers")
         if len(question.model_dump_json(exclude_unset=True).encode()) > admin.BODY_BYTES_MAX:
             raise RefusedError("Request Entity Too Large")

@@ -18,6 +18,20 @@ def relabel(kafka: Topics | Users, name: str, labels: dict[str, str]) -> None:
     kafka.world.api.put(resource | {"metadata": resource["metadata"] | {"labels": labels}})
 
 
+@pytest.mark.parametrize("kind", [Topics, Users])
+@pytest.mark.parametrize("sign", ["its node", "its pod"])
+def test_a_broker_on_a_dead_node_is_not_waited_for(kind: type[Topics | Users], sign: str) -> None:
+    kafka = kind()
+    pod = kafka.world.pod(0)
+    kafka.world.controllers.kill_node(pod["spec"]["nodeName"])
+    if sign == "its pod":
+        kafka.world.api.forbidden = frozenset({"Node"})
+        pod["status"]["conditions"][0]["status"] = "False"
+    kafka.apply("payments")
+    kafka.reconcile()
+    assert (kafka.told("payments")[0], kafka.world.waited_for) == ("True", [])
+
+
 def test_a_secret_that_kubernetes_refuses_is_told_and_holds_up_no_other_user() -> None:
     kafka = Users()
     kafka.apply("leaver")

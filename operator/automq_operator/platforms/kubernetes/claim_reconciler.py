@@ -104,7 +104,7 @@ class ClaimReconciler:
             return CALM_S
         secret = await self.shared.internal_secret(self.namespace, self.cluster)
         pods = await self.shared.views.of(kube.POD, self.namespace, self.cluster)
-        brokers, answering = brokers_of(pods, secret, self._connect)
+        brokers, answering = brokers_of(pods, secret, self._connect, await self._nodes())
         try:
             _check_serves(owner.get("status") or {})
             return await self.settle(resources, owner, brokers, answering)
@@ -114,6 +114,13 @@ class ClaimReconciler:
             why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
             await self._tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
             return CALM_S if is_old and not resources else SOON_S
+
+    async def _nodes(self) -> list[Object] | None:
+        """They only spare questions: where they cannot be seen, the work goes on."""
+        try:
+            return await self.shared.all(kube.NODE)
+        except KubeError:
+            return None
 
     async def _owner(self) -> Object | None:
         told = await self.shared.views.one(kube.CLUSTER, self.namespace, self.cluster)

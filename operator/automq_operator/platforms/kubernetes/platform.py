@@ -37,22 +37,28 @@ Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
 _MINUTE_S = 60.0
 
 
-def brokers_of(found: Sequence[Object], secret: Object | None, connect: Connect) -> tuple[Brokers, tuple[int, ...]]:
-    """The admin pages of those that run, by these pods, and who that is."""
+def brokers_of(
+    found: Sequence[Object], secret: Object | None, connect: Connect, nodes: Sequence[Object] | None = None
+) -> tuple[Brokers, tuple[int, ...]]:
+    """The admin pages of those that run, by these pods, and who that is, in the order in which they are best asked."""
     addresses = {}
-    for pod in found:
+    for pod in _worth_asking(found, nodes):
         node_id, address = pods.node_id_of(pod), pod.get("status", {}).get("podIP")
         instance = pods.instance(pod, node_id, None) if node_id is not None else None
         if node_id is not None and address and instance is not None and instance.state is InstanceState.RUNNING:
             addresses[node_id] = (str(address), names.ADMIN_PORT)
-    return connect(addresses, token_of(secret)), tuple(sorted(addresses))
+    return connect(addresses, token_of(secret)), tuple(addresses)
 
 
-def _worth_asking(seen: Look) -> list[Object]:
-    """Brokers' pods on nodes that are ready, if there are any: a question to a dead machine takes its whole limit."""
-    ready = {each["metadata"]["name"] for each in seen.nodes or () if pods.is_ready(each)}
-    found = [each for each in seen.pods if pods.node_id_of(each) is not None and each["spec"].get("nodeName") in ready]
-    return found or seen.pods
+def _worth_asking(found: Sequence[Object], nodes: Sequence[Object] | None) -> list[Object]:
+    """Brokers' pods on nodes that are ready, if there are any: a question to a dead machine takes its whole limit.
+
+    Ready pods come first: that is all that tells of a frozen broker, or of a dead node that may not be looked at.
+    """
+    ready = {each["metadata"]["name"] for each in nodes or () if pods.is_ready(each)}
+    brokers = [each for each in found if pods.node_id_of(each) is not None]
+    reachable = [each for each in brokers if each["spec"].get("nodeName") in ready]
+    return sorted(reachable or brokers, key=lambda each: (not pods.is_ready(each), pods.node_id_of(each)))
 
 
 class GoneError(Exception):
@@ -126,7 +132,7 @@ class KubernetesPlatform:
         memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
         has_monitors = await self._shared.has_kind(kube.POD_MONITOR)
         cluster = frame.cluster_of(seen, replace(self._installation, has_pod_monitors=has_monitors), memory)
-        brokers, answering = brokers_of(_worth_asking(seen), seen.secret, self._connect)
+        brokers, answering = brokers_of(seen.pods, seen.secret, self._connect, seen.nodes)
         self._metadata = await self._ask(brokers, answering, memory)
         if self._metadata is None:
             # The token may be another one than it was.
