@@ -110,6 +110,18 @@ class Instance:
     """Since when it runs without being ready, and is not about to go; None otherwise."""
     was_ready: bool = False
     """It is not ready, but was since its start: it may still have clients."""
+    stranded_since: float | None = None
+    """Since when it is ready while its bucket fails at an address that is not wanted any more: the store has moved."""
+
+    @property
+    def stalled_since(self) -> float | None:
+        """Since when it runs and gets nowhere, so that it cannot be drained either."""
+        return self.stranded_since if self.unready_since is None else self.unready_since
+
+    @property
+    def is_working(self) -> bool:
+        """Whether clients are sent to it, and not in vain."""
+        return self.reachable_since is not None and self.stranded_since is None
 
     @property
     def comes_and_goes(self) -> bool:

@@ -264,6 +264,19 @@ def test_ready_brokers_whose_bucket_is_gone_are_restarted_undrained_for_its_new_
     assert (world.condition("Progressing")["status"] == "False") == (count == 3)
 
 
+def test_brokers_whose_store_has_moved_are_told_as_that_and_not_as_unready() -> None:
+    world, reconciler = cluster(image=FIRST, storage=at("old.example"))
+    world.settle(reconciler)
+    world.controllers.dead_endpoints = {"old.example": world.api.now}
+    world.change(storage=at("new.example"))
+    world.run(reconciler, 4, seconds=10)
+    assert world.condition("Ready")["reason"] == "BucketMoved"
+    world.run(reconciler, 4, seconds=10)
+    notes = " ".join(each["note"] for each in world.api.of("Event"))
+    assert "its bucket has failed at the former address" in notes
+    assert "not been ready" not in notes
+
+
 def test_brokers_that_run_and_are_not_ready_are_named_with_where_to_look() -> None:
     world, reconciler = cluster(image=HANGING)
     world.run(reconciler, 20, seconds=5)

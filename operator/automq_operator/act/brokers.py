@@ -48,8 +48,8 @@ async def _start(step: StartBroker, context: StepContext) -> None:
 
 
 def _does_not_serve(instance: Instance) -> bool:
-    """In its form: it cannot run, or runs and is not ready."""
-    return (instance.restarts_in_place and instance.is_stuck) or instance.unready_since is not None
+    """In its form: it cannot run, or runs and gets nowhere."""
+    return (instance.restarts_in_place and instance.is_stuck) or instance.stalled_since is not None
 
 
 async def _make_in_new_form(node_id: int, stateful_set: Object, context: StepContext) -> None:

@@ -86,7 +86,7 @@ def _vacate(world: World, paused: frozenset[int]) -> list[Step]:
     steps: list[Step] = []
     for node_id in last.values():
         broker, instance = world.broker(node_id), world.instance(node_id)
-        is_up = instance is not None and is_well(world, instance) and instance.unready_since is None
+        is_up = instance is not None and is_well(world, instance) and instance.stalled_since is None
         is_over = broker is None or (
             broker.status in (Status.STOPPED, Status.FENCED) and not broker.partitions_open and not is_up
         )

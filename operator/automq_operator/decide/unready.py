@@ -1,4 +1,4 @@
-"""Brokers that run and are not ready, in a form that is not wanted any more.
+"""Brokers that run and are not ready, or whose store has moved, in a form that is not wanted any more.
 
 A broker waits for ever for a bucket at a wrong address, and cannot be drained while the bucket denies its key. A rollout waits
 for it and nothing of it is dead, so only this brings it the correction. Its log stays as after a crash.
@@ -23,18 +23,20 @@ reasons of their own."""
 def renew_unready(case: Case, this_round: Round) -> Outcome | None:
     """The step, or what holds it up; None for all other brokers. One that reads its log has a deadline at the controller."""
     instance, status = case.instance, case.broker.status if case.broker else None
-    if instance is None or instance.unready_since is None or not case.world.has_other_form(instance.revision):
+    if instance is None or instance.stalled_since is None or not case.world.has_other_form(instance.revision):
         return None
-    unready_s = elapsed(instance.unready_since, this_round.now)
+    unready_s = elapsed(instance.stalled_since, this_round.now)
     if unready_s < PATIENCE_S or status is Status.RECOVERING:
         return None
-    may_serve = instance.was_ready or status is Status.ACTIVE
+    is_stranded = instance.stranded_since is not None
+    may_serve = instance.was_ready or is_stranded or status is Status.ACTIVE
     why_not = _why_not_its_turn(case, this_round) if may_serve else _why_in_doubt(case.world, unready_s)
     if is_log_at_stake(case):
         why_not = (
             "its volume was deleted and may hold the only copy of records: let it reach its bucket, or delete its pod"
         )
-    seen = f"it has not been ready for {PATIENCE_S:.0f} s, and another form of it is wanted"
+    trouble = "its bucket has failed at the former address" if is_stranded else "it has not been ready"
+    seen = f"{trouble} for {PATIENCE_S:.0f} s, and another form of it is wanted"
     if why_not:
         return Outcome(gate="not ready", reason=f"{seen}, but {why_not}")
     this_round.has_restart |= may_serve
@@ -49,7 +51,7 @@ def is_log_at_stake(case: Case) -> bool:
 
 def is_form_ready(world: World, revision: str) -> bool:
     """Whether a broker of this form is ready, which shows that the form works."""
-    return any(each.revision == revision and each.reachable_since is not None for each in world.instances)
+    return any(each.revision == revision and each.is_working for each in world.instances)
 
 
 def _why_not_its_turn(case: Case, this_round: Round) -> str:
@@ -65,8 +67,8 @@ def _is_settled(world: World, instance: Instance | None) -> bool:
     """Whether it is ready, or waits for its own turn."""
     if instance is None:
         return False
-    is_waiting = instance.unready_since is not None and instance.revision != world.revision
-    return is_waiting or instance.reachable_since is not None
+    is_waiting = instance.stalled_since is not None and instance.revision != world.revision
+    return is_waiting or instance.is_working
 
 
 def _why_in_doubt(world: World, unready_s: float) -> str:

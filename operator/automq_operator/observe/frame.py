@@ -190,13 +190,13 @@ def existing_of(look: Look, cluster: Cluster) -> dict[str, Existing]:
         strategy = spec.get("updateStrategy", {})
         partition = strategy.get("rollingUpdate", {}).get("partition", brokers.ABOVE_ALL)
         kept = brokers.rolling(partition if is_kept else brokers.ABOVE_ALL)
-        if strategy.get("type") == brokers.ON_DELETE["type"] and _is_one_made_anew(each, brokers_there, wanted):
+        if strategy.get("type") == brokers.ON_DELETE["type"] and _is_one_made_anew(look, each, brokers_there, wanted):
             kept = brokers.ON_DELETE
         found[zone] = Existing(strategy=kept, claim_size=size)
     return found
 
 
-def _is_one_made_anew(stateful_set: Object, pods: list[Object], wanted: str) -> bool:
+def _is_one_made_anew(look: Look, stateful_set: Object, pods: list[Object], wanted: str) -> bool:
     """Whether one that cannot run in its old form is still there, or the one after it is not there yet."""
     if len(pods) < stateful_set["spec"].get("replicas", 0) or any(
         "deletionTimestamp" in each["metadata"] for each in pods
@@ -205,7 +205,7 @@ def _is_one_made_anew(stateful_set: Object, pods: list[Object], wanted: str) -> 
     if any(is_outdated(pod, wanted) for pod in pods):
         return True
     seen = (each for pod in pods if (each := instance(pod, 0, None)) is not None and each.revision != wanted)
-    return any(each.is_stuck or each.unready_since is not None for each in seen)
+    return any(each.is_stuck or each.unready_since is not None or each.uid in look.stranded for each in seen)
 
 
 def _zone(obj: Object) -> str:

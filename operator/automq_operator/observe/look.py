@@ -46,6 +46,8 @@ class Look:
     """As it was before it was deleted or damaged: brokers that run have read it, and trust no peer with another one."""
     secrets_accepted: Mapping[str, float | None] = field(default_factory=dict)
     """During a rotation, how many inter-broker secrets each live pod accepts, by its name; None if it does not say."""
+    stranded: Mapping[str, float] = field(default_factory=dict)
+    """Since when brokers' buckets fail at an address that the resource names no more, by their pods' uids."""
     authority: Object | None = None
     """Secret of the authority of the cluster's own, and below that of the certificate it signed."""
     certificate: Object | None = None

@@ -1,18 +1,14 @@
 """Brokers whose bucket fails while the resource names another address for it: the store has moved.
 
-They stay ready, as in any outage, and cannot be drained, so no rollout gets to them. The operator takes them for not ready:
-the pod says so where everything else of it stands, and `decide.unready` does the rest.
+They stay ready, as in any outage, and cannot be drained, so no rollout gets to them: `decide.unready` does.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Final
 
 from automq_operator import names
-from automq_operator.kube import Object
 from automq_operator.observe.look import Look
-from automq_operator.observe.pods import instance, node_id_of
+from automq_operator.observe.pods import node_id_of
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster
 
@@ -41,23 +37,10 @@ class Stranded:
     def __init__(self) -> None:
         self._since: dict[str, float] = {}
 
-    def marked(self, look: Look, failing: Iterable[str], now: float) -> Look:
-        """The look with the pods of these uids not ready."""
+    def since(self, failing: Iterable[str], now: float) -> dict[str, float]:
+        """By uid, for the pods that fail now."""
         self._since = {uid: self._since.get(uid, now) for uid in failing}
-        if not self._since:
-            return look
-        return replace(look, pods=[_unready(pod, self._since.get(pod["metadata"]["uid"])) for pod in look.pods])
-
-
-def _unready(pod: Object, since: float | None) -> Object:
-    seen = instance(pod, 0, None)
-    if since is None or seen is None or seen.reachable_since is None:
-        return pod
-    # After its start by whichever clock: that says that it may have clients.
-    stamp = datetime.fromtimestamp(max(since, seen.since + 1), UTC).isoformat()
-    others = [each for each in pod["status"]["conditions"] if each["type"] != "Ready"]
-    conditions = [*others, {"type": "Ready", "status": "False", "lastTransitionTime": stamp}]
-    return pod | {"status": pod["status"] | {"conditions": conditions}}
+        return self._since
 
 
 __all__ = ["Stranded", "at_other_address"]

@@ -208,6 +208,11 @@ def _with_refusal(instance: Instance, look: Look) -> Instance:
     return replace(instance, detail=f"{instance.detail}; {refusal}") if refusal else instance
 
 
+def _with_stranding(instance: Instance, look: Look) -> Instance:
+    since = look.stranded.get(instance.uid)
+    return instance if since is None or instance.reachable_since is None else replace(instance, stranded_since=since)
+
+
 class _Seen:
     """Instances of all brokers: of their pods, and of the dead of which only the volume is left."""
 
@@ -224,7 +229,7 @@ class _Seen:
         for node_id, pod in by_node.items():
             found = pods.instance(pod, node_id, nodes, look.proofs)
             if found is not None:
-                self.instances[node_id] = _with_refusal(found, look)
+                self.instances[node_id] = _with_refusal(_with_stranding(found, look), look)
         if look.attachments is None:
             return
         # Where not even the living have attachments, the lack of one says nothing.

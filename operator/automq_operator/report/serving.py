@@ -31,7 +31,7 @@ def _serves(world: World, node_id: int, now: float) -> bool:
     broker, instance = world.broker(node_id), world.instance(node_id)
     if instance is None or instance.state is not InstanceState.RUNNING or instance.reachable_since is None:
         return False
-    is_reachable = elapsed(instance.reachable_since, now) >= REACHABLE_S
+    is_reachable = instance.is_working and elapsed(instance.reachable_since, now) >= REACHABLE_S
     return is_reachable and broker is not None and broker.status is Status.ACTIVE
 
 
@@ -50,6 +50,9 @@ def why_not(world: World, planned: Plan, down: list[int], now: float) -> tuple[s
         if _stays_unready(world.instance(node_id), now):
             hint = "its log says what it waits for, often the bucket: look at storage.s3 and the credentials"
             return "BrokerNotReady", f"broker {node_id}: it runs and is not ready; {hint}"
+    for each in world.instances:
+        if each.node_id in down and each.stranded_since is not None:
+            return "BucketMoved", f"broker {each.node_id}: its bucket fails, and it has not got the new address yet"
     return "", ""
 
 

@@ -196,7 +196,7 @@ class KubernetesPlatform:
         asked = {node_id: uid for node_id, uid in at_other_address(seen, cluster).items() if node_id in answering}
         told = zip(asked.values(), await asyncio.gather(*map(brokers.figures, asked)), strict=True)
         failing = [uid for uid, figures in told if figures is not None and figures.is_bucket_failing]
-        return self._stranded.marked(seen, failing, self._now())
+        return replace(seen, stranded=self._stranded.since(failing, self._now()))
 
     async def _ask(self, brokers: Brokers, answering: tuple[int, ...], memory: Memory) -> Metadata | None:
         """What the controller says, while nothing goes on; else the newest of what all say."""
