@@ -216,6 +216,8 @@ class Adopter:
     """Why it is certainly dead although its end was not observed: its machine is."""
     is_placed: bool = False
     """A machine was chosen for it; until then `detail` says why there is none."""
+    lacks_cpu: bool = False
+    """No machine would take it even with its volume free, and some for want of the CPU that it asks for."""
     cannot_start: str = ""
     """As of an instance: it has a machine, and does not even begin to run."""
     revision: str = ""

@@ -66,6 +66,8 @@ class KubeTwin:
     """Nothing in these may be listed."""
     before_write: Callable[[str, Kind, str], None] | None = None
     """Called before each write; may raise what an operator that is killed meets."""
+    before_create: Callable[[Object], None] | None = None
+    """May raise what admission says of an object."""
     lists: int = 0
     dropped: dict[Key, Object] = field(default_factory=dict)
     """What is gone, as it was last."""
@@ -144,6 +146,8 @@ class KubeTwin:
     async def create(self, kind: Kind, obj: Object) -> Object:
         """Names with generateName are made."""
         with_name = copied(obj)
+        if self.before_create is not None:
+            self.before_create(with_name)
         metadata = with_name["metadata"]
         if "name" not in metadata:
             metadata["name"] = f"{metadata['generateName']}{self._uid}"

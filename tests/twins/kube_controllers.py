@@ -37,6 +37,8 @@ class Controllers:
     """Disks can be deleted."""
     full: set[str] = field(default_factory=set)
     """Nodes without room for one more pod."""
+    tight: set[str] = field(default_factory=set)
+    """Nodes with 100m of CPU left."""
     crashing: set[str] = field(default_factory=set)
     """Pods whose container does not stay up."""
     disrupted: dict[str, str] = field(default_factory=dict)
@@ -270,6 +272,8 @@ class Controllers:
             pod["status"]["conditions"] = [condition]
 
     def _place(self, pod: Object) -> tuple[str, str]:
+        if self.tight and all(self._lacks_cpu(pod, each) for each in _allowed(pod, "")):
+            return "", "0 nodes are available: 1 Insufficient cpu"
         if not self._has_claim(pod):
             return self._node_for(pod, "")
         claim = self._claim(pod)
@@ -290,6 +294,9 @@ class Controllers:
             return "", "pod has unbound immediate PersistentVolumeClaims"
         return self._node_for(pod, self._zone(claim))
 
+    def _lacks_cpu(self, pod: Object, node: str) -> bool:
+        return node in self.tight and pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] != "100m"
+
     def _node_for(self, pod: Object, zone: str) -> tuple[str, str]:
         load = {each["metadata"]["name"]: 0 for each in self.api.of("Node")}
         for each in self.api.of("Pod"):
@@ -300,7 +307,7 @@ class Controllers:
             labels = node["metadata"]["labels"]
             chosen = pod["spec"].get("nodeSelector", {})
             is_free = self._is_up(name) and name not in self.full and not node["spec"].get("taints")
-            is_free = is_free and not _is_too_large(pod)
+            is_free = is_free and not _is_too_large(pod) and not self._lacks_cpu(pod, name)
             fits = is_free and chosen.items() <= labels.items() and zone in ("", labels[names.TOPOLOGY_ZONE])
             if fits and name in _allowed(pod, name):
                 return name, ""

@@ -1,8 +1,10 @@
 """Steps about pods: the destructive ones look once more at what they are about to harm."""
 
+from contextlib import suppress
+
 from automq_operator import kube, names
 from automq_operator.act.context import StepContext
-from automq_operator.kube import ConflictError, NotFoundError, Object
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import explained
@@ -19,11 +21,20 @@ from automq_operator.world import PROOFS_ABOUT_HOSTS, InstanceState, Proof, Stat
 
 
 async def create_adopter(step: CreateAdopter, context: StepContext) -> None:
+    """The first one asks for CPU to be quick with, unless a quota or a LimitRange refuses that; later ones for the least."""
+    if step.attempt == 1:
+        with suppress(ForbiddenError, InvalidError):
+            await _create_adopter(step, context, is_modest=False)
+            return
+    await _create_adopter(step, context, is_modest=True)
+
+
+async def _create_adopter(step: CreateAdopter, context: StepContext, *, is_modest: bool) -> None:
     """The same attempt has the same name: the second creation meets the first."""
     node_id = step.key.node_id
     hosts, preferred = _survivors(step, context)
     zone = context.cluster.zone_of(node_id)
-    manifest = adopter(context.cluster, step, beside=preferred, hosts=hosts)
+    manifest = adopter(context.cluster, step, beside=preferred, hosts=hosts, is_modest=is_modest)
     if zone and context.cluster.has_volumes:
         manifest["spec"]["nodeSelector"] = manifest["spec"]["nodeSelector"] | {names.TOPOLOGY_ZONE: zone}
     try:
@@ -33,11 +44,16 @@ async def create_adopter(step: CreateAdopter, context: StepContext) -> None:
 
 
 def _survivors(step: CreateAdopter, context: StepContext) -> tuple[list[str], str]:
-    """Nodes of live brokers in the volume's zone. After a first attempt in vain any node that has the zone will do."""
+    """Nodes of live brokers in the volume's zone, and the preferred one.
+
+    After a first attempt in vain any node that has the zone will do; the second still prefers one that has the image.
+    """
     world = context.world
     beside = world.instance(step.beside)
-    if beside is None or step.attempt > 1:
+    if beside is None or step.attempt > 2:
         return [], ""
+    if step.attempt > 1:
+        return [], beside.host
     zone = getattr(world.host(beside.host), "zone", "")
     hosts = set()
     for broker in world.brokers:

@@ -18,7 +18,7 @@ from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, 
 from automq_operator.world import Adopter, AdopterState, Instance, Proof
 
 _ANYWHERE_FROM: Final = 2
-"""Attempts from this one on run on any machine of the zone."""
+"""Attempts from this one on run on any machine of the zone, and ask for the least."""
 
 
 def grant(case: Case, this_round: Round) -> Outcome:
@@ -93,6 +93,8 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
             return _delete(case, adopter, reason)
         case _ if lost is not None:
             return _give_up_lost(case, adopter, lost)
+        case AdopterState.PENDING if adopter.lacks_cpu and adopter.attempt < _ANYWHERE_FROM:
+            return _delete(case, adopter, "no survivor's machine has CPU to spare; the next adopter asks for less")
         case AdopterState.PENDING:
             return _hand_volume_over(case, adopter, this_round)
         case AdopterState.RUNNING:

@@ -273,6 +273,8 @@ def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str
         since=since,
         attempt=about["attempt"],
         is_placed=bool(host),
+        # The scheduler names one obstacle for each node, and the claim only where there is room.
+        lacks_cpu=not host and "Insufficient cpu" in detail and "ReadWriteOncePod" not in detail,
         cannot_start=_cannot_start(pod) if nodes is None or is_ready(node) else "",
         revision=pod["metadata"].get("annotations", {}).get(names.REVISION, ""),
         proof=proof_of(node, host, proofs),

@@ -14,9 +14,15 @@ from automq_operator.steps import CreateAdopter
 
 DEADLINE_S: Final = 900
 """Counted from the kubelet's start of it, so one that hangs ends without an operator."""
+_CPU: Final = "500m"
+"""A busy node shares its cores by requests, and an adopter computes from its start to its end: as much as a default broker."""
+_LEAST_CPU: Final = "100m"
+"""What fits on a node that is full, as a survivor's often is."""
 
 
-def adopter(cluster: Cluster, step: CreateAdopter, *, beside: str, hosts: Sequence[str]) -> Manifest:
+def adopter(
+    cluster: Cluster, step: CreateAdopter, *, beside: str, hosts: Sequence[str], is_modest: bool = False
+) -> Manifest:
     """`hosts` are the nodes of live survivors in the zone, `beside` the preferred one; none: any node of the zone."""
     key = step.key
     about = {
@@ -47,8 +53,8 @@ def adopter(cluster: Cluster, step: CreateAdopter, *, beside: str, hosts: Sequen
             "activeDeadlineSeconds": DEADLINE_S,
             "terminationGracePeriodSeconds": 5,
             **({"priorityClassName": priority} if priority else {}),
-            **({"affinity": _beside(beside, hosts)} if hosts else {}),
-            "containers": [_container(cluster, step)],
+            **({"affinity": _beside(beside, hosts)} if beside else {}),
+            "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
             "volumes": [*volumes(cluster), *_log(cluster, key.node_id)],
         },
     }
@@ -69,7 +75,7 @@ def read_about(pod: Manifest) -> tuple[RecoveryKey, dict[str, Any]]:
     return key, about
 
 
-def _container(cluster: Cluster, step: CreateAdopter) -> Manifest:
+def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
     node_id = step.key.node_id
     return {
         "name": names.ADOPTER,
@@ -86,8 +92,7 @@ def _container(cluster: Cluster, step: CreateAdopter) -> Manifest:
             "/dev/termination-log",
         ],
         "env": environment(cluster),
-        # It must fit on a node that is full: a survivor's node usually is.
-        "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
+        "resources": {"requests": {"cpu": cpu, "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
         **mounts(cluster),
     }
 
@@ -100,7 +105,7 @@ def _beside(preferred: str, hosts: Sequence[str]) -> Manifest:
     required = {"nodeSelectorTerms": [of([each]) for each in sorted(hosts)]}
     return {
         "nodeAffinity": {
-            "requiredDuringSchedulingIgnoredDuringExecution": required,
+            **({"requiredDuringSchedulingIgnoredDuringExecution": required} if hosts else {}),
             "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": of([preferred])}],
         }
     }

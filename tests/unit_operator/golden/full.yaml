@@ -1255,7 +1255,7 @@ spec:
       value: /etc/automq/aws/credentials
     resources:
       requests:
-        cpu: 100m
+        cpu: 500m
         memory: 256Mi
       limits:
         memory: 1Gi

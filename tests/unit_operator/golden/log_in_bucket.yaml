@@ -748,7 +748,7 @@ spec:
     env: []
     resources:
       requests:
-        cpu: 100m
+        cpu: 500m
         memory: 256Mi
       limits:
         memory: 1Gi
