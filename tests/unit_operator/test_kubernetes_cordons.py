@@ -134,3 +134,19 @@ def test_a_scale_in_to_the_broker_that_a_rollout_has_just_emptied_comes_to_an_en
     world.run(operator, 40, seconds=5.0)
     assert [pod["spec"]["containers"][0]["image"] for pod in world.api.of("Pod")] == [IMAGE]
     assert idle(world) == [1, 2]
+
+
+def test_a_scale_in_by_two_that_waits_for_a_persons_cordon_names_it_and_fails_at_nothing() -> None:
+    world = KubeWorld.of()
+    world.create()
+    reconciler = world.operator()
+    world.settle(reconciler)
+    world.brokers[0].cordoned = True
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 5)
+    assert [each.open for each in world.brokers.values()] == [0, 0, 4]
+    assert world.condition("Progressing")["message"].endswith("lift the cordon of broker 0")
+    assert world.condition("Degraded")["status"] == "False"
+    world.brokers[0].cordoned = False
+    world.run(reconciler, 10)
+    assert len(world.api.of("Pod")) == 1

@@ -80,11 +80,16 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
     return "", False
 
 
+def _last_places(world: World) -> list[int]:
+    """The highest node id of each zone: the platform takes no other place away."""
+    last = {place.zone: place.node_id for place in sorted(world.places, key=lambda place: place.node_id)}
+    return list(last.values())
+
+
 def _vacate(world: World, paused: frozenset[int]) -> list[Step]:
     """Take the last place of a zone away if its broker is unwanted, and never came, or has nothing left and does not serve."""
-    last = {place.zone: place.node_id for place in sorted(world.places, key=lambda place: place.node_id)}
     steps: list[Step] = []
-    for node_id in last.values():
+    for node_id in _last_places(world):
         broker, instance = world.broker(node_id), world.instance(node_id)
         is_up = instance is not None and is_well(world, instance) and instance.stalled_since is None
         is_over = broker is None or (
@@ -105,6 +110,8 @@ def _empty_then_stop(world: World, broker: Broker, reason: str) -> list[Step]:
     is_wanted = world.is_wanted(broker.node_id)
     if broker.partitions_open or instance is None or instance.state is not InstanceState.RUNNING or is_wanted:
         return []
+    if broker.node_id in {place.node_id for place in world.places} - set(_last_places(world)):
+        return []
     return [StopBroker(node_id=broker.node_id, uid=instance.uid, reason=f"{reason}, and it is empty")]
 
 
@@ -115,7 +122,9 @@ def why_draining(world: World, memory: Memory, paused: frozenset[int] = frozense
     machine that was only cordoned may stay for ever) or that runs where the platform cannot stop it.
     """
     drained = [each for each in _active(world, memory) if each.node_id not in paused and not _is_left_over(world, each)]
-    return f"broker {drained[0].node_id} is being drained{_why_no_target(world, drained[0])}" if drained else ""
+    # An empty one may only wait for one above it that is not.
+    first = min(drained, key=lambda each: not each.partitions_assigned, default=None)
+    return f"broker {first.node_id} is being drained{_why_no_target(world, first)}" if first else ""
 
 
 def _why_no_target(world: World, drained: Broker) -> str:
