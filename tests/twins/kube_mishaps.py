@@ -8,6 +8,7 @@ from automq_operator import names
 from automq_operator.kube import InvalidError, KubeError, Object
 from automq_operator.observe import pods
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from automq_operator.shapes.zones import wanted_node_ids
 from twins.kube_world import S3, KubeWorld
 
 FIRST, IMAGE, MISSING = "automq/broker:0.1.0", "automq/broker:0.2.0", "automq/broker:nowhere"
@@ -334,12 +335,28 @@ class Mishaps:
         image = {"image": self._image_wanted} if is_bad else {}
         world.change(paused=False, brokers=wanted, storage=_at(self._store), **image)
 
+    def lift_awaited_cordon(self) -> None:
+        """The one wait that needs a person: people have drained every broker that is to stay, and those that go hold the
+        partitions. Either way out would undo a person's word or leave partitions unserved. The status must name the cordons."""
+        world, spec = self.world, self.world.resource["spec"]
+        bases = {each["name"]: each["base"] for each in world.status["zones"]}
+        staying = sorted(wanted_node_ids(self._count(), spec["zones"], bases))
+        serving = {node_id for node_id, each in world.brokers.items() if each.status == "ACTIVE" and each.open}
+        asked = f"lift the cordon of broker {' or '.join(map(str, staying))}"
+        is_asked = world.condition("Progressing").get("message", "").endswith(asked)
+        if is_asked and self.drained.issuperset(staying) and serving.difference(staying):
+            world.brokers[staying[0]].cordoned = False
+            self.drained.remove(staying[0])
+            self.told.append(f"{world.api.now - 1.7e9:.0f} as asked, people lift the cordon of {staying[0]}")
+
+    def _count(self) -> int:
+        return self.world.status.get("scaling", {}).get("desired") or self.world.resource["spec"]["brokers"]["replicas"]
+
     def lack(self) -> str:
         """What the cluster still differs in from its resource; "" if in nothing."""
         world = self.world
         found = {pods.node_id_of(each): each for each in world.api.of("Pod")}
-        desired = world.status.get("scaling", {}).get("desired")
-        wanted = desired or world.resource["spec"]["brokers"]["replicas"]
+        wanted = self._count()
         if len(found) != wanted or None in found:
             return f"{wanted} brokers are wanted, there are {sorted(map(str, found))}"
         used = [each["spec"]["template"] for each in world.api.of("StatefulSet") if each["spec"]["replicas"]]

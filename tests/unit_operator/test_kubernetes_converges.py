@@ -1,6 +1,6 @@
 """From every state that users, machines and Kubernetes bring about, a cluster comes to what its resource says, in bounded time.
 
-One more seed of one's own: `Mishaps(seed)`; `told` has its story.
+People help in one case alone: `Mishaps.lift_awaited_cordon`. One more seed of one's own: `Mishaps(seed)`; `told` has its story.
 """
 
 import pytest
@@ -23,13 +23,16 @@ def play(seed: int) -> int:
         writes = len(story.world.api.writes)
         story.turns(1, 5.0)
         quiet = quiet + 1 if not story.lack() and len(story.world.api.writes) == writes else 0
+        if len(story.world.api.writes) == writes:
+            story.lift_awaited_cordon()
         if quiet == 5:
             harmed = [each for each in story.world.harmed if not each.startswith("delete Pod")]
             assert harmed == [], story.told
             end(story)
             return turn
     last = story.world.api.writes[-8:]
-    raise AssertionError("\n".join((*story.told, story.lack(), str(story.world.status["blocked"]), str(last))))
+    waits = f"{story.world.status['blocked']} {story.world.condition('Progressing').get('message')}"
+    raise AssertionError("\n".join((*story.told, story.lack(), waits, str(last))))
 
 
 def end(story: Mishaps) -> None:
@@ -42,6 +45,6 @@ def end(story: Mishaps) -> None:
     raise AssertionError("\n".join((*story.told, f"it does not end: {story.world.status['blocked']}")))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(12), 2111, 2154, 3100])
 def test_once_faults_end_a_cluster_is_what_its_resource_says(seed: int) -> None:
     play(seed)
