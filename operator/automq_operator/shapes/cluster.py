@@ -56,7 +56,7 @@ class Cluster:
     restart: str = ""
     addresses: Mapping[tuple[str, int], tuple[str, int]] = field(default_factory=dict)
     configuration: str = ""
-    """The version that pods are to keep although it has such settings; "" for one without them."""
+    """What all brokers' files share, as `config.kept` chose it; "": what the spec says."""
     counts_cleaner: bool = True
     """False while pods keep the memory budgets of an operator that left no room for the log cleaner."""
     config_parts: int = 1

@@ -41,15 +41,15 @@ def common(cluster: Cluster) -> str:
 
 
 def kept(cluster: Cluster, used: Iterable[str]) -> str:
-    """Of the versions that pods use the one that stays because a new one would only leave dynamic settings out; else "".
+    """The version that pods are to have: the spec's, or one in use from which that only leaves dynamic settings out.
 
     Such versions are from operators that knew fewer settings as dynamic. What the spec has no more must leave the file,
     for it would come back once it is unset at run time.
     """
     versions, static = list(used), _static(cluster)
     if static in versions:
-        return ""
-    return next((each for each in versions if _is_same(cluster, each, static)), "")
+        return static
+    return next((each for each in versions if _is_same(cluster, each, static)), static)
 
 
 def _is_same(cluster: Cluster, version: str, static: str) -> bool:

@@ -33,7 +33,7 @@ def _digest(manifest: Manifest) -> str:
 
 
 def _first(wanted: Any, live: Any, path: str) -> str:
-    if wanted in ({}, [], "", None) and live in ({}, [], "", None):
+    if wanted == live or (wanted in ({}, [], "", None) and live in ({}, [], "", None)):
         return ""
     if isinstance(wanted, dict) and isinstance(live, dict):
         for key, each in wanted.items():
@@ -47,7 +47,7 @@ def _first(wanted: Any, live: Any, path: str) -> str:
             if found:
                 return found
         return ""
-    return "" if wanted == live or _is_same_quantity(wanted, live) else path
+    return "" if _is_same_quantity(wanted, live) else path
 
 
 def _is_same_quantity(wanted: Any, live: Any) -> bool:
