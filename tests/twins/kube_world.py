@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import atexit
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -35,6 +36,9 @@ from twins.meta_world import MetaWorld
 A = TypeVar("A", bound=admin.Answer)
 _VOLUMES = UUID("5d0b3f5e-0000-4000-8000-000000000000")
 _PER_BROKER = 4
+_LOOP = asyncio.new_event_loop()
+"""Tests run tens of thousands of single reconciles, and a loop for each costs a tenth of their time."""
+atexit.register(_LOOP.close)
 S3 = {"bucket": "orders-kafka", "region": "eu-central-1"}
 
 
@@ -185,17 +189,24 @@ class KubeWorld:
 
     def run(self, reconciler: Reconciler, turns: int, *, seconds: float = 2.0) -> None:
         """Reconciles of the operator, and what goes on by itself between them."""
-        asyncio.run(self.go(reconciler, turns, seconds=seconds))
+        _LOOP.run_until_complete(self._reconcile(reconciler, turns, seconds))
 
     async def go(self, reconciler: Reconciler, turns: int, *, seconds: float = 2.0) -> None:
         """The same for an operator that watches: all within one loop."""
         for _ in range(turns):
             await self.api.announce()
+            if not await self._reconcile(reconciler, 1, seconds):
+                return
+
+    async def _reconcile(self, reconciler: Reconciler, turns: int, seconds: float) -> bool:
+        """False once the resource is gone."""
+        for _ in range(turns):
             try:
                 await reconciler.reconcile()
             except GoneError:
-                return
+                return False
             self.pass_time(seconds)
+        return True
 
     def settle(self, reconciler: Reconciler, turns: int = 60) -> None:
         """Until a reconcile changes nothing; fails if that never comes."""

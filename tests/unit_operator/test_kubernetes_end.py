@@ -105,13 +105,13 @@ class KilledError(Exception):
     """The operator's process ended."""
 
 
-def kill_at(world: KubeWorld, number: int, *, is_done: bool) -> Callable[[], None]:
-    """The operator ends at its n-th write from now, before or after that is done; what is returned lifts it."""
+def kill_at(world: KubeWorld, number: int) -> Callable[[], None]:
+    """The operator ends after so many more writes, at the next one; what is returned lifts it."""
     left, watch = [number], world.api.before_write
 
     def kill(verb: str, kind: kube.Kind, name: str) -> None:
         assert watch is not None
-        if left[0] < 0 or (left[0] == 0 and not is_done):
+        if left[0] == 0:
             raise KilledError
         left[0] -= 1
         watch(verb, kind, name)
@@ -123,12 +123,12 @@ def kill_at(world: KubeWorld, number: int, *, is_done: bool) -> Callable[[], Non
     return lift
 
 
-def end_cut_off(policy: str, number: int, *, is_done: bool) -> bool:
+def end_cut_off(policy: str, number: int) -> bool:
     """An operator that is killed at that write of an end, a minute without any, and another one; False if there is none."""
     world, reconciler = running(deletionPolicy=policy)
     before = {each["metadata"]["uid"] for each in world.api.of("PersistentVolume")}
     world.api.remove(world.resource)
-    lift = kill_at(world, number, is_done=is_done)
+    lift = kill_at(world, number)
     was_killed = False
     try:
         world.run(reconciler, 40, seconds=1.0)
@@ -145,16 +145,13 @@ def end_cut_off(policy: str, number: int, *, is_done: bool) -> bool:
     return was_killed
 
 
-@pytest.mark.parametrize("is_done", [False, True], ids=["before it was done", "after it was done"])
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
-def test_an_end_that_is_cut_off_at_any_write_is_brought_to_its_end_by_the_next_operator(
-    policy: str, is_done: bool
-) -> None:
+def test_an_end_that_is_cut_off_at_any_write_is_brought_to_its_end_by_the_next_operator(policy: str) -> None:
     """Every write of it, not some: it is done when an operator was not killed any more."""
     number = 0
-    while end_cut_off(policy, number, is_done=is_done):
+    while end_cut_off(policy, number):
         number += 1
-    assert number > (10 if policy == "Delete" else 2)
+    assert number > (11 if policy == "Delete" else 3)
 
 
 @pytest.mark.parametrize("kind", ["PersistentVolumeClaim", "PersistentVolume", "Pod", "StatefulSet"])

@@ -178,11 +178,8 @@ class KilledError(Exception):
 
 
 @pytest.mark.parametrize("taints", [False, True], ids=["attachment deleted", "node tainted"])
-@pytest.mark.parametrize("is_done", [False, True], ids=["before it was done", "after it was done"])
-@pytest.mark.parametrize("survives", range(18))
-def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_one(
-    survives: int, is_done: bool, taints: bool
-) -> None:
+@pytest.mark.parametrize("survives", range(19))
+def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_one(survives: int, taints: bool) -> None:
     world, reconciler = running(release={"taintNode": taints}, proof=EC2 | {"terminateInstance": taints})
     lost = node_of(world, 1)
     world.controllers.kill_node(lost)
@@ -190,9 +187,7 @@ def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_o
 
     def kill(verb: str, kind: kube.Kind, name: str) -> None:
         assert watch is not None
-        if left[0] == 0 and not is_done:
-            raise KilledError
-        if left[0] < 0:
+        if left[0] == 0:
             raise KilledError
         left[0] -= 1
         watch(verb, kind, name)
