@@ -75,6 +75,7 @@ RARE = {
     "automq_client_counter_total": "the same",
     "automq_client_pushes_refused_total": "the same",
     "automq_controller_snapshots_total": "after 1000 commits",
+    "automq_forgotten_producers_total": "above 18000 producers: unit_broker/test_engine_producer_budget.py",
     "automq_group_lag_omitted": "above 20000 rows",
     "automq_partition_end_omitted": "above 20000 rows",
     "automq_moves_waiting": "for less than the pause between two scrapes",

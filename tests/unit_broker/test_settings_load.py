@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from automq_broker.assembly.config import balancer_config
+from automq_broker.assembly.config import balancer_config, engine_config
 from automq_broker.assembly.inter_broker import cluster_config
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract.config_rows import ConfigSource
@@ -290,3 +290,11 @@ def test_a_log_that_has_its_volume_to_itself_gets_its_size_when_that_is_measured
 )
 def test_a_broker_speaks_twice_in_its_session_whatever_the_interval(given: str, heartbeat_s: float) -> None:
     assert cluster_config(_load(given)).heartbeat_s == heartbeat_s
+
+
+def test_producer_state_follows_the_other_budgets_unless_it_is_given() -> None:
+    assert _load().cache.producer_state_bytes == 128 << 20
+    assert _load(f"s3.block.cache.size={1 << 30}").cache.producer_state_bytes == 1 << 30
+    assert engine_config(_load("automq.producer.state.memory.size=45000000")).producers_max == 100_000
+    with pytest.raises(Refused, match="allowed are -1, and 8388608 or more"):
+        _load("automq.producer.state.memory.size=64")

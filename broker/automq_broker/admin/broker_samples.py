@@ -125,6 +125,7 @@ def _reads(engine: Engine) -> Iterator[Sample]:
     partitions = engine.open_partitions.by_stream.values()
     yield Sample(metrics.PARTITIONS, len(partitions))
     yield Sample(metrics.PRODUCERS, sum(len(each.log.producers) for each in partitions))
+    yield Sample(metrics.PRODUCERS_FORGOTTEN, engine.producer_budget.forgotten_total)
 
 
 def control_samples(control: MetadataNode) -> Iterator[Sample]:

@@ -42,6 +42,7 @@ from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.handlers.context import ShareServices
 from automq_broker.kernel.errors import Bug
+from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.network.server import Server
 from automq_broker.ports import Clock
 from automq_broker.settings import Settings
@@ -285,6 +286,10 @@ class AdminPages:
             "automq.compaction.memory.size": (
                 self._settings.compaction_memory_bytes,
                 engine.compactor.work.memory_bytes,
+            ),
+            "automq.producer.state.memory.size": (
+                cache.producer_state_bytes,
+                engine.producer_budget.count * PRODUCER_BYTES,
             ),
             "queued.max.request.bytes": (server.in_flight_limit_bytes, server.in_flight_bytes),
         }

@@ -32,6 +32,7 @@ from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
 from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import Identity
 from automq_broker.engine.adopt import Adopter, NotAdoptable, adopt
+from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.parts import Budgets, Outside
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Fenced, Refused
@@ -44,8 +45,10 @@ log = logging.getLogger("automq.adopt")
 _OBJECT_BYTES_MAX = 16 << 20
 _UPLOAD_BYTES_MAX = 2 * _OBJECT_BYTES_MAX
 _BATCHES_AT_ONCE = 20_000
+_PRODUCERS_MAX = 150_000
 _CACHE_BYTES = 1 << 20
-"""An adopter pod has 256 MiB: two objects under way, not too many small batches in them, and no caches to speak of."""
+"""An adopter pod has 256 MiB: two objects under way, not too many small batches in them, 64 MiB of producers, and no
+caches to speak of."""
 
 
 def run(settings: Settings, broker_epoch: int, secret_file: str) -> AdoptReport:
@@ -78,16 +81,21 @@ async def _run(settings: Settings, broker_epoch: BrokerEpoch, secret_file: str) 
             ),
             metadata=metadata,
             supervisor=supervisor,
-            config=replace(
-                config.engine_config(settings),
-                object_size_bytes_max=_OBJECT_BYTES_MAX,
-                upload_bytes_max=_UPLOAD_BYTES_MAX,
-                upload_batches_max=_BATCHES_AT_ONCE,
-            ),
+            config=_within_its_memory(config.engine_config(settings)),
             budgets=Budgets(tail_cache_bytes=_CACHE_BYTES, block_cache_bytes=_CACHE_BYTES),
             topics=config.topic_settings(LiveConfigs(settings, metadata)),
         )
         return await _unless_failed(adopt(adopter), supervisor, metadata)
+
+
+def _within_its_memory(brokers: EngineConfig) -> EngineConfig:
+    return replace(
+        brokers,
+        object_size_bytes_max=_OBJECT_BYTES_MAX,
+        upload_bytes_max=_UPLOAD_BYTES_MAX,
+        upload_batches_max=_BATCHES_AT_ONCE,
+        producers_max=min(brokers.producers_max, _PRODUCERS_MAX),
+    )
 
 
 async def _unless_failed(

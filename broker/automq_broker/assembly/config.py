@@ -14,6 +14,7 @@ from automq_broker.groups.config import ConsumerGroupConfig, MigrationPolicy, Sh
 from automq_broker.handlers.config_rows import effective
 from automq_broker.handlers.context import HandlerSettings
 from automq_broker.log.admission import LogSettings
+from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.metadata.features import GROUP_VERSION, STREAMS_VERSION
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import TopicRow
@@ -56,6 +57,7 @@ def engine_config(settings: Settings) -> EngineConfig:
         delete_grace_ms=settings.bucket.delete_retention_minutes * 60_000,
         sweep_interval_s=settings.bucket.sweep_interval_ms / 1000,
         producer_check_interval_s=settings.topics.producer_id_expiration_check_interval_ms / 1000,
+        producers_max=settings.cache.producer_state_bytes // PRODUCER_BYTES,
         producer_waiting_bytes_max=settings.network.queued_max_request_bytes // 4,
     )
     return config if settings.wal_bucket_uri is None else _for_bulks(config)

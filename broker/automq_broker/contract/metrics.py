@@ -193,7 +193,11 @@ PARTITION_END_OMITTED = _gauge(
 )
 PRODUCERS = _gauge(
     "automq_remembered_producers",
-    "Idempotent producers, counted once for each partition that knows them. Each takes some 450 bytes beside the budgets.",
+    "Idempotent producers, counted once for each partition that knows them. Each takes some 450 bytes.",
+)
+PRODUCERS_FORGOTTEN = _counter(
+    "automq_forgotten_producers_total",
+    "Those that were forgotten ahead of their time: for automq.producer.state.memory.size, or a partition's 20 000.",
 )
 FETCH_WAITERS = _gauge("automq_fetch_waited_partitions", "Partitions for whose next records a Fetch waits.")
 
@@ -403,6 +407,7 @@ __all__ = [
     "PARTITION_END",
     "PARTITION_END_OMITTED",
     "PRODUCERS",
+    "PRODUCERS_FORGOTTEN",
     "READY",
     "READ_BYTES",
     "RECOVERY_AGE",

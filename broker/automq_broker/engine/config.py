@@ -84,6 +84,9 @@ class EngineConfig:
     producer_check_interval_s: float = 600.0
     """How often silent producers are looked for (producer.id.expiration.check.interval.ms)."""
 
+    producers_max: int = 300_000
+    """Producers that all partitions together remember (automq.producer.state.memory.size)."""
+
     producer_waiting_bytes_max: int = 16 * MIB
     """Batches that wait for producer state in the bucket; a quarter of what all requests may hold."""
 

@@ -18,6 +18,7 @@ from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.log.admission import LogSettings
 from automq_broker.log.partition import PartitionLog
+from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, PartitionRow, ResourceType, StreamRow, TopicRow
@@ -51,6 +52,7 @@ class OpenPartitions:
         metadata: Metadata,
         cache: TailCache,
         waiters: Waiters,
+        producer_budget: ProducerBudget,
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
         settings_of: LogSettingsOf,
@@ -60,6 +62,7 @@ class OpenPartitions:
         self._metadata = metadata
         self._cache = cache
         self._waiters = waiters
+        self._producer_budget = producer_budget
         self._node_id = node_id
         self._broker_epoch = broker_epoch
         self._settings_of = settings_of
@@ -296,9 +299,7 @@ class OpenPartitions:
     async def _open(
         self, rows: list[tuple[TopicRow, int, StreamId]], recovered: dict[StreamId, Recovered]
     ) -> list[Partition]:
-        opened = await asyncio.gather(
-            *(self._open_one(topic, index, stream_id, recovered) for topic, index, stream_id in rows)
-        )
+        opened = await asyncio.gather(*(self._open_one(*row, recovered) for row in rows))
         return [partition for partition in opened if partition is not None]
 
     async def _open_one(
@@ -332,6 +333,7 @@ class OpenPartitions:
             settings=self._settings_of(topic),
             has_checkpoint=opened.committed_end > 0,
             has_transactions=has_transactions(self._metadata.state),
+            producer_budget=self._producer_budget,
         )
         partition = Partition(
             topic=topic.name,
@@ -373,6 +375,7 @@ class OpenPartitions:
         if self.by_name.get((partition.topic, partition.index)) is partition:
             del self.by_name[partition.topic, partition.index]
         self._cache.forget(partition.stream_id)
+        self._producer_budget.leave(partition.log.producers)
 
     def _mark_streams(self, stream_ids: Iterable[int]) -> None:
         for stream_id in stream_ids:

@@ -4,7 +4,7 @@ import random
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 
 from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
@@ -22,7 +22,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.producer_ids import ProducerIds
 from automq_broker.engine.producer_state import ProducerStateReader
-from automq_broker.engine.producers import ProducerLoader
+from automq_broker.engine.producers import ProducerLoader, tell_forgetting
 from automq_broker.engine.read import Reader
 from automq_broker.engine.recover import WalContents
 from automq_broker.engine.ring_keeper import RingKeeper
@@ -38,6 +38,7 @@ from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.engine.validation import Validator
 from automq_broker.engine.waiting import Waiters
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
+from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.metadata.rows import Endpoint, TopicRow
 from automq_broker.ports import Bucket, Clock, Helpers, Metadata, WalDevice, Workers
 from automq_broker.wal import superblock as superblocks
@@ -246,6 +247,11 @@ class Parts:
         )
 
     @cached_property
+    def producer_budget(self) -> ProducerBudget:
+        """Bounds that state, of all partitions together."""
+        return ProducerBudget(self.config.producers_max, partial(tell_forgetting, self.outside.clock))
+
+    @cached_property
     def producer_ids(self) -> ProducerIds:
         """Leased ids of idempotent producers."""
         return ProducerIds(metadata=self.metadata, node_id=self.node_id, broker_epoch=self.broker_epoch)
@@ -281,6 +287,7 @@ class Parts:
             metadata=self.metadata,
             cache=self.cache,
             waiters=self.waiters,
+            producer_budget=self.producer_budget,
             node_id=self.node_id,
             broker_epoch=self.broker_epoch,
             settings_of=self.topics.settings_of,

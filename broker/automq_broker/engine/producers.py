@@ -9,6 +9,7 @@ long must not take the memory that the requests of all the others need.
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from itertools import dropwhile
@@ -25,10 +26,14 @@ from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
+_log = logging.getLogger("automq.producers")
+
 _PATIENCE_S = 2.0
 """So long an upload waits for a state that is being loaded; then it goes on with the other partitions."""
 _EXPIRED_AT_ONCE = 100
 """Partitions looked at between two turns of the loop; each costs what its producers are."""
+_RETRIED_S = 300
+"""So long clients send a batch again by default: librdkafka's message.timeout.ms; Java's give up after two minutes."""
 
 
 @dataclass(slots=True, eq=False)
@@ -223,4 +228,14 @@ async def expire_producers(open_partitions: OpenPartitions, interval_s: float, c
                 await asyncio.sleep(0)
 
 
-__all__ = ["ProducerLoader", "expire_producers"]
+def tell_forgetting(clock: Clock, until_ms: int) -> None:
+    """Producers that were last heard then or before are forgotten for want of memory: a warning if they may still retry."""
+    silent_s = max(0, clock.now_ms() - until_ms) // 1000
+    found = {"silent_s": silent_s, "setting": "automq.producer.state.memory.size"}
+    if silent_s < _RETRIED_S:
+        _log.warning("producers are forgotten early: their batches, if retried, are appended twice", extra=found)
+    else:
+        _log.info("silent producers are forgotten to make room", extra=found)
+
+
+__all__ = ["ProducerLoader", "expire_producers", "tell_forgetting"]

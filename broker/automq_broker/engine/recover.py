@@ -23,6 +23,9 @@ from automq_broker.wire.markers import Marker, read_marker
 
 T = TypeVar("T")
 
+_BATCHES_PER_MS = 100
+"""The log keeps no times. Dated back at this pace, its batches still tell which producers were silent longest."""
+
 
 @dataclass(frozen=True, slots=True)
 class WalRecord:
@@ -144,7 +147,7 @@ def replay(
         if partition is None or record.header.last_offset < partition.log.end_offset:
             continue
         header = record.header
-        partition.log.replay(header, now_ms, record.marker)
+        partition.log.replay(header, now_ms - len(records_left) // _BATCHES_PER_MS, record.marker)
         cache.append(
             record.stream_id,
             Offset(header.base_offset),

@@ -18,6 +18,7 @@ from automq_broker.log.admission import (
     LogSettings,
     check_batch,
 )
+from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.producers import ProducerStates
 from automq_broker.wire.batches import LOG_OVERHEAD_BYTES, MAGIC, BatchHeader
 from automq_broker.wire.markers import Marker
@@ -100,6 +101,7 @@ class PartitionLog:
         settings: LogSettings,
         has_checkpoint: bool = False,
         has_transactions: bool = False,
+        producer_budget: ProducerBudget | None = None,
     ) -> None:
         """Everything below `end_offset` is durable. With `has_checkpoint` the producers' older state is still to come
         (`producers.restore`), before the first idempotent batch is prepared or the first checkpoint is taken; with
@@ -118,6 +120,7 @@ class PartitionLog:
             is_complete=not has_checkpoint,
             aborted_from=end_offset if has_transactions else 0,
             opened_at=end_offset if leader_epoch > 0 else None,
+            budget=producer_budget,
         )
         self._transactions = self.producers.transactions
         self.has_transactions = has_transactions

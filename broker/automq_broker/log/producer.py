@@ -14,6 +14,8 @@ NO_EPOCH: Final = -1
 EPOCH_MAX: Final = 32767
 """Only markers have it: no producer gets it."""
 NO_TRANSACTION: Final = -1
+EVICTED_SHARE: Final = 16
+"""Where producers are too many, 1/16 of them go at once, which makes the search for those cheap per producer."""
 
 
 class BatchSeen(NamedTuple):
@@ -24,6 +26,17 @@ class BatchSeen(NamedTuple):
     first_offset: int
     last_offset: int
     timestamp: int
+
+
+class ProducerRow(NamedTuple):
+    """What DescribeProducers tells of a producer; -1 for what there is not."""
+
+    producer_id: int
+    producer_epoch: int
+    last_sequence: int
+    last_timestamp: int
+    coordinator_epoch: int
+    current_txn_start_offset: int
 
 
 class Producer:
@@ -95,4 +108,4 @@ def last_sequence_of(first_sequence: int, delta: int) -> int:
     return last if last <= SEQUENCE_MAX else last - SEQUENCE_MAX - 1
 
 
-__all__ = ["BatchSeen", "Producer", "first_sequence_of", "last_sequence_of"]
+__all__ = ["BatchSeen", "Producer", "ProducerRow", "first_sequence_of", "last_sequence_of"]

@@ -2,11 +2,12 @@
 
 Source: KIP-98, KIP-360; Kafka's ProducerStateEntry and ProducerAppendInfo (4.x). Two differences, both on purpose:
 silence is measured by the broker's time of the last append (Kafka takes the record timestamps, so that a backfill
-of old records loses its protection), and the number of producers is bounded (the longest silent go first).
+of old records loses its protection), and the number of producers is bounded (the longest silent go first): here for the
+partition, and by `producer_budget` for the broker.
 """
 
+from collections.abc import Iterable
 from itertools import pairwise
-from typing import Final, NamedTuple
 
 from automq_broker.kernel.errors import Bug, ClientFault, Corrupt
 from automq_broker.kernel.ids import Offset
@@ -14,6 +15,7 @@ from automq_broker.log import checkpoint
 from automq_broker.log.entries import Entries
 from automq_broker.log.producer import (
     EPOCH_MAX,
+    EVICTED_SHARE,
     FIELDS,
     NO_EPOCH,
     NO_TRANSACTION,
@@ -22,28 +24,16 @@ from automq_broker.log.producer import (
     WINDOW_FIELDS,
     BatchSeen,
     Producer,
+    ProducerRow,
     last_sequence_of,
 )
+from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.resends import Resends
 from automq_broker.log.transactions import Ended, Transactions
 from automq_broker.wire.batches import TRANSACTIONAL
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 from automq_broker.wire.records import BatchHeader
-
-EVICTED_SHARE: Final = 16
-"""A full table drops 1/16 of its entries at once, which makes the sort behind it cheap per producer."""
-
-
-class ProducerRow(NamedTuple):
-    """What DescribeProducers tells of a producer; -1 for what there is not."""
-
-    producer_id: int
-    producer_epoch: int
-    last_sequence: int
-    last_timestamp: int
-    coordinator_epoch: int
-    current_txn_start_offset: int
 
 
 class ProducerStates:
@@ -54,6 +44,7 @@ class ProducerStates:
     """
 
     __slots__ = (
+        "_budget",
         "_table",
         "changes",
         "entering",
@@ -73,6 +64,7 @@ class ProducerStates:
         is_complete: bool = True,
         aborted_from: int = 0,
         opened_at: int | None = None,
+        budget: ProducerBudget | None = None,
     ) -> None:
         """`aborted_from`: see `Transactions`; `opened_at`: see `Resends`."""
         self.transactions = Transactions(aborted_from)
@@ -85,10 +77,22 @@ class ProducerStates:
         self.changes = 0
         """Raised by every change of the state: equal numbers mean that a snapshot taken before still holds."""
         self.evicted = 0
-        """Producers that the bound pushed out, ever."""
+        """Producers that a bound pushed out, ever."""
+        self._budget = budget
+        if budget is not None:
+            budget.join(self)
 
     def __len__(self) -> int:
         return len(self._table)
+
+    @property
+    def idle_count(self) -> int:
+        """Producers without an open transaction: no bound counts the others."""
+        return len(self._table) - self.transactions.open_count
+
+    def all(self) -> Iterable[Producer]:
+        """Every producer with state, in no order; the live objects: look, do not keep."""
+        return self._table.values()
 
     def find(self, producer_id: int) -> Producer | None:
         """What is known of a producer; the live object: look, do not keep."""
@@ -185,11 +189,13 @@ class ProducerStates:
         entry.transaction_start = NO_TRANSACTION
         entry.active_ms = now_ms
         self.changes += 1
+        self._keep_budget()
 
     def update(self, header: BatchHeader, last_offset: int, timestamp: int, now_ms: int) -> None:
         """Note an appended batch of a producer: its last offset, its max timestamp as stored, the present time."""
         entry = self._table.get(header.producer_id)
         epoch = header.producer_epoch
+        changes_count = entry is None
         if entry is None:
             entry = self._admit(header.producer_id, epoch, now_ms)
         elif entry.epoch != epoch:
@@ -208,9 +214,12 @@ class ProducerStates:
             entry.transaction_start = last_offset - delta
             self.transactions.begin(entry.transaction_start, now_ms)
             self.entering.opened(header.producer_id, epoch)
+            changes_count = True
         if self.resends.skipped:
             self.resends.skipped.pop(header.producer_id, None)
         self.changes += 1
+        if changes_count:
+            self._keep_budget()
 
     def expire(self, now_ms: int) -> int:
         """Forget producers that were silent for the expiration time; the number forgotten. O(producers).
@@ -218,17 +227,13 @@ class ProducerStates:
         Who has a transaction open stays: its marker is still to come.
         """
         self.resends.expire(now_ms)
-        limit = now_ms - self.expiration_ms
-        gone = [
-            producer_id
-            for producer_id, entry in self._table.items()
-            if entry.active_ms <= limit and entry.transaction_start == NO_TRANSACTION
-        ]
-        for producer_id in gone:
-            del self._table[producer_id]
-        if gone:
-            self.changes += 1
+        gone = self._silent_since(now_ms - self.expiration_ms)
+        self._forget(gone)
         return len(gone)
+
+    def push_out(self, until_ms: int) -> None:
+        """As `expire`, ahead of its time: the broker needs room. Also while a checkpoint is missing, see `_place_below`."""
+        self._push_out(self._silent_since(until_ms))
 
     def active(self) -> list[ProducerRow]:
         """Every producer with state, by id, as DescribeProducers wants it."""
@@ -290,7 +295,7 @@ class ProducerStates:
         """Put a state that is older than everything noted so far below it, as if it had been there from the start.
 
         What the log holds was accepted, so the newer state holds whatever the older one says: a producer that was
-        forgotten in between may have begun again anywhere, at an older epoch, too. And once the bound has pushed out
+        forgotten in between may have begun again anywhere, at an older epoch, too. And once a bound has pushed out
         producers that are newer than all of the older state, no producer returns from there: one of them would come back with
         sequences that it has left behind, and its next batch be refused as a gap. Transactions that are open return: a
         marker above ends them, or they still are.
@@ -317,6 +322,7 @@ class ProducerStates:
             self._evict(self._surplus)
         self.is_complete = True
         self.changes += 1
+        self._keep_budget()
 
     def check_invariants(self) -> None:
         """Raises Bug with the first broken invariant; run after each step of a test or a simulation."""
@@ -334,8 +340,7 @@ class ProducerStates:
 
     @property
     def _surplus(self) -> int:
-        """Producers above the bound, which does not count those with an open transaction."""
-        return len(self._table) - self.transactions.open_count - self.producers_max
+        return self.idle_count - self.producers_max
 
     def _admit(self, producer_id: int, epoch: int, now_ms: int) -> Producer:
         if self._surplus >= 0:
@@ -351,10 +356,32 @@ class ProducerStates:
         table = self._table
         idle = [producer_id for producer_id, entry in table.items() if entry.transaction_start == NO_TRANSACTION]
         oldest = sorted(idle, key=lambda producer_id: (table[producer_id].active_ms, table[producer_id].last_offset))
-        for producer_id in oldest[:surplus]:
+        self._push_out(oldest[:surplus])
+
+    def _silent_since(self, limit_ms: int) -> list[int]:
+        return [key for key, entry in self._table.items() if entry.active_ms <= limit_ms and not entry.is_open]
+
+    def _push_out(self, gone: list[int]) -> None:
+        self._forget(gone)
+        self.evicted += len(gone)
+        if self._budget is not None:
+            self._budget.forgotten_total += len(gone)
+
+    def _forget(self, gone: list[int]) -> None:
+        if not gone:
+            return
+        for producer_id in gone:
             del self._table[producer_id]
-        self.evicted += surplus
+        self._table = dict(self._table)  # a dict keeps the room of its largest size until something is added
         self.changes += 1
+        if self._budget is not None:
+            self._budget.recount(self)
+
+    def _keep_budget(self) -> None:
+        """ORDER: last in a change, since it may forget producers of this partition, too."""
+        if self._budget is not None:
+            self._budget.recount(self)
+            self._budget.make_room()
 
 
 def _check_in_transaction(header: BatchHeader) -> None:
@@ -365,4 +392,4 @@ def _check_in_transaction(header: BatchHeader) -> None:
         )
 
 
-__all__ = ["ProducerRow", "ProducerStates"]
+__all__ = ["ProducerStates"]

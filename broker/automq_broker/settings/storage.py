@@ -5,6 +5,7 @@ from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer
 
 _AUTOMQ = "AutoMQ's default."
 _COMPACTION_SPLIT_BYTES = 64 * MIB
+_PRODUCER_STATE_BYTES_MIN = 8 * MIB
 _COMPACTION_BYTES_MIN = 32 * MIB
 _WAL_BANDWIDTH_MIN = 4096
 """One block of the log in a second: what an idle broker writes."""
@@ -150,7 +151,7 @@ class WalSettings(Group):
 
 
 class CacheSettings(Group):
-    """Memory for records."""
+    """Memory for records, and for what is known of their producers."""
 
     wal_cache_size: int = long(
         "s3.wal.cache.size",
@@ -186,6 +187,26 @@ class CacheSettings(Group):
         why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, or twice the split size where that is set "
         "above 64 MiB. /status shows the result.",
     )
+    producer_state_memory_size: int = long(
+        "automq.producer.state.memory.size",
+        -1,
+        low=-1,
+        unit="bytes",
+        meaning="Memory for the sequence numbers of idempotent producers: -1, or 8 MiB and more. Each takes some 450 bytes in "
+        "every partition that it wrote to. Beyond it the longest silent are forgotten before producer.id.expiration.ms, and a "
+        "batch that one of them still retries is appended twice.",
+        why="-1: the larger of automq.upload.memory.size and s3.block.cache.size, which by default is room for 300 000.",
+    )
+
+    @property
+    def producer_state_bytes(self) -> int:
+        """What automq.producer.state.memory.size comes to; raises Refused."""
+        size = self.producer_state_memory_size
+        if 0 <= size < _PRODUCER_STATE_BYTES_MIN:
+            raise Refused(
+                f"automq.producer.state.memory.size={size}: allowed are -1, and {_PRODUCER_STATE_BYTES_MIN} or more"
+            )
+        return size if size > 0 else max(self.upload_memory_size, self.block_cache_size)
 
 
 def compaction_memory_bytes(bucket: BucketSettings, cache: CacheSettings) -> int:

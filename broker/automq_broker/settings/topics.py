@@ -190,8 +190,8 @@ class TopicSettings(Group):
         unit="ms",
         update=_CLUSTER,
         meaning="How long a partition remembers the sequence numbers of a silent producer. It remembers the latest 20 000 at "
-        "most, each with some 450 bytes of memory beside the budgets and 40 in every upload: lower this where producers are "
-        "short-lived and many.",
+        "most, within the broker's automq.producer.state.memory.size. Each costs 40 bytes in every upload: lower this where "
+        "producers are short-lived and many.",
         why="Kafka's day.",
     )
     producer_id_expiration_check_interval_ms: int = integer(
