@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from typing import Any
 
 from automq_broker.engine.marker_orders import MarkerOrder
@@ -12,7 +13,7 @@ from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.markers import Marker
-from twins.engine_world import Life, World
+from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.transactions import transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_transactions import started
@@ -99,3 +100,21 @@ async def test_an_order_for_a_partition_that_is_still_opening_is_repeated(life: 
     life.running.engine.open_partitions.announce_all()
     assert await taken(life, order(partition, 1)) is E.NONE
     assert partition.log.high_watermark == 1
+
+
+def test_orders_for_producers_that_are_forgotten_do_not_pile_up_and_all_others_still_count() -> None:
+    async def scenario() -> None:
+        async with World().life(config=replace(ENGINE_CONFIG, producers_max=64)) as life:
+            partition, other = await started(life)
+            await partition.append(transactional(7, 0, 0, b"first"))
+            first = order(partition, 1)
+            await taken(life, first)
+            await partition.append(transactional(7, 0, 1, b"second"))
+            for number in range(2, 500):
+                await taken(life, order((partition, other)[number % 2], number)._replace(producer_id=100 + number))
+                await asyncio.sleep(0.01)
+                assert len(life.running.engine.marker_orders) <= 64 + 2 * 64 // 16
+            assert await taken(life, first) is E.NONE
+            assert partition.log.last_stable_offset == 2
+
+    run_virtual(scenario())

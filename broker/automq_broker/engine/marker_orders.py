@@ -12,6 +12,7 @@ from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import StreamId
+from automq_broker.log.producer import EVICTED_SHARE
 from automq_broker.ports import Clock
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker, encode_marker
@@ -52,16 +53,21 @@ class _Taken:
 
 
 class MarkerOrders:
-    """Takes orders for the partitions that are open here."""
+    """Takes orders for the partitions that are open here. `producers_max` is the broker's bound on remembered producers."""
 
-    def __init__(self, open_partitions: OpenPartitions, clock: Clock, producers_max: int = 20_000) -> None:
+    def __init__(self, open_partitions: OpenPartitions, clock: Clock, producers_max: int) -> None:
         self._open_partitions = open_partitions
         self._clock = clock
         self._producers_max = producers_max
         self._taken: dict[Partition, dict[int, _Taken]] = {}
+        self._room = producers_max
+        """New producers until it is looked again whether they are too many."""
         self.keeper: Keeper | None = None
         """Of what transactions change in internal topics."""
         open_partitions.on_closed(self._forget)
+
+    def __len__(self) -> int:
+        return sum(map(len, self._taken.values()))
 
     def take(self, order: MarkerOrder, told: Told) -> None:
         """Write the marker unless that was done; `told` hears NONE once it is in force, or why it is not.
@@ -92,8 +98,11 @@ class MarkerOrders:
             return
         orders.pop(order.producer_id, None)  # the bound forgets the producer that was idle longest
         taken = orders[order.producer_id] = _Taken(place, told)
-        if len(orders) > self._producers_max:
+        if len(orders) > partition.log.producers.producers_max:
             del orders[next(iter(orders))]
+        self._room -= known is None
+        if self._room < 0:
+            self._make_room()
         self._write(partition, order, taken, orders)
 
     def write(self, partition: Partition, producer_id: int, producer_epoch: int, marker: Marker, told: Told) -> None:
@@ -103,6 +112,16 @@ class MarkerOrders:
             return
         order = MarkerOrder(partition.stream_id, partition.stream_epoch, producer_id, producer_epoch, marker, 0)
         self._write(partition, order, _Taken((marker.coordinator_epoch, 0), told), {})
+
+    def _make_room(self) -> None:
+        """SAFETY: only orders go that are in force, and whose producer was silent for so long that it is forgotten itself."""
+        if len(self) > self._producers_max:
+            for partition, orders in self._taken.items():
+                find = partition.log.producers.find
+                kept = {key: each for key, each in orders.items() if each.waiting is not None or find(key) is not None}
+                orders.clear()  # in place: markers on their way refer to it
+                orders.update(kept)
+        self._room = max(self._producers_max - len(self), self._producers_max // EVICTED_SHARE)
 
     def _is_keeper_ready(self, partition: Partition) -> bool:
         """False while one loads: it may have read the log up to here, and not hear of this end."""

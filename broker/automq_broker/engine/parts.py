@@ -298,7 +298,7 @@ class Parts:
     @cached_property
     def marker_orders(self) -> MarkerOrders:
         """What coordinators of transactions order here."""
-        return MarkerOrders(self.open_partitions, self.outside.clock)
+        return MarkerOrders(self.open_partitions, self.outside.clock, self.config.producers_max)
 
     # --- uploads
 
