@@ -72,7 +72,27 @@ def test_a_signal_during_the_start_ends_it(tmp_path: Path) -> None:
         wait_until(lambda: "the bucket does not answer" in broker.readiness(), 20, "it says what it waits for")
         assert broker.alive() == 200
         assert "503" in process.log()
-        assert broker.terminate() == 0
+        assert broker.terminate() == 1
+        assert "stopped during its start" in process.log()
+
+
+def test_a_start_that_is_stopped_on_a_log_with_records_does_not_end_with_0(tmp_path: Path) -> None:
+    """Who reads 0 may throw the volume away."""
+    with faulty_s3() as s3:
+        broker = BrokerProcess(tmp_path, bucket=s3.uri(), settings=SETTINGS, environment=s3.environment)
+        broker.start()
+        make_topic(broker.bootstrap, "t")
+        assert produce(broker.bootstrap, "t", [b"a"]) == [b"a"]
+        broker.kill()
+        s3.refuse = SLOW_DOWN
+        broker.spawn()
+        wait_until(lambda: "the bucket does not answer" in broker.readiness(), 20, "it says what it waits for")
+        assert broker.terminate() == 1
+        assert not superblock_of(broker).is_clean
+        s3.refuse = None
+        broker.start()
+        assert read_back(broker.bootstrap, "t", 1) == [b"a"]
+        broker.stop()
 
 
 def test_a_bucket_that_comes_late_is_waited_for(tmp_path: Path) -> None:

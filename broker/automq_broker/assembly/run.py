@@ -23,8 +23,9 @@ from automq_broker.settings import Settings
 log = logging.getLogger("automq.broker")
 
 STOPPED, FAILED = 0, 1
+"""SAFETY: 0 says that all is in the bucket and the WAL is marked clean. The operator may delete a volume on that word."""
 _ENDING_SHARE = 0.05
-"""Of that time, what is kept for ending the process itself after an orderly stop was given up."""
+"""Of automq.shutdown.timeout.ms, what is kept for ending the process itself after an orderly stop was given up."""
 
 
 def run(settings: Settings) -> int:
@@ -46,19 +47,27 @@ async def _run(settings: Settings) -> int:
         broker = Broker(settings, supervisor, pages)
         limit_s = settings.network.shutdown_timeout_ms / 1000
         on_stop_signals(stopping.set, broker.unfinished, limit_s=limit_s)
-        if not await _start_unless(stopping, broker.start(stack)):
-            await broker.abandon()
-            return STOPPED
-        print_banner(settings, broker.endpoints)
-        failure = await _wait(stopping, supervisor, broker.control)
-        if failure is not None:
-            # The device or the bucket that failed may hang for good, and so may the call that closes it.
-            end_after(limit_s, f"the broker failed ({failure}) and did not end by itself")
-            await broker.cut_off()
+        if await _start_unless(stopping, broker.start(stack)):
+            print_banner(settings, broker.endpoints)
+            failure = await _serve(stopping, broker, supervisor, limit_s)
         else:
-            failure = await _stop_in_time(broker, supervisor, limit_s)
+            await broker.abandon()
+            failure = Unfinished("stopped during its start; what the WAL holds stays there for the next one")
         await supervisor.stop()
     return STOPPED if failure is None else _report(failure)
+
+
+async def _serve(
+    stopping: asyncio.Event, broker: Broker, supervisor: Supervisor, limit_s: float
+) -> BaseException | None:
+    """Until an orderly stop is complete (None), or something failed."""
+    failure = await _wait(stopping, supervisor, broker.control)
+    if failure is None:
+        return await _stop_in_time(broker, supervisor, limit_s)
+    # The device or the bucket that failed may hang for good, and so may the call that closes it.
+    end_after(limit_s, f"the broker failed ({failure}) and did not end by itself")
+    await broker.cut_off()
+    return failure
 
 
 async def _start_unless(stopping: asyncio.Event, start: Coroutine[Any, Any, None]) -> bool:
@@ -108,7 +117,7 @@ async def _stop_in_time(broker: Broker, supervisor: Supervisor, timeout_s: float
 
 
 class Unfinished(AutomqError):
-    """The stop took longer than allowed; nothing is lost."""
+    """The stop came during the start, or took longer than allowed: nothing is lost, and the WAL is still needed."""
 
 
 def print_banner(settings: Settings, where: tuple[Endpoint, ...]) -> None:

@@ -27,6 +27,9 @@ def command(settings: Settings) -> None:
 
     Settings come from a properties file, then AUTOMQ_... variables, then these options; `automq config` shows them.
     Ctrl-C stops it gracefully, a second one at once.
+
+    Exit codes: 0 stopped with everything in the bucket; 1 refused, failed, or stopped with its start or its upload unfinished,
+    and 130 ended by a second signal: keep the write-ahead log then.
     """
     _refuse_a_broker_of_many(settings)
     # Imported late: the other commands should not pay for a broker.
