@@ -7,14 +7,20 @@ from random import Random
 from uuid import UUID
 
 import pytest
+from automq_broker.controller.head import RetryingBucket
 from automq_broker.controller.values import ControllerConfig, Role
 from automq_broker.kernel.errors import NotMine, Refused, Retry
 from automq_broker.metadata.commands import AllocateProducerIds
 from automq_broker.metadata.snapshots import state_as_data
+from automq_broker.offline.rebuild import watch_head
+from automq_broker.offline.survey import SeenHead
+from automq_broker.offline.wal_copy import state_without
 from automq_broker.ports import OutcomeUnknown
 from twins.control_world import ControlWorld, ask_once, register, topic
-from twins.memory_bucket import Faults
+from twins.memory_bucket import Faults, MemoryBucket
 from twins.virtual_time import run_virtual
+
+MISTYPED = ControllerConfig(session_s=9000.0, renew_interval_s=3000.0)
 
 
 def kill(control):
@@ -54,6 +60,40 @@ def test_a_controller_that_promised_to_renew_seldom_is_given_three_of_its_interv
         begun = world.clock.monotonic()
         await world.started(1)
         assert 90.0 <= world.clock.monotonic() - begun <= 92.0
+
+    run_virtual(scenario())
+
+
+def test_a_huge_session_that_a_dead_controller_left_in_the_head_is_not_waited_for():
+    async def scenario():
+        world = ControlWorld(MISTYPED)
+        kill(await world.started(0))
+        world.config = ControllerConfig()
+        await asyncio.wait_for(world.started(1), 92)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("config", [ControllerConfig(session_s=60.0, renew_interval_s=20.0), MISTYPED])
+def test_a_repair_finds_a_dead_controller_dead_whatever_its_session(config):
+    async def scenario():
+        world = ControlWorld(config)
+        first = await world.started(0)
+        await register(first, 0)
+        kill(first)
+        await asyncio.wait_for(state_without(MemoryBucket(world.store), 0, Random(1)), 92)
+
+    run_virtual(scenario())
+
+
+def test_a_rescue_sees_a_controller_at_work_that_renews_seldom():
+    async def scenario():
+        world = ControlWorld(ControllerConfig(session_s=60.0, renew_interval_s=20.0))
+        await world.started(0)
+        bucket = MemoryBucket(world.store)
+        found = await RetryingBucket(bucket, Random(1), world.config).read_head()
+        with pytest.raises(Refused, match="a controller is at work"):
+            await watch_head(bucket, SeenHead(etag=found.etag, head=found.head, trouble=""), lambda _: None)
 
     run_virtual(scenario())
 

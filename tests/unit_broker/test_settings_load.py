@@ -298,3 +298,7 @@ def test_producer_state_follows_the_other_budgets_unless_it_is_given() -> None:
     assert engine_config(_load("automq.producer.state.memory.size=45000000")).producers_max == 100_000
     with pytest.raises(Refused, match="allowed are -1, and 8388608 or more"):
         _load("automq.producer.state.memory.size=64")
+
+
+def test_a_controller_renews_twice_a_minute_however_long_its_session() -> None:
+    assert cluster_config(_load("broker.session.timeout.ms=2147483647")).control.renew_interval_s == 30.0

@@ -19,6 +19,7 @@ from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.handlers.private_apis import ACCEPTED, BEFORE_PROOF, WAITING, MustProve, PrivateServices
 from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.head import RENEW_S_MAX
 from automq_broker.network.server import Server
 from automq_broker.network.tls import ReloadingContext, build_caller_context
 from automq_broker.network.values import Bound, Limits
@@ -138,7 +139,7 @@ def cluster_config(settings: Settings) -> ClusterConfig:
     """How long a broker may be silent, and how often it speaks."""
     session_s = settings.cluster.session_timeout_ms / 1000
     return ClusterConfig(
-        control=ControllerConfig(renew_interval_s=session_s / 3, session_s=session_s),
+        control=ControllerConfig(renew_interval_s=min(session_s / 3, RENEW_S_MAX), session_s=session_s),
         session_s=session_s,
         # With heartbeats further apart than the session, a sound broker is fenced between any two of them.
         heartbeat_s=min(settings.cluster.heartbeat_interval_ms / 1000, session_s / 2),

@@ -163,12 +163,12 @@ async def _carry_out(settings: Settings, plan: "RescuePlan", seen: "SeenHead | N
     import time  # noqa: PLC0415
     from random import Random  # noqa: PLC0415
 
-    from automq_broker.offline.rebuild import WATCH_S, carry_out, watch_head  # noqa: PLC0415
+    from automq_broker.offline.rebuild import carry_out, watch_head, watch_seconds  # noqa: PLC0415
 
     async with opened_bucket(settings) as bucket:
         await _check(bucket)
         if seen is not None:
-            bar.total(WATCH_S)
+            bar.total(watch_seconds(seen))
             await watch_head(bucket, seen, bar.advance)
         head, _ = await carry_out(bucket, plan, seen, rng=Random(), now_ms=int(time.time() * 1000))
     return head

@@ -32,9 +32,6 @@ _log = logging.getLogger(__name__)
 _MISSES_TOLD = 3
 """Misses of one and the same head before they are called a loss."""
 
-SESSIONS_OF_RENEWALS = 3
-"""An active controller that promised to renew every r seconds is given this many of them."""
-
 
 class ControllerLeadership:
     """One process's view of the head. Active controller from `take` until `commit` raises Overtaken."""
@@ -173,7 +170,7 @@ class ControllerLeadership:
         """Whether the controller of `head`, unchanged for so long, may be tried: released, an own life, or silent."""
         if not self._identity.is_candidate:
             return False
-        session_s = max(self._config.session_s, SESSIONS_OF_RENEWALS * head.renew_s)
+        session_s = max(self._config.session_s, head.patience_s)
         return head.is_released or self._identity.is_controller_of(head) or silent_s >= session_s
 
     async def create(self) -> None:
@@ -222,4 +219,4 @@ class ControllerLeadership:
                 )
 
 
-__all__ = ["SESSIONS_OF_RENEWALS", "ControllerLeadership"]
+__all__ = ["ControllerLeadership"]

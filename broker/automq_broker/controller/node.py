@@ -171,8 +171,8 @@ class MetadataNode:
         if self._is_alone and not leads:
             # Not for safety, which the compare-and-swap gives: a second broker on the bucket must not oust one that lives.
             _log.info(
-                "waiting for the controller until it is silent for broker.session.timeout.ms, ours or its own if longer "
-                "endpoint=%s",
+                "waiting for the controller until it is silent for broker.session.timeout.ms, ours or its own (up to 90 s) "
+                "if longer endpoint=%s",
                 self._link.endpoint,
             )
             await self._candidate.follow()

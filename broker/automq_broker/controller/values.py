@@ -68,7 +68,7 @@ class ControllerConfig:
     """Times in seconds, sizes in bytes."""
 
     renew_interval_s: float = 3.0
-    """An idle controller rewrites the head this often, so that others see it live. A lone broker may take a long one."""
+    """An idle controller rewrites the head this often, so that others see it live; `head.RENEW_S_MAX` at most."""
 
     session_s: float = 9.0
     """A head that did not change for this long, and for three promised renewals, has no living controller."""

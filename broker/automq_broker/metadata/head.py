@@ -27,6 +27,10 @@ MAGIC: Final = "AMQHEAD"
 VERSION: Final = 1
 NO_SNAPSHOT: Final = ""
 
+RENEW_S_MAX: Final = 30.0
+"""No controller renews less often, and a longer promise counts as this: it would outlive a mistyped setting."""
+_RENEWALS_MISSED: Final = 3
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActiveController:
@@ -59,6 +63,11 @@ class Head:
     snapshot_seq: int = 0
     deltas: tuple[str, ...] = ()
     inline: bytes = b""
+
+    @property
+    def patience_s(self) -> float:
+        """For so long this head must stand still before its controller has broken its promise."""
+        return _RENEWALS_MISSED * min(self.renew_s, RENEW_S_MAX)
 
     def references(self, key: str) -> bool:
         """Whether the state cannot be loaded without this key."""
@@ -160,6 +169,7 @@ def _from_fields(fields: dict[str, Any], inline: bytes) -> Head:
 
 __all__ = [
     "NO_SNAPSHOT",
+    "RENEW_S_MAX",
     "VERSION",
     "ActiveController",
     "Head",

@@ -46,8 +46,8 @@ from automq_broker.offline.survey import SeenHead, highest_producer_id, last_com
 from automq_broker.ports import Bucket, NotFound
 from automq_broker.wire.batches import empty_batch
 
-WATCH_S = 10.0
-"""A head that must be replaced is watched this long: a controller at work renews it every 3 s."""
+_WATCH_S = 10
+"""A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s."""
 
 _BATCH_OFFSETS_MAX = 1 << 31
 
@@ -59,11 +59,16 @@ class _Filled:
     encoded: EncodedObject
 
 
+def watch_seconds(seen: SeenHead) -> int:
+    """How long `watch_head` takes at most."""
+    return _WATCH_S if seen.head is None else max(_WATCH_S, round(seen.head.patience_s))
+
+
 async def watch_head(bucket: Bucket, seen: SeenHead, waited: Callable[[float], None]) -> None:
     """Make sure that no controller renews the head. Raises Refused if one does."""
     if seen.head is not None and seen.head.is_released:
         return
-    for _ in range(int(WATCH_S)):
+    for _ in range(watch_seconds(seen)):
         await asyncio.sleep(1.0)
         waited(1.0)
         _, etag = await _head_now(bucket)
@@ -283,4 +288,4 @@ def _object_row(index: ObjectIndex) -> ObjectRow:
     )
 
 
-__all__ = ["WATCH_S", "build", "carry_out", "watch_head"]
+__all__ = ["build", "carry_out", "watch_head", "watch_seconds"]

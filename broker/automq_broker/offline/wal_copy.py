@@ -9,7 +9,6 @@ import asyncio
 from random import Random
 
 from automq_broker.controller.head import Confirmed, RetryingBucket
-from automq_broker.controller.leadership import SESSIONS_OF_RENEWALS
 from automq_broker.controller.loading import load_state
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.engine.wal_rollback import _first_of_epoch
@@ -48,7 +47,7 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
         is_controller = head.controller.node_id == node_id and not head.is_released
         if has_moved and is_controller:
             raise Refused(f"broker {node_id} is alive: it is the controller, and writes to the bucket. Stop it first")
-        is_still = still_s >= max(config.session_s, SESSIONS_OF_RENEWALS * head.renew_s)
+        is_still = still_s >= max(config.session_s, head.patience_s)
         if head.is_released or is_still or not is_controller:
             try:
                 state = (await load_state(retrying, head, config)).state
@@ -57,7 +56,7 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
             node = state.nodes.get(node_id)
             if head.is_released or is_still or node is None or node.status is not NodeStatus.ACTIVE:
                 return state
-        if total_s >= _PATIENCE_S:
+        if total_s >= max(_PATIENCE_S, head.patience_s):
             raise Refused(f"broker {node_id} is alive: the controller hears from it. Stop it first")
         await asyncio.sleep(_LOOK_S)
         still_s += _LOOK_S

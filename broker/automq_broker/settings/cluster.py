@@ -35,7 +35,8 @@ class ClusterSettings(Group):
         low=1000,
         high=INT_MAX,
         unit="ms",
-        meaning="A broker that is silent for longer is fenced until its next heartbeat; so long a controller may be silent.",
+        meaning="A broker that is silent for longer is fenced until its next heartbeat; so long a controller may be silent. "
+        "Where the controller's own value is higher, that counts, up to 90 s.",
         why="Kafka's default; it decides who tries, never who may write.",
     )
     read_replica_min_lag_bytes: int | None = long(
