@@ -45,7 +45,8 @@ class ControllerLeadership:
         self._config = config
         self._rng = rng
         self._nonces = 0
-        self._cluster_id = identity.named_cluster_id
+        self._clusters = {"the WAL": identity.wal_cluster_id, "this broker": identity.named_cluster_id}
+        """What belongs to which cluster; empty if unknown. A broker that was told none belongs to the first that it sees."""
         self._missing_at = ("", 0)
         self._base: Confirmed | None = None
         self.head: Head | None = None
@@ -84,14 +85,10 @@ class ControllerLeadership:
 
     def see(self, head: Head) -> None:
         """Take note of a head that was read. Raises Refused if it is another cluster's."""
-        expected = self._identity.wal_cluster_id
-        if expected and head.cluster_id != expected:
-            raise Refused(f"the bucket prefix belongs to cluster {head.cluster_id}, the WAL to cluster {expected}")
-        self._cluster_id = self._cluster_id or head.cluster_id
-        if head.cluster_id != self._cluster_id:
-            raise Refused(
-                f"the bucket prefix belongs to cluster {head.cluster_id}, this broker to cluster {self._cluster_id}"
-            )
+        for what, expected in self._clusters.items():
+            if expected and expected != head.cluster_id:
+                raise Refused(f"the bucket prefix belongs to cluster {head.cluster_id}, {what} to cluster {expected}")
+        self._clusters["this broker"] = head.cluster_id
         self.head = head
 
     def leave(self, found: Confirmed) -> None:
@@ -204,9 +201,9 @@ class ControllerLeadership:
                 f"the WAL belongs to cluster {self._identity.wal_cluster_id}, but the bucket prefix holds no cluster: "
                 "wrong bucket or prefix? If its head was lost, `automq rescue` rebuilds it"
             )
-        if self._cluster_id:
+        if self._identity.named_cluster_id:
             raise Refused(
-                f"automq.cluster.id is {self._cluster_id}, but the bucket prefix holds no cluster: "
+                f"automq.cluster.id is {self._identity.named_cluster_id}, but the bucket prefix holds no cluster: "
                 "wrong bucket or prefix, or a directory that is not mounted?"
             )
         for prefix in (DELTA_PREFIX, SNAPSHOT_PREFIX, DATA_PREFIX, WAL_PREFIX, PRODUCERS_PREFIX):
