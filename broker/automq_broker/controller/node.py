@@ -15,6 +15,7 @@ from random import Random
 from typing import Any, TypeVar, cast
 
 from automq_broker.controller.absence import Late, proposals
+from automq_broker.controller.delivery import Delivery
 from automq_broker.controller.election import Candidate
 from automq_broker.controller.head import Overtaken, RetryingBucket
 from automq_broker.controller.image import MetadataImage
@@ -32,7 +33,6 @@ from automq_broker.controller.values import (
     Role,
 )
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
-from automq_broker.metadata.command_codec import encode_command
 from automq_broker.metadata.commands import Command, TakeOverNode
 from automq_broker.metadata.head import ActiveController
 from automq_broker.metadata.repeats import settle_repeat
@@ -44,7 +44,6 @@ from automq_broker.ports import (
     NotController,
     OnRecords,
     OnReload,
-    OutcomeUnknown,
     PeerDenied,
     Peers,
     PeerUnavailable,
@@ -60,9 +59,6 @@ _LOOKS_PER_SESSION = 4
 _MAY_BE_ALIVE = (NodeStatus.ACTIVE, NodeStatus.FENCED)
 _GIVING_WAY_LOOKS = 5
 """How often the others may look at the head before the one that gave way stands again itself."""
-
-_FIRST_RETRY_S = 0.05
-_FIRST_WARNING_S, _WARNINGS_APART_S = 5.0, 30.0
 
 
 class MetadataNode:
@@ -94,7 +90,14 @@ class MetadataNode:
         self._copy = MetadataImage(self.config.control.recent_bytes)
         self._is_alone = peers is None
         self._link = ControllerLink(peers)
-        self._outbox = Outbox(self._link, identity.incarnation, self.config, self._start_task)
+        self._delivery = Delivery(
+            own_term=self._own_term,
+            outbox=Outbox(self._link, identity.incarnation, self.config, self._start_task),
+            link=self._link,
+            clock=clock,
+            rng=self._rng,
+            pause_s_max=self.config.retry_s,
+        )
         self._candidate = Candidate(
             bucket=self._bucket,
             clock=clock,
@@ -113,7 +116,6 @@ class MetadataNode:
         self._failure: BaseException | None = None
         self._is_stopping = False
         self._has_given_way = peers is None  # no peer will ever get through to it
-        self._warned_at = float("-inf")
         self._is_giving_way = False
         self._is_leaving = asyncio.Event()
 
@@ -320,7 +322,7 @@ class MetadataNode:
             self._heed_proof(command)
         try:
             async with asyncio.timeout(None if retries_forever else self.config.submit_timeout_s):
-                answered, is_repeat = await self._until_answered(command, retries_forever)
+                answered, is_repeat = await self._delivery.until_answered(command, retries_forever)
                 await self._copy.wait_seq(answered.seq)
         except TimeoutError:
             raise Retry("no controller has answered; the command may or may not have been carried out", 1.0) from None
@@ -361,47 +363,12 @@ class MetadataNode:
             raise Retry(f"the controller does not answer: {error}", self.config.retry_s) from error
         return quorum_of(told)
 
-    async def _until_answered(self, command: Command[Any], retries_forever: bool) -> tuple[Answered, bool]:
-        """The first definite answer, and whether an earlier attempt may have been carried out already."""
-        number = self._outbox.next_number()
-        is_repeat = False
-        pause_s, began = _FIRST_RETRY_S, self._clock.monotonic()
-        while True:
-            self._check_alive()
-            try:
-                answered = await self._ask(number, command)
-                if not retries_forever or not isinstance(answered.answer, Retry):
-                    return answered, is_repeat
-                number, pause_s = self._outbox.next_number(), answered.answer.delay_s
-            except Retry as full:
-                if not retries_forever:
-                    raise
-                pause_s = full.delay_s
-            except (NotController, PeerDenied) as error:  # nothing was done
-                self._warn_of_wait(began, error)
-            except (OutcomeUnknown, PeerUnavailable) as error:
-                self._warn_of_wait(began, error)
-                is_repeat = True
-            await asyncio.sleep(pause_s * self._rng.uniform(0.5, 1.0))
-            pause_s = min(pause_s * 2, self.config.retry_s)
-
-    def _warn_of_wait(self, began: float, error: AutomqError) -> None:
-        now = self._clock.monotonic()
-        if now - began >= _FIRST_WARNING_S and now - self._warned_at >= _WARNINGS_APART_S:
-            self._warned_at = now
-            _log.warning("no answer from the controller endpoint=%s reason=%s", self._link.endpoint, error)
-
-    def _check_alive(self) -> None:
+    def _own_term(self) -> Term | None:
         if isinstance(self._failure, AutomqError):
             raise self._failure
         if self._failure is not None:
             raise Bug(f"the metadata's loop has failed: {self._failure}") from self._failure
-
-    async def _ask(self, number: int, command: Command[Any]) -> Answered:
-        if self.term is not None:
-            encode_command(command)  # refuses what could not be stored: behind it a wrong field would end the term
-            return await self.term.enqueue(command)
-        return await self._outbox.send(number, command)
+        return self.term
 
 
 def _heed(answered: "asyncio.Future[Answered]") -> None:

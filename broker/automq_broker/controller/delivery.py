@@ -1,0 +1,80 @@
+"""Takes a command to the active controller, here or over the wire, again and again until one has answered it."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+from automq_broker.controller.link import ControllerLink, Outbox
+from automq_broker.controller.term import Answered, Term
+from automq_broker.kernel.errors import AutomqError, Retry
+from automq_broker.metadata.command_codec import encode_command
+from automq_broker.metadata.commands import Command
+from automq_broker.ports import Clock, NotController, OutcomeUnknown, PeerDenied, PeerUnavailable
+
+_log = logging.getLogger(__name__)
+
+_FIRST_RETRY_S = 0.05
+_FIRST_WARNING_S, _WARNINGS_APART_S = 5.0, 30.0
+
+
+class Delivery:
+    """`own_term()` is None while this process does not lead, and raises once its part in the cluster has failed."""
+
+    def __init__(
+        self,
+        *,
+        own_term: Callable[[], Term | None],
+        outbox: Outbox,
+        link: ControllerLink,
+        clock: Clock,
+        rng: Random,
+        pause_s_max: float,
+    ) -> None:
+        self._own_term = own_term
+        self._outbox = outbox
+        self._link = link
+        self._clock = clock
+        self._rng = rng
+        self._pause_s_max = pause_s_max
+        self._warned_at = float("-inf")
+
+    async def until_answered(self, command: Command[Any], retries_forever: bool) -> tuple[Answered, bool]:
+        """The first definite answer, and whether an earlier attempt may have been carried out already."""
+        number = self._outbox.next_number()
+        is_repeat = False
+        pause_s, began = _FIRST_RETRY_S, self._clock.monotonic()
+        while True:
+            term = self._own_term()
+            try:
+                answered = await self._ask(term, number, command)
+                if not retries_forever or not isinstance(answered.answer, Retry):
+                    return answered, is_repeat
+                number, pause_s = self._outbox.next_number(), answered.answer.delay_s
+            except Retry as full:
+                if not retries_forever:
+                    raise
+                pause_s = full.delay_s
+            except (NotController, PeerDenied) as error:  # nothing was done
+                self._warn_of_wait(began, error)
+            except (OutcomeUnknown, PeerUnavailable) as error:
+                self._warn_of_wait(began, error)
+                is_repeat = True
+            await asyncio.sleep(pause_s * self._rng.uniform(0.5, 1.0))
+            pause_s = min(pause_s * 2, self._pause_s_max)
+
+    async def _ask(self, term: Term | None, number: int, command: Command[Any]) -> Answered:
+        if term is not None:
+            encode_command(command)  # refuses what could not be stored: behind it a wrong field would end the term
+            return await term.enqueue(command)
+        return await self._outbox.send(number, command)
+
+    def _warn_of_wait(self, began: float, error: AutomqError) -> None:
+        now = self._clock.monotonic()
+        if now - began >= _FIRST_WARNING_S and now - self._warned_at >= _WARNINGS_APART_S:
+            self._warned_at = now
+            _log.warning("no answer from the controller endpoint=%s reason=%s", self._link.endpoint, error)
+
+
+__all__ = ["Delivery"]
