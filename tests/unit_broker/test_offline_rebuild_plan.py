@@ -15,7 +15,8 @@ from automq_broker.metadata.topic_configs import value_of
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import ObjectHeader, ObjectKind, decode_index, encode_object
 from automq_broker.offline.rebuild import carry_out
-from automq_broker.offline.rebuild_plan import RescuePlan, plan_rescue
+from automq_broker.offline.rebuild_plan import RescuePlan
+from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import Older, SeenHead, Survey
 from twins.memory_bucket import MemoryBucket
 from twins.meta_world import CLUSTER_ID, MetaWorld

@@ -16,7 +16,7 @@ from automq_broker.metadata.commands import AcceptWalLoss
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.objects.keys import HEAD_KEY
 from automq_broker.offline.rebuild import carry_out
-from automq_broker.offline.rebuild_plan import plan_rescue
+from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import survey
 from automq_broker.wire.apis import k27_write_txn_markers as ending
 from automq_broker.wire.codes import ErrorCode as E

@@ -135,7 +135,7 @@ async def _plan(
     from random import Random  # noqa: PLC0415
 
     from automq_broker.kernel.ids import NodeId  # noqa: PLC0415
-    from automq_broker.offline.rebuild_plan import plan_rescue  # noqa: PLC0415
+    from automq_broker.offline.rebuild_planner import plan_rescue  # noqa: PLC0415
     from automq_broker.offline.survey import survey  # noqa: PLC0415
 
     def advance(total: int) -> None:

@@ -1,6 +1,6 @@
 """What is left of a cluster: its head if there is one, the newest older metadata that still loads, and every object.
 
-Reads only. Nothing here decides anything; `rebuild_plan` does.
+Reads only. Nothing here decides anything; `rebuild_planner` does.
 """
 
 import asyncio
