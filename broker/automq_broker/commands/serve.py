@@ -33,7 +33,7 @@ def command(settings: Settings) -> None:
     """
     _refuse_a_broker_of_many(settings)
     # Imported late: the other commands should not pay for a broker.
-    from automq_broker.assembly import run  # noqa: PLC0415
+    from automq_broker.assembly.run import run  # noqa: PLC0415
 
     set_up_logging(level=settings.node.log_level, form=settings.node.log_format)
     raise SystemExit(run(settings) or 0)
