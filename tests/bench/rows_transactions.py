@@ -1,11 +1,11 @@
 """What transactions cost: producing in them, ending one, reading committed records, and Streams with exactly_once_v2."""
 
-import re
 import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import closing
+from pathlib import Path
 
 from clients.exactly_once import Application
 from confluent_kafka import Producer
@@ -17,19 +17,26 @@ from bench.outcome import Demand, Row, middle, spread
 
 _RECORD_BYTES = 1000
 _PATIENCE_S = 600
+_COST = Path(__file__).parent / "loader" / "TransactionCost.java"
+_TURNS = 12
 
 
 def transactions(bench: Bench) -> list[Row]:
-    """Java's ProducerPerformance with a commit every 100 ms, against the same idempotent producer without transactions."""
+    """Java's producer with a commit every 100 ms, against an idempotent one without transactions."""
 
     def ratio(lane: Lane) -> float:
-        return _produced(bench, lane, "--transaction-duration-ms", "100") / _produced(bench, lane)
+        with bench.topic(lane, partitions=4) as topic:
+            shown = _java(str(_COST), lane.server.bootstrap, topic, str(max(2, round(_TURNS * bench.scale))))
+        idempotent, transactional = rates[lane.name] = tuple(map(float, shown.split()))
+        return transactional / idempotent
 
+    rates: dict[str, tuple[float, ...]] = {}
     found, title = _rounds(bench, ratio), "throughput in transactions of 100 ms / idempotent"
-    return [
-        _row(title, "×", found, Demand(must=0.8, aim=0.95)),
-        _row(f"{title} / Kafka's ratio", "×", found, Demand(must=1.0), is_relative=True),
-    ]
+    row = _row(title, "×", found, Demand(must=0.8, aim=0.95))
+    row.notes.append(
+        f"records a second in the last round's transactions: ours {rates['ours'][1]:.0f}, Kafka {rates['kafka'][1]:.0f}"
+    )
+    return [row, _row(f"{title} / Kafka's ratio", "×", found, Demand(must=1.0), is_relative=True)]
 
 
 def read_committed(bench: Bench) -> list[Row]:
@@ -121,20 +128,10 @@ def _fill(producer: Producer, topic: str, partitions: list[int]) -> None:
     producer.flush()
 
 
-def _produced(bench: Bench, lane: Lane, *options: str) -> float:
-    """Records a second."""
-    with bench.topic(lane, partitions=4) as topic:
-        shown = _tool(
-            "ProducerPerformance", "--topic", topic, "--record-size", str(_RECORD_BYTES), "--throughput", "-1",
-            "--num-records", str(bench.messages(1_000_000)), *options,
-            "--command-property", f"bootstrap.servers={lane.server.bootstrap}", "batch.size=262144",
-        )  # fmt: skip
-    return float(re.findall(r"([\d.]+) records/sec", shown)[-1])
-
-
 def _fetch_ms(lane: Lane, topic: str, count: int, isolation: str) -> float:
-    shown = _tool(
-        "ConsumerPerformance", "--bootstrap-server", lane.server.bootstrap, "--topic", topic, "--num-records", str(count),
+    shown = _java(
+        "org.apache.kafka.tools.ConsumerPerformance",
+        "--bootstrap-server", lane.server.bootstrap, "--topic", topic, "--num-records", str(count),
         "--timeout", "60000", "--command-property", f"isolation.level={isolation}",
     )  # fmt: skip
     lines = shown.strip().splitlines()
@@ -143,8 +140,8 @@ def _fetch_ms(lane: Lane, topic: str, count: int, isolation: str) -> float:
     return float(figures["fetch.time.ms"])
 
 
-def _tool(name: str, *arguments: str) -> str:
-    command = java_command(f"org.apache.kafka.tools.{name}", *arguments)
+def _java(program: str, *arguments: str) -> str:
+    command = java_command(program, *arguments)
     return subprocess.run(command, capture_output=True, text=True, timeout=_PATIENCE_S, check=True).stdout
 
 

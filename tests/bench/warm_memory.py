@@ -5,38 +5,25 @@ pages loses them again within seconds. A run would measure the host then, and th
 """
 
 import mmap
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from bench import machine
-
-_STEP_BYTES = 32 << 20
-_AHEAD_BYTES = 256 << 20
-_LOOK_S = 0.05
+_HUGE_PAGE_BYTES = 2 << 20
+_MADV_COLD = 20
 
 
 @contextmanager
 def warm_memory(size: int) -> Iterator[None]:
-    """Hold `size` bytes, and free them just ahead of the processes that take memory meanwhile."""
-    ended = threading.Event()
+    """Touch `size` bytes, and free them but for one page in each huge page.
+
+    Linux reports only whole huge pages as free, and hands out what is left of broken ones first.
+    """
     with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as held:
         held.madvise(mmap.MADV_HUGEPAGE)
         for position in range(0, size, mmap.PAGESIZE):
             held[position] = 1
-        freeing = threading.Thread(target=_free_as_taken, args=(held, ended))
-        freeing.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            freeing.join()
-
-
-def _free_as_taken(held: mmap.mmap, ended: threading.Event) -> None:
-    wanted = machine.memory_bytes("MemFree") + _AHEAD_BYTES
-    for position in range(0, len(held), _STEP_BYTES):
-        while machine.memory_bytes("MemFree") >= wanted:
-            if ended.wait(_LOOK_S):
-                return
-        held.madvise(mmap.MADV_DONTNEED, position, _STEP_BYTES)
+        held.madvise(mmap.MADV_NOHUGEPAGE)  # or they would be put together again
+        for position in range(0, size - mmap.PAGESIZE, _HUGE_PAGE_BYTES):
+            held.madvise(_MADV_COLD, position, mmap.PAGESIZE)  # advice on a part breaks it up
+            held.madvise(mmap.MADV_DONTNEED, position + mmap.PAGESIZE, _HUGE_PAGE_BYTES - mmap.PAGESIZE)
+        yield
