@@ -122,6 +122,28 @@ def test_a_request_waits_for_what_is_under_way_and_they_keep_their_order() -> No
     assert [answer.error for answer in left] == [ErrorCode.NOT_COORDINATOR]
 
 
+@pytest.mark.parametrize("fault", [ErrorCode.NONE, REFUSED])
+def test_partitions_that_wait_to_take_part_share_a_record_and_its_fate_but_not_with_another_epoch(fault) -> None:
+    harness = Harness(patience_ms=1000)
+    zombie, who = harness.init().who, harness.init().who
+    wide = [TopicPartition("wide", index) for index in range(100)]
+    harness.is_holding, told = True, []
+    for asker, partition in [(who, each) for each in wide] + [(zombie, BILLS), (who, wide[0]), (who, wide[0])]:
+        harness.add(asker, partition, version=2)
+        told.append(harness.waiting)
+    harness.release()
+    assert (len(harness.held), [len(each) for each in told]) == (1, [1] + [0] * 102)
+    harness.fault = fault
+    harness.release()
+    assert [answer.error for (answer,) in told[1:]] == [fault] * 99 + [
+        ErrorCode.PRODUCER_FENCED,
+        ErrorCode.NONE,
+        ErrorCode.NONE,
+    ]
+    assert (harness.held, harness.promises) == ([], 3)
+    assert harness.value.partitions == set(wide[:1] if fault else wide)
+
+
 def test_the_end_of_a_transaction_whose_epoch_goes_on_never_waits() -> None:
     """A late copy of the request would end the next transaction."""
     harness = Harness(holds_markers=True, patience_ms=1000)

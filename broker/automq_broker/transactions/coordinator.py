@@ -5,12 +5,10 @@ the order in which they were asked for, every `TakeId` through `on_id`, and the 
 `on_marked`. `next_deadline()` says when `on_tick` is due at the latest.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from functools import partial
 from itertools import count
-from typing import NamedTuple
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.machines import Append, Now, Reply, Token
@@ -18,6 +16,7 @@ from automq_broker.kernel.timers import Timers
 from automq_broker.transactions import decisions
 from automq_broker.transactions.config import TransactionConfig
 from automq_broker.transactions.decisions import Decision
+from automq_broker.transactions.entry import Decide, Entry, Waiting
 from automq_broker.transactions.transaction import NO_ID, State, TopicPartition, Transaction
 from automq_broker.transactions.values import (
     AddRequest,
@@ -52,37 +51,6 @@ class TimerKind(Enum):
 _EXPIRY_KEY = ("", TimerKind.EXPIRY)
 
 Written = Callable[[ErrorCode, Now], list[Effect]]
-Decide = Callable[[Transaction | None, bool, int], Decision | None]
-"""(what the log says, whether that is changing, a new producer id) -> what to do; None: with a new producer id only."""
-
-
-class _Waiting(NamedTuple):
-    """A request that came while something was under way."""
-
-    deadline_ms: int
-    decide: Decide
-    token: Token
-
-
-class Entry:
-    """One transactional id. `value` is what the log says; None until the first record is durable."""
-
-    __slots__ = ("is_changing", "name", "order", "unmarked", "value", "waiting")
-
-    def __init__(self, name: str, value: Transaction | None = None) -> None:
-        self.name = name
-        self.value = value
-        self.is_changing = False
-        """A record is on its way: nothing else may be decided before its outcome is known."""
-        self.order = 0
-        self.unmarked: set[TopicPartition] = set()
-        """Partitions that have not confirmed the markers of `order`."""
-        self.waiting: deque[_Waiting] = deque()
-
-    @property
-    def is_busy(self) -> bool:
-        """A producer that asks now is to come again."""
-        return self.is_changing or (self.value is not None and self.value.state.is_prepared)
 
 
 class Coordinator:
@@ -129,7 +97,7 @@ class Coordinator:
         def decide(present: Transaction | None, is_changing: bool, _: int) -> Decision:
             return decisions.add(present, request, now.wall_ms, is_changing=is_changing)
 
-        return self._decide(request.transactional_id, decide, token, now)
+        return self._decide(request.transactional_id, decide, token, now, add=request)
 
     def on_end(self, request: EndRequest, token: Token, now: Now) -> list[Effect]:
         """EndTxn; answered when the decision is durable. The markers follow."""
@@ -150,7 +118,16 @@ class Coordinator:
         entry = self._entries.get(request.transactional_id)
         return decisions.verify(None if entry is None else entry.value, request)
 
-    def _decide(self, name: str, decide: Decide, token: Token | None, now: Now, new_id: int = NO_ID) -> list[Effect]:
+    def _decide(
+        self,
+        name: str,
+        decide: Decide,
+        token: Token | None,
+        now: Now,
+        new_id: int = NO_ID,
+        *,
+        add: AddRequest | None = None,
+    ) -> list[Effect]:
         entry = self._entries.get(name)
         present = None if entry is None else entry.value
         decision = decide(present, entry is not None and entry.is_changing, new_id)
@@ -160,11 +137,13 @@ class Coordinator:
             return [TakeId(ticket)]
         answer, value, is_promise, may_wait = decision
         if value is not None:
-            return self._change(entry or self._create(name), value, partial(_answered, token, answer))
+            return self._change(
+                entry or self._create(name), value, partial(_answered, [] if token is None else [token], answer)
+            )
         if token is None:
             return []
         if may_wait and entry is not None and self.config.patience_ms:
-            waiting = _Waiting(now.monotonic_ms + self.config.patience_ms, decide, token)
+            waiting = Waiting(now.monotonic_ms + self.config.patience_ms, decide, token, add)
             entry.waiting.append(waiting)
             if len(entry.waiting) == 1:
                 self._timers.set((name, TimerKind.PATIENCE), waiting.deadline_ms)
@@ -175,9 +154,18 @@ class Coordinator:
         """Nothing is under way any more: waiting requests are looked at in the order of their coming."""
         effects: list[Effect] = []
         while entry.waiting and not entry.is_busy:
-            _, decide, token = entry.waiting.popleft()
-            effects += self._decide(entry.name, decide, token, now)
+            if (adds := entry.take_adds()) is not None:
+                effects += self._add_together(entry, *adds, now)
+            else:
+                _, decide, token, _ = entry.waiting.popleft()
+                effects += self._decide(entry.name, decide, token, now)
         return effects
+
+    def _add_together(self, entry: Entry, request: AddRequest, tokens: list[Token], now: Now) -> list[Effect]:
+        answer, value, is_promise, _ = decisions.add(entry.value, request, now.wall_ms, is_changing=False)
+        if value is None:
+            return [Reply(token, answer, needs_log=is_promise) for token in tokens]
+        return self._change(entry, value, partial(_answered, tokens, answer))
 
     def _send_away(self, entry: Entry, now: Now) -> list[Effect]:
         effects: list[Effect] = []
@@ -388,14 +376,12 @@ class Coordinator:
         return self._tickets
 
 
-def _answered(token: Token | None, answer: Answer, fault: ErrorCode, _now: Now) -> list[Effect]:
-    if token is None:
-        return []
-    return [Reply(token, answer if fault is ErrorCode.NONE else Answer(fault))]
+def _answered(tokens: list[Token], answer: Answer, fault: ErrorCode, _now: Now) -> list[Effect]:
+    return [Reply(token, answer if fault is ErrorCode.NONE else Answer(fault)) for token in tokens]
 
 
 def _nobody_waits(_fault: ErrorCode, _now: Now) -> list[Effect]:
     return []
 
 
-__all__ = ["Coordinator", "Entry", "TimerKind"]
+__all__ = ["Coordinator", "TimerKind"]
