@@ -7,7 +7,7 @@ from automq_broker.engine.config import EngineConfig
 from automq_broker.ports import Clock
 
 _FAST_S = 5.0
-"""Records come fast when a wave of them takes less, and is mostly of partitions that would have objects of their own at the threshold."""
+"""Records come fast when a wave of them takes less, and most of it would have objects of its own at the threshold."""
 
 _VERY_FAST_S = 1.0
 """The same whatever partitions they belong to. Below that, large uploads are better: they keep more of a partition together."""
