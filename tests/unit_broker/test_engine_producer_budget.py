@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.log.producer_budget import ProducerBudget
@@ -189,3 +190,20 @@ def test_a_sample_finds_the_oldest_also_where_all_partitions_know_the_same_produ
         assert budget.count <= 20_000
         assert max(limits, default=now - producers) <= now - producers * 3 // 4
     assert limits
+
+
+def test_a_retry_that_was_refused_once_does_not_hold_up_its_producer_when_that_is_forgotten() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            quiet, *busy = await partitions(life, 11)
+            for sequence in range(2):
+                await quiet.append(batch(1, sequence))
+            quiet.log.producers.resends.skip(records.read_batch_header(batch(1, 0)), NOW)  # as a full ring does
+            assert all([(await quiet.append(batch(1, sequence))).is_duplicate for sequence in range(2)])
+            await come_and_go(busy, range(100, 150))
+            assert quiet.log.producers.find(1) is None
+            with pytest.raises(ClientFault):
+                await quiet.append(batch(1, 3))  # 2 may have been refused with the retry
+            assert (await quiet.append(batch(1, 2))).base_offset == 2
+
+    run_virtual(scenario())

@@ -371,7 +371,7 @@ class ProducerStates:
         if not gone:
             return
         for producer_id in gone:
-            del self._table[producer_id]
+            self.resends.forgotten(producer_id, self._table.pop(producer_id))
         self._table = dict(self._table)  # a dict keeps the room of its largest size until something is added
         self.changes += 1
         if self._budget is not None:

@@ -68,6 +68,12 @@ class Resends:
         if self._is_back(batch):
             del self.skipped[batch.producer_id]
 
+    def forgotten(self, producer_id: int, producer: Producer) -> None:
+        """Its state goes, and the note alone judges from now on: it may name a retry, which is not sent again once answered."""
+        skipped = self.skipped.get(producer_id)
+        if skipped is not None and skipped.epoch == producer.epoch and producer.window:
+            self.skipped[producer_id] = skipped._replace(sequence=(producer.last_sequence + 1) & SEQUENCE_MAX)
+
     def behind_skipped(self, batch: Sequenced) -> ClientFault | None:
         """OUT_OF_ORDER_SEQUENCE_NUMBER for a batch behind one that was skipped."""
         if not self._is_behind(batch):
