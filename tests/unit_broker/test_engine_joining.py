@@ -186,3 +186,12 @@ async def test_what_waits_for_a_frozen_coordinator_gives_way_to_other_transactio
     sent = [coordinator.send(partition, each) for each in reversed(stuck)]
     assert await asyncio.gather(*sent) == [E.OUT_OF_ORDER_SEQUENCE_NUMBER, E.NONE], "none passes a refused one"
     assert coordinator.appends.waiting_bytes == 0
+
+
+@on_a_broker
+async def test_with_an_epoch_for_each_transaction_the_next_one_begins_at_0(life: Life, partition: Partition) -> None:
+    coordinator = FakeCoordinator(life)
+    await partition.append(marker(7, 4, is_commit=True, coordinator_epoch=3))
+    assert await coordinator.send(partition, transactional(7, 4, 1, b"x"), version=2) is E.OUT_OF_ORDER_SEQUENCE_NUMBER
+    assert await coordinator.send(partition, transactional(7, 3, 1, b"x"), version=2) is E.INVALID_PRODUCER_EPOCH
+    assert await coordinator.send(partition, transactional(7, 4, 0, b"x"), version=2) is E.NONE

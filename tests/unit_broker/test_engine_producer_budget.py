@@ -16,12 +16,14 @@ from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.producers import ProducerStates
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.wire import records
+from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 from automq_broker.wire.records import BatchHeader, Record
-from twins.engine_world import ENGINE_CONFIG, World
+from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.producing import NOW, partitions
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
+from unit_broker.test_engine_joining import FakeCoordinator
 
 BOUND = 200
 SMALL = dataclasses.replace(ENGINE_CONFIG, producers_max=BOUND)
@@ -205,5 +207,36 @@ def test_a_retry_that_was_refused_once_does_not_hold_up_its_producer_when_that_i
             with pytest.raises(ClientFault):
                 await quiet.append(batch(1, 3))  # 2 may have been refused with the retry
             assert (await quiet.append(batch(1, 2))).base_offset == 2
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("then", ["goes on", "is replayed", "is loaded"])
+def test_a_marker_does_not_make_a_forgotten_producer_begin_at_sequence_0(then: str) -> None:
+    """It keeps its epoch, and aborts a transaction that has written nothing here."""
+
+    async def go_on(life: Life, quiet: Partition) -> None:
+        coordinator = FakeCoordinator(life)
+        told = [await coordinator.send(quiet, transactional(7, 0, 2, b"next")) for _ in range(2)]
+        assert told[-1] is ErrorCode.NONE
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=SMALL) as life:
+            quiet, *busy = await partitions(life, 11)
+            await quiet.append(transactional(7, 0, 0, b"stored"))
+            await quiet.append(marker(7, 0, is_commit=True))
+            await life.running.engine.uploader.upload_all()
+            await quiet.append(transactional(7, 0, 1, b"in the log"))
+            await quiet.append(marker(7, 0, is_commit=True))
+            await come_and_go(busy, range(100, 150))
+            assert quiet.log.producers.find(7) is None
+            await quiet.append(marker(7, 0, is_commit=False))
+            if then == "goes on":
+                return await go_on(life, quiet)
+            if then == "is loaded":
+                await life.running.engine.uploader.upload_all()
+        async with world.life(config=SMALL) as life:
+            await go_on(life, (await partitions(life, 11))[0])
 
     run_virtual(scenario())

@@ -162,10 +162,11 @@ class TransactionalAppends:
     async def _enter(self, partition: Partition, who: Transacting, header: Entrant) -> None:
         """Return in the step in which the coordinator's word is known to count; raises ClientFault if it is no."""
         producers = partition.log.producers
+        known = producers.find(header.producer_id)
         if (
             who.version >= _EPOCH_PER_TRANSACTION
             and header.base_sequence
-            and producers.find(header.producer_id) is None
+            and (known is None or known.has_only_ended(header.producer_epoch))
             # Its first batch may still wait for validation, or for room in the WAL.
             and not producers.entering.has_joined(header.producer_id, header.producer_epoch)
         ):

@@ -9,7 +9,8 @@ holds its memory until the batches are durable or refused, too: what waits for a
 Ours: a partition that is named twice in one request gets both batches, in their order, and two answers (Kafka appends
 the last one and drops the others in silence). A batch behind one that is to be sent again gets that one's error, where Kafka
 says OUT_OF_ORDER_SEQUENCE_NUMBER (`refused_batches`). After a move or restart, a gap among a producer's first batches, and an
-unknown producer that begins above sequence 0, get NOT_LEADER_OR_FOLLOWER once.
+unknown producer that begins above sequence 0, get NOT_LEADER_OR_FOLLOWER once. A producer of which a partition knows only a
+marker counts as unknown there, where Kafka demands sequence 0; under transaction.version 2 both demand it.
 """
 
 from automq_broker.engine.append import Done

@@ -73,6 +73,10 @@ class Producer:
         """Where its newest batch ends; -1 if none is known."""
         return self.window[-FIELDS + LAST_OFFSET] if self.window else -1
 
+    def has_only_ended(self, epoch: int) -> bool:
+        """Whether a marker is all that tells of it at this epoch: that says nothing of its sequences."""
+        return self.epoch == epoch and not self.window and not self.is_open
+
     def renew(self, epoch: int) -> None:
         """Go on at another epoch, whose sequences begin anew."""
         self.epoch = epoch

@@ -104,14 +104,15 @@ class ProducerStates:
         Raises ClientFault: INVALID_PRODUCER_EPOCH for an older epoch, OUT_OF_ORDER_SEQUENCE_NUMBER for a gap, for a
         retry older than the window, and for a new epoch that does not begin at 0 (Kafka 4.x never answers
         DUPLICATE_SEQUENCE_NUMBER); INVALID_TXN_STATE for a plain batch while the producer has a transaction open. A
-        producer without state may begin anywhere (KIP-360). `Resends` has the exceptions.
+        producer without state may begin anywhere (KIP-360), as may one of which only a marker tells: unlike Kafka, since it
+        may have been forgotten minutes ago. `Resends` has the exceptions.
         """
         if not self.is_complete:
             raise Bug("a producer was judged before the partition's checkpoint was restored")
         if self.entering.late and header.attributes & TRANSACTIONAL:
             self.entering.check(header.producer_id, header.producer_epoch)
         entry = self._table.get(header.producer_id)
-        if entry is None:
+        if entry is None or (not entry.window and entry.has_only_ended(header.producer_epoch)):
             self.resends.check_newcomer(header, now_ms)
             return None
         first, epoch = header.base_sequence, header.producer_epoch
@@ -309,7 +310,7 @@ class ProducerStates:
                 if is_open or not has_pushed_out:
                     self._table[producer_id] = entry
                 continue
-            if newer.epoch == entry.epoch and entry.window:
+            if newer.epoch == entry.epoch and entry.window and (newer.window or not has_pushed_out):
                 joined = entry.window + newer.window
                 newer.window = joined[-WINDOW_FIELDS:]
                 newer.last_sequence = newer.window[-FIELDS]
