@@ -1,6 +1,6 @@
 """What clients know of each partition: what they sent, what was acknowledged, what was read. Contradictions end the run."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -26,6 +26,10 @@ class Sent:
     """How often it was handed to a broker."""
     base_offset: int | None = None
     """Where an ack said that it is."""
+    producer_id: int = -1
+    answered: int = 0
+    is_forgotten: bool = False
+    """A broker forgot its producer while it could still come again."""
 
 
 @dataclass(slots=True)
@@ -66,6 +70,9 @@ class History:
         self.acked_batches = 0
         self.read_batches = 0
         self.unknown_outcomes = 0
+        self.forgettings = 0
+        self._unsettled: dict[Sent, None] = {}
+        """Batches of idempotent producers that are not acknowledged, or of which a copy may be on its way."""
         self.with_losses: set[Key] = set()
         """Of these an object is gone for ever, and with it what it knew of producers: a retry may be taken for new."""
 
@@ -77,11 +84,26 @@ class History:
         """The batch is about to be handed to a broker."""
         sent.sent += 1
         self.of(sent.key).sent[sent.crc] = sent
+        if sent.producer_id >= 0:
+            self._unsettled[sent] = None
+
+    def forgotten(self, producer_ids: Collection[int] | None) -> None:
+        """A broker has no room for these producers; None where it cannot be told which they are."""
+        self.forgettings += 1
+        for sent in list(self._unsettled):
+            if sent.base_offset is not None and sent.answered == sent.sent:
+                del self._unsettled[sent]
+            elif producer_ids is None or sent.producer_id in producer_ids:
+                sent.is_forgotten = True
+
+    def may_pass_for_new(self, sent: Sent) -> bool:
+        """Whether a broker may take a retry of it for another batch."""
+        return sent.is_forgotten or sent.key in self.with_losses
 
     def acked(self, sent: Sent, base_offset: int) -> None:
         """The broker acknowledged the batch at this offset."""
         history = self.of(sent.key)
-        if sent.base_offset is not None and sent.base_offset != base_offset and sent.key not in self.with_losses:
+        if sent.base_offset is not None and sent.base_offset != base_offset and not self.may_pass_for_new(sent):
             raise Violation(f"I5: {_name(sent.key)}: one batch acknowledged at {sent.base_offset} and at {base_offset}")
         sent.base_offset = base_offset
         self._place(sent.key, history, base_offset, sent.crc)
@@ -142,11 +164,11 @@ class History:
         known = history.at.setdefault(base_offset, crc)
         if known != crc:
             raise Violation(f"I2: {_name(key)}: two batches at offset {base_offset}")
-        place = history.where.setdefault(crc, base_offset)
-        if place != base_offset and key not in self.with_losses:
-            raise Violation(f"I5: {_name(key)}: one batch at offsets {place} and {base_offset}")
         if crc not in history.sent:
             raise Violation(f"I2: {_name(key)}: a batch that nobody sent at offset {base_offset}")
+        place = history.where.setdefault(crc, base_offset)
+        if place != base_offset and not self.may_pass_for_new(history.sent[crc]):
+            raise Violation(f"I5: {_name(key)}: one batch at offsets {place} and {base_offset}")
 
 
 def _name(key: Key) -> str:

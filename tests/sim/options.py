@@ -12,6 +12,8 @@ from automq_broker.objects.cleaning_plan import InternalCleaningConfig
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.wal.format import RING_POSITION
 
+from sim.forgetting import with_its_room
+
 KIB = 1024
 
 
@@ -106,7 +108,7 @@ class Options:
 def expand(seed: int, minutes: float = 3.0) -> Options:
     """The options of a seed; `minutes` of virtual time with faults, before the heal."""
     rng = Random(f"options {seed}")
-    engine, control = _engine(rng), _control(rng)
+    engine, control = with_its_room(_engine(rng), seed), _control(rng)
     budgets = Budgets(tail_cache_bytes=_size(rng, 8, 1024), block_cache_bytes=_size(rng, 4, 256))
     cleaning = InternalCleaningConfig(dirty_bytes_max=_size(rng, 1, 64) // 4, interval_s=20.0)
     return Options(

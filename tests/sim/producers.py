@@ -50,7 +50,7 @@ class Producer(Client):
                 if self.rng.random() < 0.3:
                     return False
                 pending = [self._batch(key) for _ in pending]
-            if self._is_stranded(key, pending, outcomes):
+            if self._is_stranded(pending, outcomes):
                 self._epochs[key] = self._epochs.get(key, 0) + 1
                 self._sequences[key] = 0
                 pending = [self._batch(key) for _ in pending]
@@ -80,6 +80,7 @@ class Producer(Client):
         if process.is_dead:
             return
         outcomes[sent.crc] = outcome
+        sent.answered += 1
         if isinstance(outcome, Appended):
             self.note(f"acked {sent.key[0].int}-{sent.key[1]}@{outcome.base_offset} +{sent.count}")
             try:
@@ -96,16 +97,16 @@ class Producer(Client):
             if isinstance(outcome, ClientFault):
                 self.note(f"refused {key[0].int}-{key[1]} {ErrorCode(outcome.code).name}")
                 is_gap = outcome.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-                is_behind = is_gap and (not is_first_unacked or key in self.scene.history.with_losses)
+                is_behind = is_gap and (not is_first_unacked or self.scene.history.may_pass_for_new(sent))
                 if not is_behind and not self.scene.history.of(key).is_deleted:
                     self.scene.check_fault("produce", key, outcome)
             elif isinstance(outcome, BaseException) and not isinstance(outcome, TRY_AGAIN):
                 raise Violation(f"a producer was told {outcome!r}")
             is_first_unacked = is_first_unacked and sent.base_offset is not None
 
-    def _is_stranded(self, key: Key, pending: list[Sent], outcomes: dict[int, object]) -> bool:
+    def _is_stranded(self, pending: list[Sent], outcomes: dict[int, object]) -> bool:
         """Whether the log knows later batches and has lost that it knew this one: clients go on at a new epoch then."""
-        first = outcomes.get(pending[0].crc) if pending and key in self.scene.history.with_losses else None
+        first = outcomes.get(pending[0].crc) if pending and self.scene.history.may_pass_for_new(pending[0]) else None
         return isinstance(first, ClientFault) and first.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
     def _batch(self, key: Key) -> Sent:
@@ -130,7 +131,8 @@ class Producer(Client):
             producer_epoch=self._epochs.get(key, 0) if self._producer_id >= 0 else -1,
             base_sequence=sequence,
         )
-        return Sent(key=key, data=data, crc=records.read_batch_header(data).crc, count=count)
+        crc = records.read_batch_header(data).crc
+        return Sent(key=key, data=data, crc=crc, count=count, producer_id=self._producer_id)
 
 
 __all__ = ["Producer"]

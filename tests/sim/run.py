@@ -14,6 +14,7 @@ from sim.checker import Checker
 from sim.clients import Client, Scene
 from sim.consumers import Consumer
 from sim.faults import CLOCK_JUMP_MS, FaultSchedule
+from sim.forgetting import watching
 from sim.history import History, Key, Violation
 from sim.losses import loses_objects
 from sim.options import Options
@@ -69,7 +70,8 @@ class Run:
         """Run to the end or to the first violation."""
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         work = asyncio.ensure_future(self._work())
-        await asyncio.wait((work, self._checker.broken), return_when=asyncio.FIRST_COMPLETED)
+        with watching(self._history):
+            await asyncio.wait((work, self._checker.broken), return_when=asyncio.FIRST_COMPLETED)
         violation: str | None = None
         if self._checker.broken.done():
             violation = _told(self._checker.broken.result())
@@ -90,6 +92,7 @@ class Run:
             "acked": self._history.acked_batches,
             "read": self._history.read_batches,
             "unknown": self._history.unknown_outcomes,
+            "forgettings": self._history.forgettings,
             "lives": sum(host.lives for host in self._world.hosts),
             "faults": self._world.faults_injected,
             "looks": self._checker.looks,

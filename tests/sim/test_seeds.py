@@ -21,3 +21,15 @@ def test_every_promise_is_kept_whatever_fails(seeds: range) -> None:
         "\n".join(failure_of(outcome)) for outcome in run_many(seeds, MINUTES, jobs=1) if outcome.violation is not None
     ]
     assert not failures, "\n\n".join(failures)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("seed", "brokers", "workload"),
+    [(1002, 1, "plain"), pytest.param(1110, 3, "transactions", marks=pytest.mark.thorough)],
+)
+def test_promises_are_kept_by_brokers_that_forget_producers(seed: int, brokers: int, workload: str) -> None:
+    (outcome,) = run_many([seed], MINUTES, jobs=1, brokers=brokers, workload=workload)
+    assert outcome.violation is None, "\n".join(failure_of(outcome))
+    assert outcome.counts["forgettings"] > 10
