@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from random import Random
+from statistics import median
 
 import pytest
 from automq_broker.engine.cleaner_rests import CleanerRests
@@ -96,3 +97,35 @@ def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):
 def test_waiting_for_the_bucket_counts_against_the_rests(monkeypatch, batches_per_object, value_bytes):
     ratio = read_per_appended(monkeypatch, batches_per_object=batches_per_object, value_bytes=value_bytes)
     assert ratio == pytest.approx(4, rel=0.1)
+
+
+def test_pieces_are_smaller_while_it_gives_way_and_leave_the_same_log(monkeypatch):
+    call, sizes = Helper.call, {False: [], True: []}
+    piece_bytes = 48_000
+
+    async def slow(helper, *arguments):
+        sizes[helper.gives_way] += [len(each.data) for each in arguments if isinstance(each, Piece)]
+        await asyncio.sleep(WORK_S)
+        return await call(helper, *arguments)
+
+    monkeypatch.setattr(Helper, "call", slow)
+
+    async def scenario():
+        config = replace(SMALL, block_size_bytes=4096, object_size_bytes_max=1 << 20)
+        async with World().life(
+            config=replace(config, cleaning=replace(SMALL.cleaning, piece_bytes=piece_bytes))
+        ) as life:
+            (table,), (other,) = await opened(life), await opened(life, name="other", cleanup_policy="delete")
+            written = [{b"%d" % (number % 7): Random(number).randbytes(5000)} for number in range(40)]
+            for values in written:
+                await put(life, table, values)
+            await upload(life)
+            look = asyncio.ensure_future(life.running.engine.cleaner.look())
+            while not look.done():
+                await put(life, other, {b"k": b"v"})
+                await asyncio.sleep(WORK_S / 2)
+            assert look.result() == 1
+            assert await read(table) == last_of(written)
+
+    run_virtual(scenario())
+    assert median(sizes[True]) <= piece_bytes // 4 < max(sizes[False])

@@ -118,3 +118,22 @@ def test_orders_for_producers_that_are_forgotten_do_not_pile_up_and_all_others_s
             assert partition.log.last_stable_offset == 2
 
     run_virtual(scenario())
+
+
+def test_an_order_that_waits_for_its_producer_is_not_forgotten() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            partition, _ = await started(life)
+            await partition.append(transactional(7, 0, 0, b"open"))
+            await life.running.engine.uploader.upload_all()
+        async with world.life(config=replace(ENGINE_CONFIG, producers_max=2)) as life:
+            partition, _ = await started(life)
+            assert not partition.log.producers.is_complete
+            orders = [order(partition, number)._replace(producer_id=7 + number) for number in range(5)]
+            for each in orders * 2:
+                life.running.engine.marker_orders.take(each, lambda _: None)
+            await asyncio.sleep(1)
+            assert partition.log.high_watermark == 1 + len(orders)
+
+    run_virtual(scenario())

@@ -8,11 +8,12 @@ from collections.abc import Iterable, Sequence
 from random import Random
 
 import pytest
+from automq_broker.assembly.adopter import _within_its_memory
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
-from automq_broker.log.producer_budget import ProducerBudget
+from automq_broker.log.producer_budget import PRODUCER_BYTES, ProducerBudget
 from automq_broker.log.producers import ProducerStates
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.wire import records
@@ -240,3 +241,22 @@ def test_a_marker_does_not_make_a_forgotten_producer_begin_at_sequence_0(then: s
             await go_on(life, (await partitions(life, 11))[0])
 
     run_virtual(scenario())
+
+
+def test_a_partition_that_has_left_is_no_part_of_the_round_under_way() -> None:
+    """It would stay in memory, and what is forgotten there makes no room."""
+    budget = ProducerBudget(4, lambda _: None)
+    leaving, staying = tables(budget, 2)
+    leaving.update(PLAIN._replace(producer_id=1), 0, NOW, 0)
+    for producer in range(10):
+        staying.update(PLAIN._replace(producer_id=producer), producer, NOW, producer)
+        if producer == 3:
+            assert budget.forgotten_total == 1
+            budget.leave(leaving)
+    assert leaving.find(1) is not None
+
+
+def test_an_adopter_remembers_no_more_than_its_pod_has_room_for() -> None:
+    large = dataclasses.replace(ENGINE_CONFIG, producers_max=3_000_000)
+    assert _within_its_memory(large).producers_max * PRODUCER_BYTES < 70 << 20
+    assert _within_its_memory(SMALL).producers_max == BOUND

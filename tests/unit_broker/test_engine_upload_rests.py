@@ -2,8 +2,10 @@
 
 import asyncio
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
+from automq_broker.engine.ring_reads import RingReads
 from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
 from automq_broker.wire import records
 from twins.engine_world import ENGINE_CONFIG
@@ -102,5 +104,41 @@ def test_uploads_do_not_rest_while_a_wave_comes_within_a_second():
                     await partition.append(LARGE)
                     await asyncio.sleep(pause_s)
                 assert life.running.engine.uploader.is_hurried == is_hurried
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("is_hurried", "moments"), [(False, [1, 2, 3]), (True, [1, 1, 1])])
+def test_objects_are_laid_out_side_by_side_only_in_a_hurry(is_hurried, moments):
+    async def scenario():
+        loop, turns = asyncio.get_running_loop(), UploadTurns(lambda: is_hurried)
+        began = loop.time()
+
+        async def lay_out():
+            async with turns.of_one_object():
+                await asyncio.sleep(1)
+            return loop.time() - began
+
+        assert await asyncio.gather(*(lay_out() for _ in moments)) == pytest.approx(moments)
+
+    run_virtual(scenario())
+
+
+def test_a_calm_upload_rests_between_its_reads_of_the_ring(monkeypatch):
+    read, read_at = RingReads._read, []
+
+    async def noted(ring, run):
+        read_at.append(asyncio.get_running_loop().time())
+        return await read(ring, run)
+
+    async def scenario():
+        async with large_world().life() as life:
+            (partition,) = await partitions(life)
+            await fill(life, [partition], rounds=24, value_bytes=300_000)
+            monkeypatch.setattr(RingReads, "_read", noted)
+            await life.running.engine.uploader.upload_round()
+            later = read_at[life.device.reads_at_once - 1 :]
+            assert len(later) > 2
+            assert all(after - before > 0.002 for before, after in pairwise(later))
 
     run_virtual(scenario())

@@ -274,3 +274,26 @@ def test_a_burst_after_a_rest_is_uploaded_at_once(rest_s: float) -> None:
             assert life.running.engine.uploader.rounds_total
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("topics", "is_fast"), [(1, True), (12, False)])
+def test_at_a_moderate_rate_waves_go_by_the_shares_of_partitions_before_any_has_grown_large(
+    topics: int, is_fast: bool
+) -> None:
+    """A wave every three seconds; a partition with a quarter of all would have objects of its own at the threshold."""
+    config = dataclasses.replace(
+        ENGINE_CONFIG,
+        upload_wave_bytes=36 * BATCH_BYTES,
+        upload_threshold_bytes=400 * BATCH_BYTES,
+        split_size_bytes=100 * BATCH_BYTES,
+    )
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            names = [f"t{number}" for number in range(topics)]
+            await start(life, *names)
+            for number in range(9 * 12):
+                await load(life, names[number % topics], every_s=1 / 12, seconds=0.01)
+            assert bool(life.running.engine.uploader.rounds_total) == is_fast
+
+    run_virtual(scenario())
