@@ -234,7 +234,8 @@ def test_a_marker_does_not_make_a_forgotten_producer_begin_at_sequence_0(then: s
             assert quiet.log.producers.find(7) is None
             await quiet.append(marker(7, 0, is_commit=False))
             if then == "goes on":
-                return await go_on(life, quiet)
+                await go_on(life, quiet)
+                return
             if then == "is loaded":
                 await life.running.engine.uploader.upload_all()
         async with world.life(config=SMALL) as life:
