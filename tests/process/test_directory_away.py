@@ -5,8 +5,11 @@ import signal
 from pathlib import Path
 
 import pytest
+from automq_broker.adapters.wal_open import open_wal_device
+from automq_broker.cli import REFUSED, run
 from confluent_kafka.admin import AdminClient, NewTopic
 from process.load import make_topic, produce, read_back
+from process.refusals import refusal
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
 from twins.up_process import UpProcess
@@ -32,6 +35,29 @@ def test_a_broker_waits_for_its_directory_and_goes_on(tmp_path: Path, wal: dict[
         broker.stop()
 
 
+def test_a_start_meanwhile_puts_no_directory_in_its_place(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    broker = BrokerProcess(tmp_path, settings={"s3.wal.capacity": str(64 << 20)})
+    bucket, away, password = tmp_path / "data" / "bucket", tmp_path / "away", tmp_path / "password"
+    broker.start()
+    broker.stop()
+    bucket.rename(away)
+    assert f"there is no directory {bucket}" in refusal(broker)
+    password.write_text("a password of the tests")
+    assert run(["users", "add", "ada", "--data", str(bucket.parent), "--password-file", str(password)]) == REFUSED
+    assert f"there is no directory {bucket}" in capsys.readouterr().err
+    assert not bucket.exists()
+    away.rename(bucket)
+    broker.start()
+    broker.stop()
+
+
+def test_a_log_that_never_joined_a_cluster_does_not_keep_a_first_directory_from_being_made(tmp_path: Path) -> None:
+    open_wal_device(str(tmp_path / "data" / "wal" / "wal.bin"), capacity_bytes=64 << 20).release()
+    broker = BrokerProcess(tmp_path, settings={"s3.wal.capacity": str(64 << 20)})
+    broker.start()
+    broker.stop()
+
+
 def test_a_broker_without_a_disk_that_starts_meanwhile_makes_no_new_cluster(tmp_path: Path) -> None:
     up = UpProcess(tmp_path, wal="s3")
     bucket, away = up.data / "bucket", tmp_path / "away"
@@ -48,11 +74,8 @@ def test_a_broker_without_a_disk_that_starts_meanwhile_makes_no_new_cluster(tmp_
             40,
             "the start is refused",
         )
-        assert not (bucket / "meta").exists()
-        for each in away.iterdir():  # the refused starts have made the directory anew
-            if each.name in ("wal", "data", "producers"):
-                each.rename(bucket / each.name)
-        (away / "meta").rename(bucket / "meta")
+        assert not bucket.exists()
+        away.rename(bucket)
         wait_until(up.is_ready, 60, "it serves again")
         assert read_back(up.bootstrap, "orders", 1) == [b"1"]
     finally:

@@ -67,6 +67,12 @@ def test_a_bucket_without_a_cluster_is_refused_and_stays_empty(options, capsys, 
     assert [path for path in (tmp_path / "bucket").rglob("*") if path.is_file() and "head" in path.name] == []
 
 
+def test_a_missing_directory_of_the_bucket_is_refused_and_not_made(options, capsys, tmp_path) -> None:
+    (tmp_path / "bucket").rmdir()
+    assert "there is no directory" in refused(options, AdoptOutcome.FAILED, capsys)
+    assert not (tmp_path / "bucket").exists()
+
+
 def test_a_missing_log_is_refused_and_not_made(options, capsys, tmp_path) -> None:
     options["--wal"] = str(tmp_path / "other" / "wal.bin")
     assert "No such file" in refused(options, AdoptOutcome.FAILED, capsys)

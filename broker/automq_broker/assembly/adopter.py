@@ -24,6 +24,7 @@ from automq_broker.adapters.wal_device import DirectWal
 from automq_broker.adapters.wal_open import is_in_use, open_wal_device, parse_wal_uri
 from automq_broker.adapters.workers import ThreadWorkers
 from automq_broker.assembly import config
+from automq_broker.assembly.absent_bucket import refuse_absent_directory
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.inter_broker import caller_tls, cluster_config
 from automq_broker.assembly.outside import checked_bucket
@@ -57,6 +58,7 @@ def run(settings: Settings, broker_epoch: int, secret_file: str) -> AdoptReport:
 
 
 async def _run(settings: Settings, broker_epoch: BrokerEpoch, secret_file: str) -> AdoptReport:
+    refuse_absent_directory(settings)
     supervisor = Supervisor()
     clock, rng = SystemClock(), random.Random()
     workers, slabs = ThreadWorkers(1), SlabPool()

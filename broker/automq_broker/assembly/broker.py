@@ -24,6 +24,7 @@ from automq_broker.adapters.wal_device import DirectWal
 from automq_broker.adapters.wal_file import FileWal
 from automq_broker.adapters.workers import ThreadWorkers
 from automq_broker.assembly import config
+from automq_broker.assembly.absent_bucket import refuse_directory_that_is_away
 from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.cost import build_cost
@@ -133,6 +134,7 @@ class Broker:
 
     async def _open_outside(self, stack: contextlib.AsyncExitStack) -> None:
         self._pages.starting("opening the bucket")
+        await refuse_directory_that_is_away(self._settings)
         self._bucket = await stack.enter_async_context(checked_bucket(self._settings.bucket_uri, self._pages.starting))
         self._pages.watch_bucket(self._bucket)
         self._device, self._wal_bucket = await stack.enter_async_context(

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from random import Random
 
 from automq_broker.adapters.clock import SystemClock
+from automq_broker.assembly.absent_bucket import refuse_directory_that_is_away
 from automq_broker.assembly.outside import checked_bucket
 from automq_broker.controller.head import RetryingBucket
 from automq_broker.controller.node import MetadataNode
@@ -31,6 +32,8 @@ async def metadata_without_brokers(settings: Settings) -> AsyncIterator[Metadata
 
     Raises Refused while a broker leads or serves, also if it ended without saying so: only its next start can tell.
     """
+    # Beside a bucket that is named alone, the log of the default data directory may be another cluster's.
+    await refuse_directory_that_is_away(settings, asks_wal=bool(settings.wal.path or not settings.bucket.data_buckets))
     try:
         async with asyncio.timeout(_PATIENCE_S), checked_bucket(settings.bucket_uri, log.info) as bucket:
             await _check_free(bucket)
