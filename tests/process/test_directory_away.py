@@ -80,3 +80,23 @@ def test_a_broker_without_a_disk_that_starts_meanwhile_makes_no_new_cluster(tmp_
         assert read_back(up.bootstrap, "orders", 1) == [b"1"]
     finally:
         up.end_leftovers()
+
+
+def test_a_later_automq_up_without_disks_makes_no_new_cluster_either(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path, wal="s3")
+    bucket, away = up.data / "bucket", tmp_path / "away"
+    try:
+        up.start()
+        up.wait_told("3 of 3 brokers serve", 20)
+        make_topic(up.bootstrap, "orders")
+        assert produce(up.bootstrap, "orders", [b"1"]) == [b"1"]
+        assert up.stop() == 0
+        bucket.rename(away)
+        up.spawn()
+        wait_until(lambda: bucket.exists() or "holds no cluster" in up.log(), 40, "the brokers have tried")
+        assert not bucket.exists()
+        away.rename(bucket)
+        wait_until(up.is_ready, 60, "it serves again")
+        assert read_back(up.bootstrap, "orders", 1) == [b"1"]
+    finally:
+        up.end_leftovers()

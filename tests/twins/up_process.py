@@ -32,6 +32,10 @@ class UpProcess:
 
     def start(self) -> None:
         """Exec, and wait until every broker answers Kafka's protocol."""
+        self.spawn().wait_ready(self.is_ready, 60)
+
+    def spawn(self) -> ChildProcess:
+        """Exec without waiting."""
         command = [sys.executable, "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
         command += ["--wal", self._wal]
         if self._bucket is not None:
@@ -39,7 +43,7 @@ class UpProcess:
         for setting in self._settings:
             command += ["--set", setting]
         self.process = ChildProcess(command, log_path=self._log, environment={"PYTHONUNBUFFERED": "1"})
-        self.process.wait_ready(self.is_ready, 60)
+        return self.process
 
     def is_ready(self) -> bool:
         """Whether every broker answers."""

@@ -16,6 +16,7 @@ from automq_operator.broker_api import BrokerApi
 from automq_operator.memory import Memory
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
+from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import PortTakenError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, find, spawn
@@ -107,6 +108,18 @@ def test_what_cannot_be_noted_on_a_full_disk_is_told_and_noted_later(tmp_path: P
         assert LocalPlatform(layout, Fleet(layout, api, asyncio.Event()), api)._memory == Memory(drains=(1,))
 
     scenario(body)
+
+
+def test_a_later_run_expects_the_cluster_in_the_same_bucket_alone(tmp_path: Path) -> None:
+    def known(bucket: str | None = None, *settings: str) -> KnownClusters:
+        return KnownClusters(lay_out(tmp_path, brokers=1, bucket=bucket, port=21092, settings=settings))
+
+    asyncio.run(known().note("first"))
+    asyncio.run(known("s3://other").note("second"))
+    assert known().expected_by(1) == "first"
+    assert known(None, "s3.data.buckets=s3://other").expected_by(1) == "second"
+    assert known("s3://new").expected_by(1) == ""
+    assert known(None, "automq.cluster.id=restored").expected_by(1) == ""
 
 
 def test_an_output_that_takes_nothing_is_no_reason_to_fail(monkeypatch: pytest.MonkeyPatch) -> None:

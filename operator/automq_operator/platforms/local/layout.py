@@ -1,7 +1,7 @@
 """The data directory of `automq up`: one folder per broker, the secrets, the ports, and what commands need to find it.
 
 cluster.json  admin.token        for `automq cluster` and other commands
-up/           up.lock  ports.json  memory.json  inter-broker.secret  adopters/
+up/           up.lock  ports.json  memory.json  clusters.json  inter-broker.secret  adopters/
 brokers/N/    server.properties  process.lock  broker.log  wal/
 bucket/       unless another bucket is named
 """
@@ -66,6 +66,11 @@ class Layout:
         named = [split_setting(each) for each in self.settings]
         return [each for whose, each in named if whose is None] + [each for whose, each in named if whose == node_id]
 
+    def setting_of(self, node_id: int, key: str) -> str:
+        """The value that was set for this broker; empty if none was."""
+        pairs = (each.partition("=") for each in reversed(self.settings_of(node_id)))
+        return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
+
     @property
     def token_file(self) -> Path:
         """The admin API's token."""
@@ -80,6 +85,11 @@ class Layout:
     def memory_file(self) -> Path:
         """What the operator remembers."""
         return self.data / "up" / "memory.json"
+
+    @property
+    def clusters_file(self) -> Path:
+        """The cluster that was seen in each bucket."""
+        return self.data / "up" / "clusters.json"
 
     @property
     def adopters(self) -> Path:

@@ -13,6 +13,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import HOST, Fleet
+from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import Layout, write_whole
 from automq_operator.steps import (
     ApplyObject,
@@ -50,8 +51,7 @@ class LocalPlatform:
         self._memory = _read_memory(layout)
         self._untold = ""
         """Why the memory is in this process alone."""
-        self._cluster_id = ""
-        """SAFETY: without it a broker that has no log on a disk would make a new cluster where the bucket is away."""
+        self._clusters = KnownClusters(layout)
         self.figures: dict[int, Figures] = {}
 
     async def observe(self) -> World:
@@ -64,7 +64,7 @@ class LocalPlatform:
             self._api.metadata(answering), asyncio.gather(*map(self._api.figures, answering))
         )
         if metadata is not None:
-            self._cluster_id = metadata.cluster.cluster_id
+            await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
@@ -131,7 +131,7 @@ class LocalPlatform:
                 question = admin.AdoptDoneRequest(node_id=step.key.node_id, broker_epoch=step.granted_epoch)
                 await self._api.change(self._fleet.answering, admin.ADOPT_DONE, admin.Done, question)
             case StartBroker():
-                await self._fleet.start_broker(step.node_id, self._cluster_id)
+                await self._fleet.start_broker(step.node_id, self._clusters.expected_by(step.node_id))
             case DrainBroker():
                 await broker_api.drain(self._api, self._fleet.answering, step.node_id)
             case UncordonBroker():
