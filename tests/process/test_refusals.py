@@ -89,6 +89,18 @@ def test_a_wal_of_another_node_is_refused(tmp_path: Path) -> None:
     assert "belongs to node 1" in refusal(broker)
 
 
+def test_the_start_after_a_refused_one_waits_for_no_controller(tmp_path: Path) -> None:
+    broker = BrokerProcess(tmp_path)
+    broker.start()
+    broker.stop()
+    broker.settings["node.id"] = "2"
+    refusal(broker)
+    del broker.settings["node.id"]
+    broker.start()
+    broker.stop()
+    assert "waiting for the controller" not in (tmp_path / "broker.log").read_text()
+
+
 def test_a_newer_head_is_refused_by_name(tmp_path: Path) -> None:
     broker = BrokerProcess(tmp_path)
     broker.start()

@@ -47,7 +47,7 @@ async def _run(settings: Settings) -> int:
         broker = Broker(settings, supervisor, pages)
         limit_s = settings.network.shutdown_timeout_ms / 1000
         on_stop_signals(stopping.set, broker.unfinished, limit_s=limit_s)
-        if await _start_unless(stopping, broker.start(stack)):
+        if await _start_unless(stopping, _start(broker, stack)):
             print_banner(settings, broker.endpoints)
             failure = await _serve(stopping, broker, supervisor, limit_s)
         else:
@@ -55,6 +55,15 @@ async def _run(settings: Settings) -> int:
             failure = Unfinished("stopped during its start; what the WAL holds stays there for the next one")
         await supervisor.stop()
     return STOPPED if failure is None else _report(failure)
+
+
+async def _start(broker: Broker, stack: contextlib.AsyncExitStack) -> None:
+    """A broker may lead before its log is refused. It gives that back, or the next controller would wait for a session."""
+    try:
+        await broker.start(stack)
+    except AutomqError:
+        await broker.abandon()
+        raise
 
 
 async def _serve(
