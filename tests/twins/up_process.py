@@ -28,6 +28,8 @@ class UpProcess:
         self._log = directory / "up.log"
         # Not the default ports: a cluster of another suite would take those of a broker that is down.
         self._ports = [f"--{name}={free_port_range(3)}" for name in ("port", "admin-port", "internal-port")]
+        self.brokers = 3
+        """How many the next start asks for."""
         self.process: ChildProcess | None = None
 
     def start(self) -> None:
@@ -37,7 +39,7 @@ class UpProcess:
     def spawn(self) -> ChildProcess:
         """Exec without waiting."""
         command = [sys.executable, "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
-        command += ["--wal", self._wal]
+        command += ["--wal", self._wal, "--brokers", str(self.brokers)]
         if self._bucket is not None:
             command += ["--bucket", self._bucket]
         for setting in self._settings:

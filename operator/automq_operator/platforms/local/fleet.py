@@ -47,14 +47,15 @@ class Fleet:
         """Brokers that answered at the last look: the others are not asked anything that could be waited for."""
         self.brokers: dict[int, LockedProcess] = {}
         self.adopters: dict[str, LockedProcess] = {}
+        self._left_out: dict[int, LockedProcess] = {}
         self._find_leftovers()
 
     def _find_leftovers(self) -> None:
-        for node_id in self._layout.ports:
+        for node_id in (*self._layout.ports, *self._layout.left_out):
             folder = self._layout.broker(node_id)
             process = find(folder / "process.lock", folder / "broker.log")
             if process is not None:
-                self.brokers[node_id] = process
+                (self.brokers if node_id in self._layout.ports else self._left_out)[node_id] = process
         for lock in sorted(self._layout.adopters.glob("*.lock")):
             process = find(lock, lock.with_suffix(".log"))
             if process is not None:
@@ -73,6 +74,11 @@ class Fleet:
             self._instance(node_id, process, healthy.get(node_id, False), now)
             for node_id, process in sorted(self.brokers.items())
         ]
+
+    def ended_left_out(self, now: float) -> list[Instance]:
+        """Brokers that this run does not ask for, and whose process of an earlier run has ended."""
+        ended = {node_id: process for node_id, process in self._left_out.items() if not process.is_alive()}
+        return [self._instance(node_id, process, False, now) for node_id, process in ended.items()]
 
     def _instance(self, node_id: int, process: LockedProcess, is_healthy: bool, now: float) -> Instance:
         # One that an earlier automq up started may have been started later than now, by a clock that was set back since.

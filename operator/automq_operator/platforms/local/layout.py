@@ -60,6 +60,8 @@ class Layout:
     bucket: str
     ports: Mapping[int, Ports]
     settings: tuple[str, ...] = ()
+    left_out: tuple[int, ...] = ()
+    """Brokers of an earlier run that this one does not ask for."""
 
     def settings_of(self, node_id: int) -> list[str]:
         """What was set for this broker; its own come last and win."""
@@ -136,12 +138,14 @@ def lay_out(
     """
     data = data.absolute()
     (data / "up" / "adopters").mkdir(parents=True, exist_ok=True)
-    ports = _choose_ports(data, brokers, _First(port, internal_port, admin_port))
+    known = _choose_ports(data, brokers, _First(port, internal_port, admin_port))
+    ports = {node_id: known[node_id] for node_id in range(1, brokers + 1)}
     layout = Layout(
         data=data,
         bucket=bucket or str(data / "bucket"),
         ports=ports,
         settings=settings,
+        left_out=tuple(sorted(known.keys() - ports.keys())),
     )
     for path in (layout.token_file, layout.secret_file):
         _write_secret_once(path)
@@ -184,6 +188,7 @@ class _First(NamedTuple):
 
 
 def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
+    """Those of all brokers that there ever were."""
     path = data / "up" / "ports.json"
     known = {int(node): Ports(**ports) for node, ports in _read_json(path).items()}
     first = asked.kafka or (known[1].kafka if 1 in known else DEFAULT_PORT)
@@ -204,7 +209,7 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
         elif node_id not in running:
             known[node_id] = _choose_again(node_id, asked, known[node_id], taken)
     write_whole(path, json.dumps({node: _as_dict(each) for node, each in known.items()}, indent=2))
-    return {node_id: known[node_id] for node_id in range(1, brokers + 1)}
+    return known
 
 
 def _runs(data: Path, node_id: int) -> bool:

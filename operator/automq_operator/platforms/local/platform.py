@@ -36,7 +36,7 @@ from automq_operator.steps import (
     UncordonBroker,
     UntaintHost,
 )
-from automq_operator.world import Host, Slot, Volume, World
+from automq_operator.world import Broker, Host, Instance, Slot, Status, Volume, World
 
 _MEMORY = TypeAdapter(Memory)
 
@@ -66,17 +66,19 @@ class LocalPlatform:
         if metadata is not None:
             await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
+        brokers = tuple(map(broker_api.as_seen, metadata.brokers)) if metadata else ()
+        left_out = self._left_out_with_logs(brokers)
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
         return World(
             slots=tuple(Slot(node_id=node_id) for node_id in self._layout.ports),
             is_metadata_known=metadata is not None,
             controller=metadata.cluster.controller.node_id if metadata else None,
-            brokers=tuple(map(broker_api.as_seen, metadata.brokers)) if metadata else (),
-            instances=tuple(instances),
+            brokers=brokers,
+            instances=(*instances, *left_out),
             volumes=tuple(
                 Volume(name=self._layout.volume(node_id), node_id=node_id, holder=holders.get(node_id))
-                for node_id in self._layout.ports
+                for node_id in (*self._layout.ports, *(each.node_id for each in left_out))
             ),
             hosts=(Host(name=HOST),),
             adopters=tuple(self._fleet.seen_adopters()),
@@ -87,6 +89,11 @@ class LocalPlatform:
             else "",
             memory=self._memory,
         )
+
+    def _left_out_with_logs(self, brokers: tuple[Broker, ...]) -> list[Instance]:
+        """Dead brokers beyond --brokers that did not stop in good order: their partitions wait until their log is drained."""
+        unstopped = {each.node_id for each in brokers if each.status is not Status.STOPPED}
+        return [each for each in self._fleet.ended_left_out(clock.now()) if each.node_id in unstopped]
 
     async def remember(self, memory: Memory) -> None:
         """See loop.Platform; a file, replaced whole.

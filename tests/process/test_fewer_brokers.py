@@ -1,0 +1,25 @@
+"""`automq up` with fewer brokers than the run before, which did not stop in good order."""
+
+from pathlib import Path
+
+from process.load import make_topic, produce, read_back
+from twins.up_process import UpProcess
+
+
+def test_the_log_of_a_dead_broker_that_is_left_out_is_drained(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path)
+    topics = ("a", "b", "c")
+    try:
+        up.start()
+        up.wait_told("3 of 3 brokers serve", 20)
+        for topic in topics:  # one for each broker
+            make_topic(up.bootstrap, topic)
+            assert produce(up.bootstrap, topic, [b"1"]) == [b"1"]
+        up.end_leftovers()
+        up.brokers = 2
+        up.start()
+        up.wait_told("remove the adopter of broker 3", 60)
+        assert [read_back(up.bootstrap, topic, 1) for topic in topics] == [[b"1"]] * 3
+        assert "start broker 3" not in up.log().rpartition("Ctrl-C stops")[2]
+    finally:
+        up.end_leftovers()
