@@ -111,7 +111,7 @@ class Instance:
     was_ready: bool = False
     """It is not ready, but was since its start: it may still have clients."""
     stranded_since: float | None = None
-    """Since when it is ready while its bucket fails at an address that is not wanted any more: the store has moved."""
+    """Since when it is ready while its bucket fails, or holds another cluster, at an address that is not wanted any more."""
 
     @property
     def stalled_since(self) -> float | None:

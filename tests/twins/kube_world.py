@@ -98,6 +98,10 @@ class KubeWorld:
     is_bucket_empty: bool = True
     empty_endpoints: set[str] = field(default_factory=set)
     """Host names of other stores, with an empty bucket of the same name."""
+    elsewhere: dict[int, Node] = field(default_factory=dict)
+    """Brokers of the cluster "stray", which they have founded in such a store."""
+    elsewhere_epoch: int = 1
+    """Its controller epoch."""
     old_images: set[str] = field(default_factory=set)
     """Images of release 0.1.0."""
     refusals: list[str] = field(default_factory=list)
@@ -243,13 +247,19 @@ class KubeWorld:
         """Whether release 0.1.0 is in it."""
         return pod["spec"]["containers"][0]["image"] in self.old_images
 
+    def is_elsewhere(self, pod: Object | None) -> bool:
+        """Whether its bucket is in one of the other stores."""
+        return bool(self.empty_endpoints) and pod is not None and any(map(self.file_of(pod).count, self.empty_endpoints))
+
     def _start(self, pod: Object) -> str:
         """A broker founds a cluster in an empty bucket, unless it is told of one."""
         if pods.node_id_of(pod) is None:
             return ""
         text = self.file_of(pod)
         told = text.partition("\nautomq.cluster.id=")[2].partition("\n")[0]
-        is_empty = self.is_bucket_empty or any(each in text for each in self.empty_endpoints)
+        is_empty = self.is_bucket_empty or self.is_elsewhere(pod)
+        if self.is_elsewhere(pod) and told in ("", "stray"):
+            return ""
         if told and self.is_old(pod):
             refusal = f"automq.cluster.id={told} is not a setting; `automq config` lists all"
         elif told and is_empty:
@@ -273,7 +283,9 @@ class KubeWorld:
     def _follow(self) -> None:
         running = {node: each for each in self.api.of("Pod") if (node := pods.node_id_of(each)) is not None}
         for node_id, pod in running.items():
-            if self.lives(node_id):
+            if self.lives(node_id) and self.is_elsewhere(pod):
+                self.elsewhere.setdefault(node_id, Node(admin.BrokerStatus.ACTIVE, 1))
+            elif self.lives(node_id):
                 self._live(node_id, pod)
         for node_id, broker in self.brokers.items():
             pod = running.get(node_id)
@@ -362,16 +374,19 @@ class Brokers:
         return bool(self._answering(node_ids))
 
     async def metadata(self, node_ids: Sequence[int]) -> Metadata | None:
-        """What any of them says."""
-        answering = self._answering(node_ids)
-        if not answering:
-            return None
-        brokers = self.world.brokers
+        """The newest of what they say."""
+        by_store = {self.world.is_elsewhere(self.world.pod(each)): each for each in self._answering(node_ids)[::-1]}
+        answers = [self._metadata_of(node_id, is_elsewhere) for is_elsewhere, node_id in by_store.items()]
+        return max(answers, key=lambda each: each.age_order, default=None)
+
+    def _metadata_of(self, node_id: int, is_elsewhere: bool) -> Metadata:
+        brokers = self.world.elsewhere if is_elsewhere else self.world.brokers
+        epoch = self.world.elsewhere_epoch if is_elsewhere else 1
         active = [each for each, broker in sorted(brokers.items()) if broker.status is admin.BrokerStatus.ACTIVE]
         cluster = admin.Cluster(
-            cluster_id=self.world.clusters[-1],
-            answered_by=answering[0],
-            controller=admin.Controller(node_id=active[0] if active else None, epoch=1),
+            cluster_id="stray" if is_elsewhere else self.world.clusters[-1],
+            answered_by=node_id,
+            controller=admin.Controller(node_id=active[0] if active else None, epoch=epoch),
             brokers={},
             topics=1,
             partitions=100,
@@ -381,7 +396,7 @@ class Brokers:
             configs=self.world.configs,
             features_available=self.world.features_available,
         )
-        tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(answering[0]))
+        tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(node_id))
         return Metadata(cluster, tuple(_as_answer(each, broker, tells) for each, broker in sorted(brokers.items())))
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:

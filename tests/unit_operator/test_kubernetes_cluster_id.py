@@ -137,3 +137,34 @@ def test_a_second_cluster_of_old_brokers_is_named_and_gets_no_topics_until_it_is
     world.settle(reconciler)
     kafka.reconcile()
     assert (world.status["clusterId"], kafka.told("payments")[1]) == ("kafka-2", "AsWanted")
+
+
+def places(world: KubeWorld) -> list[bool]:
+    return [world.is_elsewhere(world.pod(each)) for each in range(3)]
+
+
+@pytest.mark.parametrize("epoch", [1, 9], ids=["younger", "older"])
+def test_a_broker_that_was_not_told_and_serves_another_store_is_named_and_gets_the_correction(epoch: int) -> None:
+    world, reconciler = running()
+    world.empty_endpoints, world.elsewhere_epoch = {"staging.example"}, epoch
+    world.change(storage=at("staging.example"), image=NEWER)
+    world.run(reconciler, 40, seconds=5)
+    assert places(world) == [False, False, True]
+    assert world.condition("Ready")["reason"] == "AnotherCluster"
+    assert "broker 2 serves cluster stray in place of kafka-1" in world.condition("ClusterIdMismatch")["message"]
+    world.change(storage=at("store.example"))
+    world.run(reconciler, 60, seconds=5)
+    assert places(world) == [False] * 3
+    world.settle(reconciler)
+    assert (world.status["clusterId"], world.condition("ClusterIdMismatch")) == ("kafka-1", {})
+
+
+def test_all_brokers_follow_to_another_store_once_their_cluster_is_given_up() -> None:
+    world, reconciler = running()
+    world.empty_endpoints = {"staging.example"}
+    world.change(storage=at("staging.example"))
+    world.run(reconciler, 25, seconds=5)
+    forget(world, "kafka-1")
+    world.run(reconciler, 80, seconds=5)
+    assert places(world) == [True] * 3
+    assert (world.status["clusterId"], world.condition("Ready")["status"]) == ("stray", "True")

@@ -35,7 +35,8 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
         why_not = (
             "its volume was deleted and may hold the only copy of records: let it reach its bucket, or delete its pod"
         )
-    trouble = "its bucket has failed at the former address" if is_stranded else "it has not been ready"
+    former = "its bucket has failed at the former address, or held another cluster,"
+    trouble = former if is_stranded else "it has not been ready"
     seen = f"{trouble} for {PATIENCE_S:.0f} s, and another form of it is wanted"
     if why_not:
         return Outcome(gate="not ready", reason=f"{seen}, but {why_not}")

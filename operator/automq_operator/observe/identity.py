@@ -41,7 +41,7 @@ def checking_image(look: Look, cluster: Cluster, metadata: Metadata | None) -> s
     return cluster.image if is_new and not _is_setting_refused(look) and _is_rolled_out(look, cluster) else ""
 
 
-def mismatch(look: Look, cluster: Cluster, metadata: Metadata | None) -> str:
+def mismatch(look: Look, cluster: Cluster) -> str:
     """How brokers show that the bucket is not this cluster's, as "Reason: message"; "" if none does."""
     known = binding_id(look, cluster)
     if not known:
@@ -50,8 +50,9 @@ def mismatch(look: Look, cluster: Cluster, metadata: Metadata | None) -> str:
         "Put storage.s3 right or bring the bucket's objects back; to give that cluster up, annotate the resource with "
         f"{names.FORGET_CLUSTER}={known}"
     )
-    if metadata is not None and metadata.cluster.cluster_id != known:
-        seen = f"brokers serve cluster {metadata.cluster.cluster_id} in place of {known}"
+    if look.astray:
+        node_id, other = min(look.astray.items())
+        seen = f"broker {node_id} serves cluster {other} in place of {known}"
         return f"{names.ANOTHER_CLUSTER}: {seen}. {remedy}"
     if refusing := next((each for each in look.pods if _misses_cluster(each, known)), None):
         return f"NotInBucket: {refusing['metadata']['name']} does not find cluster {known} in the bucket. {remedy}"

@@ -48,6 +48,8 @@ class Look:
     """During a rotation, how many inter-broker secrets each live pod accepts, by its name; None if it does not say."""
     stranded: Mapping[str, float] = field(default_factory=dict)
     """Since when brokers' buckets fail at an address that the resource names no more, by their pods' uids."""
+    astray: Mapping[int, str] = field(default_factory=dict)
+    """Ids of other clusters than the one that is meant, by the node ids of brokers that were heard to serve them."""
     authority: Object | None = None
     """Secret of the authority of the cluster's own, and below that of the certificate it signed."""
     certificate: Object | None = None

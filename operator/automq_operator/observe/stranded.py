@@ -1,6 +1,7 @@
 """Brokers whose bucket fails while the resource names another address for it: the store has moved.
 
-They stay ready, as in any outage, and cannot be drained, so no rollout gets to them: `decide.unready` does.
+They stay ready, as in any outage, and cannot be drained, so no rollout gets to them: `decide.unready` does. The same holds for
+those that serve another cluster at the former address.
 """
 
 from collections.abc import Iterable

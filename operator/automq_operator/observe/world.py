@@ -86,7 +86,7 @@ def world_of(
         unplaced=_unplaced(look, waited),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
-        mismatch=identity.mismatch(look, cluster, metadata),
+        mismatch=identity.mismatch(look, cluster),
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
     )

@@ -15,6 +15,7 @@ from automq_operator.decide.values import Plan, Policy
 from automq_operator.kube import ConflictError, KubeApi, NotFoundError, Object
 from automq_operator.memory import Memory
 from automq_operator.observe import frame, identity, pods, secret_rotation
+from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
 from automq_operator.observe.complaints import missing
 from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look
@@ -133,7 +134,9 @@ class KubernetesPlatform:
         has_monitors = await self._shared.has_kind(kube.POD_MONITOR)
         cluster = frame.cluster_of(seen, replace(self._installation, has_pod_monitors=has_monitors), memory)
         brokers, answering = brokers_of(seen.pods, seen.secret, self._connect, seen.nodes)
-        self._metadata = await self._ask(brokers, answering, memory)
+        answers = await self._ask(seen, brokers, answering, memory)
+        self._metadata = chosen(seen, cluster, answers)
+        seen = replace(seen, astray={each: answers[each].cluster.cluster_id for each in astray(seen, cluster, answers)})
         if self._metadata is None:
             # The token may be another one than it was.
             self._shared.expire_secret(self._namespace, self._name)
@@ -196,20 +199,22 @@ class KubernetesPlatform:
         asked = {node_id: uid for node_id, uid in at_other_address(seen, cluster).items() if node_id in answering}
         told = zip(asked.values(), await asyncio.gather(*map(brokers.figures, asked)), strict=True)
         failing = [uid for uid, figures in told if figures is not None and figures.is_bucket_failing]
+        failing += [uid for node_id, uid in asked.items() if node_id in seen.astray]
         return replace(seen, stranded=self._stranded.since(failing, self._now()))
 
-    async def _ask(self, brokers: Brokers, answering: tuple[int, ...], memory: Memory) -> Metadata | None:
-        """What the controller says, while nothing goes on; else the newest of what all say."""
+    async def _ask(self, seen: Look, brokers: Brokers, answering: tuple[int, ...], memory: Memory) -> dict[int, Metadata]:
+        """While nothing goes on, what the controller says and those that it does not account for; else what all say."""
         controller = self._metadata.cluster.controller.node_id if self._metadata else None
         known = self._metadata.brokers if self._metadata else ()
         ended = {each.node_id for each in known if each.status is admin.BrokerStatus.STOPPED}
         is_draining = bool(set(memory.drains) - ended)
         is_calm = all(each.is_done for each in memory.recoveries) and memory.rolling is None and not is_draining
-        if is_calm and controller in answering:
+        if is_calm and controller is not None and controller in answering:
             found = await brokers.metadata((controller,))
             if found is not None and found.cluster.controller.node_id == controller:
-                return found
-        return await brokers.metadata(answering)
+                others = unaccounted(seen, found) - {controller}
+                return {controller: found} | await answers_of(brokers, [each for each in answering if each in others])
+        return await answers_of(brokers, answering)
 
     async def _loads(
         self, seen: Look, cluster: Cluster, brokers: Brokers, answering: tuple[int, ...]
