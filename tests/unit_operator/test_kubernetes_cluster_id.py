@@ -69,6 +69,19 @@ def test_brokers_go_on_by_themselves_when_the_objects_are_back() -> None:
     assert (world.clusters, world.condition("ClusterIdMismatch")) == (["kafka-1"], {})
 
 
+def test_a_refusal_that_is_over_is_not_blamed_for_a_later_trouble() -> None:
+    world, reconciler = running()
+    empty_bucket(world)
+    world.run(reconciler, 5)
+    world.is_bucket_empty = False
+    world.settle(reconciler)
+    pod = world.pod(1)
+    assert "holds no cluster" in pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["message"]
+    pod["status"]["conditions"] = [{"type": "Ready", "status": "False", "lastTransitionTime": world.api.stamp()}]
+    world.run(reconciler, 1)
+    assert world.condition("ClusterIdMismatch") == {}
+
+
 def test_the_address_of_another_store_costs_one_broker_until_it_is_corrected() -> None:
     world, reconciler = running()
     world.empty_endpoints = {"staging.example"}

@@ -61,7 +61,7 @@ def mismatch(look: Look, cluster: Cluster) -> str:
 
 def _misses_cluster(pod: Object, cluster_id: str) -> bool:
     line = pods.last_line(pod)
-    return _OF_THE_BUCKET in line and cluster_id in line and not pods.is_ready(pod)
+    return _OF_THE_BUCKET in line and cluster_id in line and not pods.was_ready_since_its_end(pod)
 
 
 def _is_image_known(look: Look, cluster: Cluster) -> bool:

@@ -239,6 +239,12 @@ def last_line(pod: Object) -> str:
     return "".join(str(_terminated(pod).get("message", "")).strip().splitlines()[-1:])
 
 
+def was_ready_since_its_end(pod: Object) -> bool:
+    """Whether its last line is history: the kubelet keeps that for as long as the next container runs."""
+    changed = seconds(_condition(pod, "Ready").get("lastTransitionTime"))
+    return is_ready(pod) or changed > seconds(_terminated(pod).get("finishedAt"))
+
+
 def _status(pod: Object) -> Object:
     return next(iter(pod.get("status", {}).get("containerStatuses") or ()), {})
 
@@ -402,4 +408,5 @@ __all__ = [
     "unplaced",
     "unplaced_brokers",
     "waits_for_volume",
+    "was_ready_since_its_end",
 ]
