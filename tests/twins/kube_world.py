@@ -176,6 +176,7 @@ class KubeWorld:
         dynamic: frozenset[str] = DYNAMIC_CONFIGS,
         ahead_s: float = 0.0,
         version: str = "0.1.0",
+        priority_class: str = "automq-adopter",
     ) -> Reconciler:
         """A fresh operator, which remembers nothing; it lists each time unless it has views. Its clock may be ahead."""
         clock = lambda: self.api.now  # noqa: E731
@@ -184,7 +185,12 @@ class KubeWorld:
             shared=Shared(self.api, clock, views or Polled(self.api, clock, ())),
             namespace="shop",
             name=name,
-            installation=Installation(image_repository="automq/broker", version=version, dynamic_configs=dynamic),
+            installation=Installation(
+                image_repository="automq/broker",
+                version=version,
+                dynamic_configs=dynamic,
+                adopter_priority_class=priority_class,
+            ),
             connect=lambda addresses, _: Brokers(self, tuple(addresses)),
             now=lambda: self.api.now + ahead_s,
             provider=self,
@@ -249,7 +255,9 @@ class KubeWorld:
 
     def is_elsewhere(self, pod: Object | None) -> bool:
         """Whether its bucket is in one of the other stores."""
-        return bool(self.empty_endpoints) and pod is not None and any(map(self.file_of(pod).count, self.empty_endpoints))
+        return (
+            bool(self.empty_endpoints) and pod is not None and any(map(self.file_of(pod).count, self.empty_endpoints))
+        )
 
     def _start(self, pod: Object) -> str:
         """A broker founds a cluster in an empty bucket, unless it is told of one."""

@@ -11,9 +11,12 @@ def cpu(pod: Object) -> str:
     return pod["spec"]["containers"][0]["resources"]["requests"]["cpu"]
 
 
-def takeover(wal: str, tight: set[str], refusal: KubeError | None = None) -> tuple[list[Object], int, KubeWorld]:
+def takeover(
+    wal: str, tight: set[str], refusal: KubeError | None = None, *, has_class: bool = True
+) -> tuple[list[Object], int, KubeWorld]:
     """The adopters that were made, and the reconciles until the log was drained."""
     world, reconciler = running(wal={"type": wal})
+    reconciler = reconciler if has_class else world.operator(priority_class="")
     made: list[Object] = []
 
     def admit(obj: Object) -> None:
@@ -51,3 +54,8 @@ def test_one_survivor_with_room_is_enough() -> None:
 def test_a_namespace_that_allows_less_costs_no_time(refusal: KubeError) -> None:
     made, turns, _ = takeover("EBS", set(), refusal)
     assert ([cpu(each) for each in made], turns) == (["100m"], takeover("EBS", set())[1])
+
+
+def test_one_that_could_preempt_other_pods_asks_for_the_least() -> None:
+    made, _, _ = takeover("EBS", set(), has_class=False)
+    assert [cpu(each) for each in made] == ["100m"]

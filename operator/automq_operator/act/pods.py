@@ -21,8 +21,11 @@ from automq_operator.world import PROOFS_ABOUT_HOSTS, InstanceState, Proof, Stat
 
 
 async def create_adopter(step: CreateAdopter, context: StepContext) -> None:
-    """The first one asks for CPU to be quick with, unless a quota or a LimitRange refuses that; later ones for the least."""
-    if step.attempt == 1:
+    """The first one asks for CPU to be quick with, unless a quota or a LimitRange refuses that; later ones for the least.
+
+    SAFETY: without a PriorityClass that forbids it, the scheduler would preempt other pods to find that CPU.
+    """
+    if step.attempt == 1 and context.cluster.installation.adopter_priority_class:
         with suppress(ForbiddenError, InvalidError):
             await _create_adopter(step, context, is_modest=False)
             return

@@ -202,7 +202,9 @@ class KubernetesPlatform:
         failing += [uid for node_id, uid in asked.items() if node_id in seen.astray]
         return replace(seen, stranded=self._stranded.since(failing, self._now()))
 
-    async def _ask(self, seen: Look, brokers: Brokers, answering: tuple[int, ...], memory: Memory) -> dict[int, Metadata]:
+    async def _ask(
+        self, seen: Look, brokers: Brokers, answering: tuple[int, ...], memory: Memory
+    ) -> dict[int, Metadata]:
         """While nothing goes on, what the controller says and those that it does not account for; else what all say."""
         controller = self._metadata.cluster.controller.node_id if self._metadata else None
         known = self._metadata.brokers if self._metadata else ()
