@@ -200,7 +200,7 @@ def is_outdated(pod: Object, revision: str) -> bool:
 def ended_in_order(pod: Object) -> bool:
     """Whether the kubelet's last word is that its container ended with 0, after it had been ready.
 
-    SAFETY: a broker that is stopped during its start ends with 0 too, and leaves its log as it found it.
+    SAFETY: a broker of 0.1.0 that is stopped during its start ends with 0 too, and leaves its log as it found it.
     """
     state, _, _, is_reported = _container(pod)
     last, ready = _terminated(pod), _condition(pod, "Ready")
