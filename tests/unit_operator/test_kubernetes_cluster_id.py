@@ -181,3 +181,18 @@ def test_all_brokers_follow_to_another_store_once_their_cluster_is_given_up() ->
     world.run(reconciler, 80, seconds=5)
     assert places(world) == [True] * 3
     assert (world.status["clusterId"], world.condition("Ready")["status"]) == ("stray", "True")
+
+
+def test_no_volume_is_deleted_on_the_word_of_another_cluster() -> None:
+    world = KubeWorld.of()
+    world.old_images = {OLD}
+    world.create(image=OLD)
+    reconciler = world.operator()
+    world.settle(reconciler)
+    world.clusters.append("kafka-2")
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 20)
+    assert (world.pod(2), len(world.api.of("PersistentVolumeClaim"))) == (None, 3)
+    forget(world, "kafka-1")
+    world.run(reconciler, 5)
+    assert len(world.api.of("PersistentVolumeClaim")) == 2

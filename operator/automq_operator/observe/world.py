@@ -22,7 +22,7 @@ from automq_operator.shapes import zones
 from automq_operator.shapes.cluster import Cluster
 from automq_operator.shapes.config import dynamic, unknown_addresses
 from automq_operator.shapes.pods import revision
-from automq_operator.world import Host, Instance, Load, Slot, StaleObject, Volume, World
+from automq_operator.world import Broker, Host, Instance, Load, Slot, StaleObject, Volume, World
 
 
 def held(look: Look) -> str:
@@ -66,7 +66,7 @@ def world_of(
         is_form_known=_is_form_known(look, cluster),
         is_metadata_known=metadata is not None,
         controller=metadata.cluster.controller.node_id if metadata else None,
-        brokers=tuple(map(broker_api.as_seen, metadata.brokers)) if metadata else (),
+        brokers=_brokers(look, metadata) if metadata else (),
         instances=tuple(seen.instances[each] for each in sorted(seen.instances)),
         volumes=volumes,
         disks=disks(look, memory.clean) if ends else (),
@@ -90,6 +90,13 @@ def world_of(
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
     )
+
+
+def _brokers(look: Look, metadata: Metadata) -> tuple[Broker, ...]:
+    """SAFETY: another cluster's word that a log is empty is about its own broker of that id, and must cost no volume."""
+    found = tuple(map(broker_api.as_seen, metadata.brokers))
+    is_foreign = metadata.cluster.cluster_id in look.astray.values()
+    return tuple(replace(each, is_clean=False) for each in found) if is_foreign else found
 
 
 def _missed(metadata: Metadata | None) -> frozenset[int]:
