@@ -72,6 +72,28 @@ def test_neither_a_wrong_adopter_nor_one_without_a_place_costs_a_living_broker_i
     clients.judge()
 
 
+def test_an_adopter_asks_for_less_at_once_where_the_survivors_node_is_nearly_full(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, manifest: Callable[..., str]
+) -> None:
+    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": RARE_UPLOADS}))
+    pod = one_of_two(kubectl)
+    victim = layout.node(brokers(kubectl)[pod])
+    survivor = next(one for one in layout.NODES if one.zone == victim.zone and one != victim)
+    kubectl.apply(manifest("filler", node=survivor.name, cpu=f"{free_millicores(kubectl, survivor.name) - 200}m"))
+    kubectl.wait("pod/filler", "condition=Ready", seconds=budgets.POD_RUNS)
+    before = {name: uid_of(kubectl, name) for name in {"filler", *brokers(kubectl)} - {pod}}
+    killed = kill_node(kubectl, victim)
+    local.vouch_dead(victim)
+    took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER)
+    figure(
+        "node killed, 200m free beside the survivor -> everything is writable", took, most=budgets.TAKEN_OVER_BY_TAINT
+    )
+    # By the scheduler's words, and not by the limit for an adopter that finds no node.
+    assert any("has CPU to spare" in each.get("message", "") for each in kubectl.list("events"))
+    assert before == {name: uid_of(kubectl, name) for name in before}
+    clients.judge()
+
+
 def test_an_adopter_that_hangs_while_no_operator_is_there_makes_way_for_the_broker_itself(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:

@@ -1,0 +1,64 @@
+"""The resource names another store by mistake, with an empty bucket of the same name. It says so, and the correction heals."""
+
+import time
+from typing import Any
+
+import pytest
+
+from e2e import budgets
+from e2e.aws.endpoints import EC2, S3, client
+from e2e.brokers import condition, has_ready, status
+from e2e.cluster import waiting
+from e2e.cluster.kubectl import Kubectl
+from e2e.cluster.layout import REGION
+from e2e.conftest import Figure, Orders
+from e2e.load import LoadOn
+from e2e.platform import Platform
+from e2e.test_24_log_in_bucket import LOG_IN_BUCKET
+from e2e.test_31_changes import next_image
+
+pytestmark = pytest.mark.usefixtures("machines", "operator")
+
+OTHER_STORE = EC2
+"""moto is an S3 as well."""
+
+
+def test_a_broker_refuses_an_empty_bucket_and_is_back_after_the_correction(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    clients = load(orders(**LOG_IN_BUCKET))
+    assert mispoint(kubectl) == "NotInBucket"
+    s3 = kubectl.get("amq", "orders")["spec"]["storage"]["s3"]
+    assert not client("s3", OTHER_STORE).list_objects_v2(Bucket=s3["bucket"], Prefix=f"{s3['prefix']}/meta/")[
+        "KeyCount"
+    ]
+    figure("endpoint of an empty bucket corrected -> three brokers are well", correct(kubectl), most=budgets.CORRECTED)
+    clients.judge()
+
+
+def test_a_broker_of_another_image_that_founds_a_second_cluster_is_back_after_the_correction(
+    kubectl: Kubectl, orders: Orders, figure: Figure, platform: Platform
+) -> None:
+    orders(**LOG_IN_BUCKET)
+    assert mispoint(kubectl, image=next_image(platform)) == "AnotherCluster"
+    figure("endpoint of a second cluster corrected -> three brokers are well", correct(kubectl), most=budgets.CORRECTED)
+
+
+def mispoint(kubectl: Kubectl, **spec: Any) -> str:
+    """Name the other store once brokers are told their cluster; the reason of the condition that follows."""
+    waiting.until(lambda: status(kubectl).get("clusterIdCheckedBy"), "brokers are told", seconds=budgets.SET)
+    store, name = client("s3", OTHER_STORE), kubectl.get("amq", "orders")["spec"]["storage"]["s3"]["bucket"]
+    if name not in [each["Name"] for each in store.list_buckets()["Buckets"]]:
+        store.create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": REGION})
+    kubectl.patch("amq", "orders", {"spec": spec | {"storage": {"s3": {"endpoint": OTHER_STORE}}}})
+    kubectl.wait("amq/orders", "condition=ClusterIdMismatch", seconds=budgets.CLUSTER_READY)
+    return str(next(each["reason"] for each in status(kubectl)["conditions"] if each["type"] == "ClusterIdMismatch"))
+
+
+def correct(kubectl: Kubectl) -> float:
+    """Name the right store again; the seconds until all is well, in the cluster that it was."""
+    known, began = status(kubectl)["clusterId"], time.monotonic()
+    kubectl.patch("amq", "orders", {"spec": {"storage": {"s3": {"endpoint": S3}}}})
+    waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=budgets.CORRECTED)
+    assert (status(kubectl)["clusterId"], condition(kubectl, "ClusterIdMismatch")) == (known, "")
+    return time.monotonic() - began
