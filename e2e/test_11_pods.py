@@ -59,3 +59,13 @@ def test_a_drained_node_is_left_without_anybody_waiting_for_long(
     stall = clients.longest_stall(began)
     clients.judge()
     figure("node drained, longest produce stall", stall, most=budgets.STALL)
+
+
+def test_no_start_compiles_a_module(kubectl: Kubectl, orders: Orders) -> None:
+    orders(brokers={"replicas": 1})
+    (pod,) = brokers(kubectl)
+    for place, module in ((pod, "automq_broker.assembly.run"), ("deployment/automq-operator", "automq_operator.run")):
+        told = kubectl.execute(place, ["sh", "-c", f"python -v -c 'import {module}' 2>&1"]).splitlines()
+        sources = [line for line in told if line.startswith("# code object from")]
+        assert sources
+        assert [line for line in sources if ".pyc" not in line] == []
