@@ -28,7 +28,7 @@ def give_way() -> None:
 
 
 def with_offers(steps: Iterable[T], monotonic: Callable[[], float] = time.monotonic) -> Iterator[T]:
-    """An offer between each two, for work that must get on: no more time is given away than the steps took."""
+    """An offer between each two, for work that must get on: none while more time was given away than the steps took."""
     began, given_s = monotonic(), 0.0
     for number, step in enumerate(steps):
         if number and 2 * given_s <= (now := monotonic()) - began:
