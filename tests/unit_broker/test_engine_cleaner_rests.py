@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 from random import Random
 from statistics import median
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.engine.cleaner_rests import CleanerRests
@@ -18,9 +19,11 @@ WORK_S = 0.1
 
 
 @pytest.mark.parametrize(
-    ("value_bytes", "slowdown"), [(0, 1), (1, 4), (3000, 1)], ids=["no producer", "a trickle", "as fast as the cleaner"]
+    ("value_bytes", "policy", "slowdown"),
+    [(0, "compact", 1), (1, "delete", 8), (3000, "delete", 8), (3000, "compact", 1)],
+    ids=["no producer", "a trickle", "fast, but nothing to clean", "as fast as the cleaner"],
 )
-def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkeypatch, value_bytes, slowdown):
+def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkeypatch, value_bytes, policy, slowdown):
     call, worked, gave_way = Helper.call, [], []
 
     async def slow(helper, *arguments):
@@ -33,7 +36,7 @@ def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkey
 
     async def scenario():
         async with World().life(config=replace(SMALL, block_size_bytes=4096)) as life:
-            (table,), (other,) = await opened(life), await opened(life, name="other", cleanup_policy="delete")
+            (table,), (other,) = await opened(life), await opened(life, name="other", cleanup_policy=policy)
             rng, loop = Random(1), asyncio.get_running_loop()
             written = [{b"%d" % (number % 5): rng.randbytes(5000)} for number in range(20)]
             for values in written:
@@ -53,13 +56,24 @@ def test_a_pass_takes_longer_beside_producers_unless_it_would_fall_behind(monkey
 
 
 def test_a_piece_that_took_long_is_followed_by_a_short_rest_and_only_while_records_come():
-    clock, appended = HandClock(), [0]
-    rests = CleanerRests(clock, lambda: appended[0])
+    clock, appends = HandClock(), SimpleNamespace(bytes_total=0, compacted_bytes_total=0)
+    rests = CleanerRests(clock, appends)
     for more_bytes, rest_s in ((1, 1.0), (0, 0.0)):
         clock.pushed += 60
-        appended[0] += more_bytes
+        appends.bytes_total += more_bytes
         assert rests.after(1 << 20, 60) == rest_s
         assert rests.is_making_way is (rest_s > 0)
+
+
+def test_a_burst_into_compacted_partitions_is_caught_up_with_before_the_next_rest():
+    clock, appends = HandClock(), SimpleNamespace(bytes_total=1000, compacted_bytes_total=1000)
+    rests, rested = CleanerRests(clock, appends), []
+    appends.compacted_bytes_total += 1000
+    for _ in range(6):
+        clock.pushed += 0.01
+        appends.bytes_total += 1000
+        rested.append(rests.after(1000, 0.01) > 0)
+    assert rested == [False] * 4 + [True] * 2
 
 
 def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):
@@ -73,7 +87,7 @@ def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):
 
     async def scenario():
         async with World().life(config=replace(SMALL, block_size_bytes=4096)) as life:
-            (table,), (other,) = await opened(life), await opened(life, name="other", cleanup_policy="delete")
+            (table,), (other,) = await opened(life), await opened(life, name="other")
             rng, engine = Random(1), life.running.engine
             for number in range(1, 41):
                 await put(life, table, {b"%d" % (number % 5): rng.randbytes(5000)})

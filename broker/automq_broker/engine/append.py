@@ -86,6 +86,8 @@ class Appender:
         self.groups_total = 0
         self.batches_total = 0
         self.bytes_total = 0
+        self.compacted_bytes_total = 0
+        """Of these, in partitions that are compacted by key."""
         self.write_seconds = Histogram()
         """Of each group, from its hand-over until it and everything before it was durable."""
 
@@ -333,6 +335,8 @@ class Appender:
                     self._cache.append(partition.stream_id, first, last, lsn, size, max_timestamp, count)
                     self.batches_total += 1
                     self.bytes_total += size
+                    if partition.is_internal or partition.log.settings.is_compacted:
+                        self.compacted_bytes_total += size
                     durable.append((partition, size))
             done(answer)
         # COST: fetches are woken last, or each ack would wait for the answers to all consumers of its partition.

@@ -115,7 +115,7 @@ class BackgroundParts(Parts):
                 policy_of=survey.policy,
                 workers=self.outside.workers,
                 is_pressed=is_pressed,
-                rests=CleanerRests(self.outside.clock, lambda: self.appender.bytes_total),
+                rests=CleanerRests(self.outside.clock, self.appender),
                 config=replace(self.config, cleaning=config),
                 clock=self.outside.clock,
             ),

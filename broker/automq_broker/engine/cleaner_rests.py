@@ -1,23 +1,30 @@
 """How the log cleaner makes way for producers: a low priority alone does not keep their requests from queueing behind it."""
 
-from collections.abc import Callable
+from typing import Protocol
 
 from automq_broker.ports import Clock
 
-_RESTS_PER_WORK = 3.0
+_RESTS_PER_WORK = 7.0
 _REST_S_MAX = 1.0
 
 _READ_PER_APPENDED = 4
-"""It rests only while it reads so much faster than records come: a pass over a half dirty log reads three bytes per new one."""
+"""It rests only while it reads so much faster than its logs grow: a pass over a half dirty log reads 3 bytes per new one."""
+
+
+class Appends(Protocol):
+    """What this broker has appended since its start."""
+
+    bytes_total: int
+    compacted_bytes_total: int
 
 
 class CleanerRests:
-    """`appended_bytes` counts all that was appended on this broker."""
+    """All producers are made way for; only those of compacted partitions have to be kept up with."""
 
-    def __init__(self, clock: Clock, appended_bytes: Callable[[], int]) -> None:
+    def __init__(self, clock: Clock, appends: Appends) -> None:
         self._clock = clock
-        self._appended_bytes = appended_bytes
-        self._looked = clock.monotonic(), appended_bytes()
+        self._appends = appends
+        self._looked = self._look()
         # Read beyond what keeping up asks for. Counted in bytes, so that all the time between pieces is paid for.
         self._lead_bytes = 0
         self.is_making_way = False
@@ -25,20 +32,22 @@ class CleanerRests:
 
     def begin(self) -> None:
         """Passes begin, one behind the other: what came while none was due is nothing to catch up with."""
-        self._looked, self._lead_bytes = (self._clock.monotonic(), self._appended_bytes()), 0
+        self._looked, self._lead_bytes = self._look(), 0
 
     def after(self, size_bytes: int, worked_s: float) -> float:
         """How long to rest behind a piece that took so long."""
-        now, total = self._clock.monotonic(), self._appended_bytes()
-        (since, before), self._looked = self._looked, (now, total)
-        owed_bytes = _READ_PER_APPENDED * (total - before)
-        self._lead_bytes += size_bytes - owed_bytes
-        rest_s = 0.0
-        if owed_bytes:
-            lead_s = (now - since) * self._lead_bytes / owed_bytes
-            rest_s = max(0.0, min(_RESTS_PER_WORK * worked_s, lead_s, _REST_S_MAX))
-        self.is_making_way = rest_s > 0
-        return rest_s
+        before, self._looked = self._looked, self._look()
+        passed_s, came_bytes, dirty_bytes = (now - then for now, then in zip(self._looked, before, strict=True))
+        owed_bytes = _READ_PER_APPENDED * dirty_bytes
+        self._lead_bytes += size_bytes - int(owed_bytes)
+        self.is_making_way = came_bytes > 0 and self._lead_bytes > 0
+        if not self.is_making_way:
+            return 0.0
+        lead_s = passed_s * self._lead_bytes / owed_bytes if owed_bytes else _REST_S_MAX
+        return min(_RESTS_PER_WORK * worked_s, lead_s, _REST_S_MAX)
+
+    def _look(self) -> tuple[float, int, int]:
+        return self._clock.monotonic(), self._appends.bytes_total, self._appends.compacted_bytes_total
 
 
-__all__ = ["CleanerRests"]
+__all__ = ["Appends", "CleanerRests"]
