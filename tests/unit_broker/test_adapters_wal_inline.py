@@ -5,8 +5,10 @@ import errno
 import os
 import threading
 import uuid
+from types import SimpleNamespace
 
 import pytest
+from automq_broker.adapters import wal_device
 from automq_broker.adapters.wal_device import DirectWal
 from automq_broker.adapters.wal_io import WalIo
 from automq_broker.adapters.wal_pacing import Pacing
@@ -19,7 +21,7 @@ from twins.memory_bucket import MemoryStore
 
 CAPACITY_BYTES = 4 << 20
 SMALL = 4096
-LARGE = 16384
+LARGE = 256 * 1024
 TRIES = 20_000
 
 
@@ -36,10 +38,12 @@ class FastIo(WalIo):
         self.may_go = threading.Event()
         self.may_go.set()
         self.is_broken = False
+        self.now_s = self.write_s = 0.0
 
     def write(self, position, parts):
         """See WalIo.write."""
         self.may_go.wait(10)
+        self.now_s += self.write_s
         self.written.append((position, threading.current_thread() is threading.main_thread()))
         if self.is_broken:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
@@ -52,8 +56,10 @@ class FastIo(WalIo):
 
 
 @pytest.fixture
-def disk(tmp_path):
-    return FastIo(str(tmp_path / "wal"))
+def disk(tmp_path, monkeypatch):
+    disk = FastIo(str(tmp_path / "wal"))
+    monkeypatch.setattr(wal_device, "time", SimpleNamespace(monotonic=lambda: disk.now_s))
+    return disk
 
 
 def device_on(disk: FastIo) -> DirectWal:
@@ -98,6 +104,39 @@ def test_a_small_write_behind_one_still_in_the_thread_is_written_and_told_after_
         await device.close()
         assert disk.written == [(LARGE, False), (SMALL, False)]
         assert told == [("large", None), ("small", None)]
+
+    asyncio.run(main())
+
+
+async def share_on_the_loop(disk: FastIo, device: DirectWal, *times_s: float) -> float:
+    """Of a thousand writes of 64 KiB, which take these times in turn."""
+    disk.written.clear()
+    for number in range(1000):
+        disk.write_s = times_s[number % len(times_s)]
+        await written(device, SMALL, 64 * 1024)
+    return sum(is_inline for _, is_inline in disk.written) / 1000
+
+
+def test_the_loop_does_the_writes_of_a_fast_device_and_hardly_any_once_that_is_slow(disk):
+    async def main():
+        device = device_on(disk)
+        assert await share_on_the_loop(disk, device, 0.0007) == 0, "a cloud volume"
+        assert await share_on_the_loop(disk, device, 0.0003) > 0.8
+        assert await share_on_the_loop(disk, device, 0.005) < 0.005
+        assert await share_on_the_loop(disk, device, 0.0003, *[0.005] * 9) < 0.03, "quick only now and then"
+        await device.close()
+
+    asyncio.run(main())
+
+
+def test_writes_that_wait_for_the_interpreter_lock_do_not_make_a_fast_device_pass_for_a_slow_one(disk):
+    async def main():
+        device = device_on(disk)
+        for number in range(1000):
+            disk.write_s = 0.002 if number % 2 else 0.0002
+            await written(device, SMALL)
+        assert any(is_inline for _, is_inline in disk.written)
+        await device.close()
 
     asyncio.run(main())
 

@@ -1,8 +1,9 @@
 """The WalDevice over real I/O: one writer thread, first in first out, and completions handed back in batches.
 
 A thread costs two wake-ups of a processor over the raw write when one write is in flight (30 us on bare metal, 150 on
-a virtual machine); an executor call per write costs three times that. So small writes that find the thread idle are done
-on the loop itself while the device answers within a fraction of a millisecond, which no cloud volume does: there the
+a virtual machine); an executor call per write costs three times that. Beside a busy loop it also waits twice for the
+interpreter lock, and its word for further turns of the loop: 2 ms in all. So small writes that find the thread idle are done
+on the loop itself while the device answers within half a millisecond. A cloud volume takes longer, or is paced: there the
 loop must not stop for them.
 """
 
@@ -29,9 +30,9 @@ _MERGE_BYTES_MAX = 1 << 20
 _MERGE_PARTS_MAX = 256
 _READERS = 2
 
-_INLINE_BYTES_MAX = 8192
-_INLINE_SECONDS_MAX = 0.0002
-"""What a small write may take, on the running average, to be done on the loop; about what the thread would add."""
+_INLINE_BYTES_MAX = 128 * 1024
+_INLINE_SECONDS_MAX = 0.0005
+"""What a small write may take, on the running average, to be done on the loop."""
 
 _AVERAGED_OVER = 16
 
@@ -102,7 +103,7 @@ class DirectWal:
         self._undelivered += 1
         if self._undelivered == 1 and self._is_quick(position + len(data), len(data)):
             # ORDER: nothing is queued or being written in the thread, so this write is not earlier than any other.
-            self._finished.append((done, self._write([(position, data, done)])))
+            self._finished.append((done, self._write([(position, data, done)], is_inline=True)))
             self._is_delivery_scheduled = True
             asyncio.get_running_loop().call_soon(self._deliver)
         else:
@@ -200,7 +201,7 @@ class DirectWal:
             size += len(item[1])
         return _NOTHING
 
-    def _write(self, group: list[_Item]) -> WalWriteFailed | None:
+    def _write(self, group: list[_Item], *, is_inline: bool = False) -> WalWriteFailed | None:
         if self._failure is not None:
             return self._failure
         position = group[0][0]
@@ -218,7 +219,8 @@ class DirectWal:
         self.written_bytes_total += size
         taken = time.monotonic() - started
         self.write_seconds_total += taken
-        if size <= _INLINE_BYTES_MAX:
+        # A slow write in the thread may have waited for the interpreter lock, and says nothing of the device.
+        if size <= _INLINE_BYTES_MAX and (is_inline or taken <= _INLINE_SECONDS_MAX):
             self._small_write_s += (taken - self._small_write_s) / _AVERAGED_OVER
         return self._failure
 
