@@ -14,19 +14,23 @@ from twins.kafka_peer import java_command
 from bench.cluster import cluster_of
 from bench.lanes import Bench, Lane
 from bench.outcome import Demand, Row, middle, spread
+from bench.warm_memory import warm_memory
 
 _RECORD_BYTES = 1000
 _PATIENCE_S = 600
 _COST = Path(__file__).parent / "loader" / "TransactionCost.java"
-_TURNS = 12
+_TURNS, _WARM_TURNS = 12, 2
+_TURN_BYTES = 400_000_000
+"""More than both producers write in one turn each."""
 
 
 def transactions(bench: Bench) -> list[Row]:
     """Java's producer with a commit every 100 ms, against an idempotent one without transactions."""
 
     def ratio(lane: Lane) -> float:
-        with bench.topic(lane, partitions=4) as topic:
-            shown = _java(str(_COST), lane.server.bootstrap, topic, str(max(2, round(_TURNS * bench.scale))))
+        turns = max(2, round(_TURNS * bench.scale))
+        with warm_memory((turns + _WARM_TURNS) * _TURN_BYTES), bench.topic(lane, partitions=4) as topic:
+            shown = _java(str(_COST), lane.server.bootstrap, topic, str(turns))
         idempotent, transactional = rates[lane.name] = tuple(map(float, shown.split()))
         return transactional / idempotent
 
