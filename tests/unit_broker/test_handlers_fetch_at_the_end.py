@@ -1,8 +1,13 @@
 """A reader that has all records of a partition is told the same of it as any other."""
 
+import asyncio
+from inspect import iscoroutine
+
+import pytest
 from automq_broker.handlers import fetch
 from automq_broker.log.partition import PartitionLog
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import World
 from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
@@ -44,5 +49,27 @@ def test_a_reader_whose_last_epoch_ended_earlier_is_told_to_truncate():
                 diverging = (await row_at(life, 2, epoch=first)).diverging_epoch
                 assert (diverging.epoch, diverging.end_offset) == (first, 1)
                 assert (await row_at(life, 2, epoch=partition.log.leader_epoch)).diverging_epoch.epoch == -1
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("event", ["records", "closed"])
+def test_what_happens_between_the_first_look_and_the_wait_is_answered_at_once(event):
+    async def scenario():
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            want = FetchPartition(partition_max_bytes=1 << 20)
+            request = FetchRequest(min_bytes=1, max_wait_ms=500, topics=[FetchTopic(topic="t", partitions=[want])])
+            waiting = fetch.handle(request, context_of(life))
+            assert iscoroutine(waiting)
+            if event == "records":
+                await partition.append(batch(0))
+            else:
+                partition.is_open = False
+            began = asyncio.get_running_loop().time()
+            row = (await waiting).responses[0].partitions[0]
+            assert asyncio.get_running_loop().time() == began
+            assert row.records if event == "records" else row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            partition.is_open = True
 
     run_virtual(scenario())

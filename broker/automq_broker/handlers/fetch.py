@@ -59,10 +59,10 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     asks = _in_turn(_resolve(request, response, context), context)
     _put_overdue_last(asks, context)
     budget = budget_of(request, context)
-    is_complete = [_read_now(ask, budget, context) for ask in asks]
-    if all(is_complete) and _is_enough(request, asks, budget):
+    is_whole = all([_read_now(ask, budget, context) for ask in asks])  # noqa: C419 - each must be read
+    if is_whole and _is_enough(request, asks, budget):
         return _finished(response, asks, budget, context)
-    return _wait_and_read(request, response, asks, context)
+    return _wait_and_read(request, response, asks, budget if is_whole else None, context)
 
 
 def _in_turn(asks: list[Ask], context: RequestContext) -> list[Ask]:
@@ -96,29 +96,39 @@ def _finished(response: FetchResponse, asks: list[Ask], budget: Budget, context:
 
 
 async def _wait_and_read(
-    request: FetchRequest, response: FetchResponse, asks: list[Ask], context: RequestContext
+    request: FetchRequest, response: FetchResponse, asks: list[Ask], read: Budget | None, context: RequestContext
 ) -> FetchResponse:
+    """`read` is given if memory had all that there is, and that was not enough."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
     while True:
+        if read is not None and (news := _wait_for_news(asks, request.min_bytes - read.taken, deadline, context)):
+            await news
         budget, is_whole = await _read_all(request, asks, deadline, context)
         if _is_enough(request, asks, budget) or loop.time() >= deadline:
             for ask in asks:
                 if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
                     _point_to_leader(ask, response, context)
             return _finished(response, asks, budget, context)
-        if is_whole and not _has_news(asks):
-            partitions = [ask.partition for ask in asks if ask.partition is not None]
+        read = budget if is_whole else None
+
+
+def _wait_for_news(
+    asks: list[Ask], missing_bytes: int, deadline: float, context: RequestContext
+) -> asyncio.Future[None] | None:
+    """None if something has happened since they were read, of which no waiting fetch was told."""
+    partitions = []
+    for ask in asks:
+        if (partition := ask.partition) is None:
+            continue
+        end = partition.log.readable_end(ask.isolation)
+        if not partition.is_open or -1 < ask.readable_end != end:
+            return None
+        if end < partition.log.high_watermark:
             # A marker makes bytes readable that were counted before: while one is missing, whatever comes is looked at.
-            missing = 1 if any(map(_is_unstable, asks)) else request.min_bytes - budget.taken
-            await context.services.engine.waiters.wait(partitions, missing, deadline)
-
-
-def _is_unstable(ask: Ask) -> bool:
-    """Whether a transaction keeps durable records from this reader."""
-    return (
-        ask.partition is not None and ask.partition.log.readable_end(ask.isolation) < ask.partition.log.high_watermark
-    )
+            missing_bytes = 1
+        partitions.append(partition)
+    return context.services.engine.waiters.wait(partitions, missing_bytes, deadline)
 
 
 def _has_news(asks: list[Ask]) -> bool:

@@ -175,8 +175,8 @@ class Responder(Receiver):
                 self.bytes_out += size
                 self._out += segments
                 self._out_bytes += size
-                if self._out_bytes > _TOGETHER_BYTES_MAX:
-                    self.flush()
+                if self._out_bytes > _TOGETHER_BYTES_MAX or not (self._slots or self._is_taking):
+                    self.flush()  # COST: with no other answer to come, it would wait a turn of the loop for nothing
                 elif not self._is_taking and not self._is_dirty:
                     self._is_dirty = True
                     self._shared.flush_soon(self)
