@@ -1,22 +1,25 @@
 """Markers that coordinators order: written once each, and into the partition that was meant."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
 
 from automq_broker.engine.marker_orders import MarkerOrder
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.markers import Marker
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, Life, World
-from twins.transactions import transactional
+from twins.transactions import NOW, transactional
 from twins.virtual_time import run_virtual
-from unit_broker.test_engine_transactions import started
+from unit_broker.test_engine_transactions import committed, started
 
 
 def order(partition: Partition, number: int, epoch: int = 0, coordinator_epoch: int = 3, **marker: bool) -> MarkerOrder:
@@ -55,6 +58,30 @@ async def test_a_late_copy_does_not_end_the_next_transaction(life: Life, partiti
     assert await life.running.engine.reader.readable_end(partition, Isolation.READ_COMMITTED) == 2
     assert await taken(life, order(partition, 2)) is E.NONE
     assert await life.running.engine.reader.readable_end(partition, Isolation.READ_COMMITTED) == 4
+
+
+@on_a_broker
+async def test_a_late_copy_stays_one_after_the_next_order_met_a_full_log(life: Life, partition: Partition) -> None:
+    """Else the commit of the first transaction would end the second, which was aborted."""
+    engine, commit, abort = life.running.engine, order(partition, 1), order(partition, 2, is_commit=False)
+    await partition.append(transactional(7, 0, 0, b"committed"))
+    assert await taken(life, commit) is E.NONE
+    await partition.append(transactional(7, 0, 1, b"aborted"))
+    life.bucket.faults.outage = True
+    await fill_the_log(engine.partition("t", 1))
+    assert await taken(life, abort) is E.REQUEST_TIMED_OUT
+    life.bucket.faults.outage = False
+    assert [await taken(life, commit), await taken(life, abort)] == [E.NONE, E.NONE]
+    assert await committed(engine, partition, 0, 1 << 20) == [b"committed"]
+    assert partition.log.last_stable_offset == partition.log.high_watermark == 4
+
+
+async def fill_the_log(partition: Partition) -> None:
+    """Until not even an empty record finds room."""
+    for size in (500_000, 30_000, 0):
+        with contextlib.suppress(ClientFault):
+            while True:
+                await partition.append(encode_batch([Record(timestamp=NOW, value=bytes(size))]))
 
 
 @on_a_broker

@@ -51,6 +51,11 @@ class _Taken:
         self.place = place
         self.waiting: list[Told] | None = [first]
 
+    def refused(self) -> None:
+        """Nothing was written: the next copy is as good as this one. SAFETY: copies of earlier orders stay late ones."""
+        coordinator_epoch, number = self.place
+        self.place = coordinator_epoch, number - 1
+
 
 class MarkerOrders:
     """Takes orders for the partitions that are open here. `producers_max` is the broker's bound on remembered producers."""
@@ -103,7 +108,7 @@ class MarkerOrders:
         self._room -= known is None
         if self._room < 0:
             self._make_room()
-        self._write(partition, order, taken, orders)
+        self._write(partition, order, taken)
 
     def write(self, partition: Partition, producer_id: int, producer_epoch: int, marker: Marker, told: Told) -> None:
         """Write a marker that no coordinator has ordered, as often as a client asks."""
@@ -111,7 +116,7 @@ class MarkerOrders:
             told(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             return
         order = MarkerOrder(partition.stream_id, partition.stream_epoch, producer_id, producer_epoch, marker, 0)
-        self._write(partition, order, _Taken((marker.coordinator_epoch, 0), told), {})
+        self._write(partition, order, _Taken((marker.coordinator_epoch, 0), told))
 
     def _make_room(self) -> None:
         """SAFETY: only orders go that are in force, and whose producer was silent for so long that it is forgotten itself."""
@@ -119,8 +124,7 @@ class MarkerOrders:
             for partition, orders in self._taken.items():
                 find = partition.log.producers.find
                 kept = {key: each for key, each in orders.items() if each.waiting is not None or find(key) is not None}
-                orders.clear()  # in place: markers on their way refer to it
-                orders.update(kept)
+                self._taken[partition] = kept
         self._room = max(self._producers_max - len(self), self._producers_max // EVICTED_SHARE)
 
     def _is_keeper_ready(self, partition: Partition) -> bool:
@@ -129,7 +133,7 @@ class MarkerOrders:
             not partition.is_internal or self.keeper is None or self.keeper.is_ready(partition.topic, partition.index)
         )
 
-    def _write(self, partition: Partition, order: MarkerOrder, taken: _Taken, orders: dict[int, _Taken]) -> None:
+    def _write(self, partition: Partition, order: MarkerOrder, taken: _Taken) -> None:
         def done(outcome: Appended | BaseException) -> None:
             if partition.is_internal and isinstance(outcome, Appended):
                 # ORDER: behind the appends that the same write made durable, whose futures are told in the next turn.
@@ -152,8 +156,7 @@ class MarkerOrders:
             code = ErrorCode.NONE
             if isinstance(outcome, ClientFault):
                 code = ErrorCode(outcome.code)
-                if orders.get(order.producer_id) is taken:
-                    del orders[order.producer_id]  # nothing was written: the next copy is as good as this one
+                taken.refused()
             elif isinstance(outcome, BaseException):
                 return  # the log is broken and the process is ending: no caller is told anything
             for told in waiting:
