@@ -74,6 +74,20 @@ async def test_a_refusal_is_for_all_that_wait_behind_it(life: Life, partition: P
 
 
 @on_a_broker
+async def test_no_batch_passes_one_whose_time_ran_out_while_they_waited(life: Life, partition: Partition) -> None:
+    coordinator = FakeCoordinator(life)
+    coordinator.delay_s = 35
+    batches = [transactional(7, 0, sequence, b"x") for sequence in range(2)]
+    first = coordinator.send(partition, batches[0])
+    await asyncio.sleep(10)
+    second = coordinator.send(partition, batches[1])
+    assert await asyncio.gather(first, second) == [E.REQUEST_TIMED_OUT, E.OUT_OF_ORDER_SEQUENCE_NUMBER]
+    coordinator.delay_s = 0.01
+    assert [await coordinator.send(partition, each) for each in batches] == [E.NONE, E.NONE]
+    assert partition.log.high_watermark == 2
+
+
+@on_a_broker
 async def test_a_producer_that_is_faster_than_its_markers_waits_a_moment(life: Life, partition: Partition) -> None:
     coordinator = FakeCoordinator(life)
     coordinator.words = [Word(E.CONCURRENT_TRANSACTIONS, 3)] * 3

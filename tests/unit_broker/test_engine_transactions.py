@@ -241,3 +241,23 @@ def test_the_metric_tells_how_long_the_last_stable_offset_is_held_also_after_a_r
             assert held_s(life.running.engine) == 0
 
     run_virtual(scenario())
+
+
+def test_an_aborted_transaction_that_several_rounds_upload_stays_aborted() -> None:
+    """Its marker is in the log all the while: each checkpoint has to tell that it was still open there."""
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=dataclasses.replace(CONFIG, upload_batches_max=1)) as life:
+            partition, _ = await started(life)
+            for sequence in range(3):
+                await partition.append(transactional(7, 0, sequence, b"aborted"))
+            await partition.append(marker(7, 1, is_commit=False))
+            await life.running.engine.uploader.upload_all()
+            assert len(life.control.state.objects) == 4
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            for offset in range(3):
+                assert await committed(life.running.engine, partition, offset, 1) == []
+
+    run_virtual(scenario())

@@ -14,6 +14,7 @@ from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
 from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import opened, read
 
 R = TypeVar("R")
 
@@ -125,6 +126,39 @@ def test_a_topic_that_is_deleted_on_its_way_to_the_bucket_has_nothing_uploaded_a
             for index in range(OBJECTS):
                 (batch,) = await life.running.engine.partition("t", index).read(Offset(0), 1 << 20)
                 assert len(batch) > 12 << 10
+
+    run_virtual(scenario())
+
+
+def test_a_round_that_a_deleted_topic_breaks_off_goes_on_behind_a_commit_whose_answer_it_missed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Objects leave one by one. The last finds that the ring has let go of its batch, while the first is being committed."""
+    value = bytes(600_000)
+    config = dataclasses.replace(ENGINE_CONFIG, split_size_bytes=1, upload_bytes_max=700_000, commit_delay_s=0.0)
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            kept = await opened(life, 2, cleanup_policy="delete")
+            (deleted,) = await opened(life, 1, "short-lived", cleanup_policy="delete")
+            for partition in (deleted, *kept):
+                await partition.append(records.encode_batch([Record(timestamp=1, value=value)]))
+            submit, uploader = life.control.submit, life.running.engine.uploader
+
+            async def answered_late(command: Command[R]) -> R:
+                answer = await submit(command)
+                await asyncio.sleep(5 if isinstance(command, CommitObject) else 0)
+                return answer
+
+            monkeypatch.setattr(life.control, "submit", answered_late)
+            life.bucket.faults = Faults(late_s=1.0)
+            uploader.press()
+            await asyncio.sleep(0.5)
+            await submit(DeleteTopic(topic_id=deleted.topic_id, now_ms=1))
+            await asyncio.sleep(30)
+            assert (uploader.waiting_bytes, uploader.memory_bytes) == (0, 0)
+            assert [await read(each) for each in kept] == [{0: (None, value)}] * 2
+            assert not life.supervisor.has_failed
 
     run_virtual(scenario())
 
