@@ -7,6 +7,7 @@ from functools import partial
 from typing import TypeVar
 
 import pytest
+from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import Command, CommitObject, CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.wire import records
@@ -159,6 +160,27 @@ def test_a_round_that_a_deleted_topic_breaks_off_goes_on_behind_a_commit_whose_a
             assert (uploader.waiting_bytes, uploader.memory_bytes) == (0, 0)
             assert [await read(each) for each in kept] == [{0: (None, value)}] * 2
             assert not life.supervisor.has_failed
+
+    run_virtual(scenario())
+
+
+def test_an_end_that_comes_while_a_round_breaks_off_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The supervisor cancels once, and the process waits for all its tasks."""
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            await with_four_objects_waiting(life)
+            uploader, stops = life.running.engine.uploader, []
+
+            async def trimmed(*_: object) -> None:
+                monkeypatch.undo()
+                stops.append(asyncio.ensure_future(life.supervisor.stop()))
+                raise Retry("the ring has let go of it")
+
+            monkeypatch.setattr(uploader.writer, "store", trimmed)
+            uploader.press()
+            await asyncio.sleep(10)
+            assert [stop.done() for stop in stops] == [True]
 
     run_virtual(scenario())
 

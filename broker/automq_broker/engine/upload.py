@@ -169,12 +169,15 @@ class Uploader:
         if not objects and only is not None and self._waiting(only):
             # Theirs cannot go yet; a caller that repeats this round must not hold up the others.
             objects = await self._cut(None)
+        cancellations = _cancellations()
         try:
             async with asyncio.TaskGroup() as tasks:
                 await self._carry(tasks, objects, is_going_on=only is None)
         except BaseExceptionGroup as failed:  # objects travel side by side; the first that fails is the reason
             if not all(isinstance(each, Retry) for each in failed.exceptions):
                 raise failed.exceptions[0] from failed
+            if _cancellations() > cancellations:  # a task group raises its errors in the place of a cancellation
+                raise asyncio.CancelledError from failed
             # A topic was deleted meanwhile and the ring let go of its batches: the next round plans without them.
             self.press()
             return
@@ -380,6 +383,11 @@ class Uploader:
             await asyncio.sleep(_GONE_DELAY_S)
         if any(refused.ends.keys() - refused.gone for refused in refusals):
             self.press()
+
+
+def _cancellations() -> int:
+    task = asyncio.current_task()
+    return 0 if task is None else task.cancelling()
 
 
 __all__ = ["Uploader"]
