@@ -7,7 +7,9 @@ import uuid
 
 import pytest
 from automq_broker.assembly.config import engine_config
+from automq_broker.engine import start as engine_start
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import NodeId, Offset
 from automq_broker.metadata.commands import CreateTopic, ForgetNode, NodeStopped
 from automq_broker.objects.compaction import CompactionConfig
@@ -260,3 +262,24 @@ def test_what_a_broker_left_behind_that_is_gone_for_good_is_compacted_by_another
             assert await second.read_back("t", index) == [VALUE] * ROUNDS
 
     run_virtual(in_cluster(scenario))
+
+
+def test_a_stop_that_comes_while_an_input_expires_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stop cancels compaction once, and waits for its end before it uploads."""
+    config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(own_bytes=1), compaction_interval_s=100)
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            await uploaded(life)
+            stops = []
+
+            async def expired(_: object) -> None:
+                monkeypatch.undo()
+                stops.append(asyncio.ensure_future(engine_start.stop(life.running)))
+                raise NotMine("the object expired")
+
+            monkeypatch.setattr(life.running.engine.compactor.reads, "get", expired)
+            await asyncio.sleep(300)
+            assert [stop.done() for stop in stops] == [True]
+
+    run_virtual(scenario())

@@ -122,14 +122,12 @@ class CompactionReads:
         lost: dict[ObjectId, str] = {}
         bodies: dict[PlannedRead, Buffer] = {}
         try:
-            async with asyncio.TaskGroup() as tasks:
-                for read in reads:
-                    tasks.create_task(self._get(read, bodies, lost), name=f"get {read.object_id}")
+            await _all_of(
+                [asyncio.create_task(self._get(read, bodies, lost), name=f"get {read.object_id}") for read in reads]
+            )
             if lost:
                 raise Unreadable(lost)
             return Pieces(bodies)
-        except BaseExceptionGroup as failed:
-            raise failed.exceptions[0] from failed
         finally:
             bodies.clear()  # COST: an error keeps this frame until the next collection
 
@@ -259,6 +257,21 @@ class CompactionReads:
         if row is None:
             raise NotMine(f"object {object_id} expired")
         return row
+
+
+async def _all_of(tasks: Sequence["asyncio.Task[None]"]) -> None:
+    """The first error ends the others. Not a task group: that raises errors in the place of a stop's cancellation."""
+    if not tasks:
+        return
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for task in tasks:
+        if not task.cancelled():
+            task.result()
 
 
 __all__ = ["HEDGED_BYTES_MAX", "PATIENCE_S", "CompactionReads", "Pieces", "Unreadable"]
