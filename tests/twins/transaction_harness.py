@@ -42,6 +42,8 @@ class Harness:
         self.now = Now(0, 1_700_000_000_000)
         self.ids = count(5000)
         self.has_ids = True
+        self.holds_ids = False
+        self.id_tickets: list[int] = []
         self.log = {} if log is None else dict(log)
         """Key -> the last value: what another coordinator loads."""
         self.written: list[TransactionRecord] = []
@@ -70,6 +72,8 @@ class Harness:
                     self.held.append(effect)
                     if not self.is_holding:
                         self.release()
+                case TakeId(ticket) if self.holds_ids:
+                    self.id_tickets.append(ticket)
                 case TakeId(ticket):
                     new_id = next(self.ids) if self.has_ids else None
                     self.carry_out(self.coordinator.on_id(ticket, new_id, self.now))

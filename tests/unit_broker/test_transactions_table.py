@@ -142,6 +142,29 @@ def test_the_new_producer_id_waits_for_the_markers_of_the_old_one() -> None:
     assert harness.init(new).error is AGAIN
 
 
+@pytest.mark.parametrize("late_id", [6000, None])
+def test_a_timeout_that_waited_for_a_producer_id_spares_the_next_transaction(late_id: int | None) -> None:
+    harness = harness_with(ONGOING, EPOCH_LAST)
+    harness.holds_markers, harness.holds_ids = False, True
+    harness.wait(TIMEOUT_MS)
+    (ticket,), harness.holds_ids = harness.id_tickets, False
+    new = harness.end(Identity(PID, EPOCH_LAST), version=2).who
+    assert harness.add(new, version=2).error is NONE
+    harness.carry_out(harness.coordinator.on_id(ticket, late_id, harness.now))
+    harness.wait(TIMEOUT_MS - 1)
+    assert harness.state is ONGOING
+
+
+def test_a_timeout_that_got_no_producer_id_is_tried_again() -> None:
+    harness = harness_with(ONGOING, EPOCH_LAST)
+    harness.holds_markers = harness.has_ids = False
+    harness.wait(TIMEOUT_MS)
+    assert harness.state is ONGOING
+    harness.has_ids = True
+    harness.wait(1000)
+    assert harness.state is ABORTED
+
+
 def test_a_newcomer_ends_what_the_producer_before_could_repeat() -> None:
     harness = harness_with(EMPTY)
     assert harness.init(NOW).who == harness.init(NOW).who == Identity(PID, 6)

@@ -184,10 +184,7 @@ class Coordinator:
         name, decide, token = waiting
         if new_id is not None:
             return self._decide(name, decide, token, now, new_id)
-        if token is not None:
-            return [Reply(token, Answer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
-        self._timers.set((name, TimerKind.TIMEOUT), now.monotonic_ms + _AGAIN_MS)
-        return []
+        return [] if token is None else [Reply(token, Answer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
 
     # --- changes ------------------------------------------------------------------------------------------------------
 
@@ -285,8 +282,10 @@ class Coordinator:
         return self.on_tick(now)
 
     def _time_out(self, entry: Entry, now: Now) -> list[Effect]:
+        overdue = entry.value  # the next transaction may have begun by the time a new producer id comes
+
         def decide(present: Transaction | None, is_changing: bool, new_id: int) -> Decision | None:
-            if is_changing or present is None or present.state is not State.ONGOING:
+            if is_changing or present is None or present is not overdue or present.state is not State.ONGOING:
                 return Decision(Answer(ErrorCode.CONCURRENT_TRANSACTIONS))
             aborted = decisions.abort(present, self._level(), new_id, now.wall_ms)
             return None if aborted is None else Decision(Answer(ErrorCode.NONE), aborted)
