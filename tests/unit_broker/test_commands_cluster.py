@@ -3,6 +3,7 @@
 import json
 import select
 import socket
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -215,7 +216,25 @@ def test_refusals_are_one_line_and_exit_code_one(shell: Shell) -> None:
 
 def test_a_cluster_that_does_not_answer_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "status", "--admin", "http://127.0.0.1:1", "--data", str(tmp_path)]) == REFUSED
-    assert "no broker answers: http://127.0.0.1:1" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "no broker answers: http://127.0.0.1:1" in said
+    assert "admin port" not in said
+
+
+def test_a_port_that_hangs_up_on_http_may_be_kafkas(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(30)
+
+        def hang_up() -> None:
+            with listener.accept()[0] as connection:
+                connection.recv(4096)
+
+        peer = threading.Thread(target=hang_up)
+        peer.start()
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        assert run(["cluster", "status", "--admin", url, "--data", str(tmp_path)]) == REFUSED
+        peer.join()
+    assert "is that the admin port, not Kafka's" in capsys.readouterr().err
 
 
 def test_a_frozen_broker_gets_no_question_while_another_one_answers(shell: Shell) -> None:

@@ -21,6 +21,7 @@ from automq_broker.kernel.text import utf8_of
 A = TypeVar("A", bound=admin.Answer)
 
 _TIMEOUT_S = 10.0
+_NO_HTTP = " (is that the admin port, not Kafka's, and does it want https?)"
 _PROBES_S = (1.0, 4.0)
 _BODY_BYTES_MAX = 64 << 20
 
@@ -127,7 +128,8 @@ class AdminClient:
             try:
                 return self._send_to(url, method, path, body)
             except (OSError, http.client.HTTPException) as error:
-                failures.append(f"{url}: {error}")
+                hint = _NO_HTTP if isinstance(error, (http.client.BadStatusLine, ConnectionResetError)) else ""
+                failures.append(f"{url}: {error}{hint}")
                 # Asked last from now on: a frozen broker costs one timeout, not one for each question.
                 self._urls.remove(url)
                 self._urls.append(url)
