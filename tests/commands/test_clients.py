@@ -104,6 +104,8 @@ def test_lines_become_records_with_keys_and_headers_and_come_back(shell: Shell, 
     assert ended.err.splitlines()[-1].endswith(
         "line 3 has no key: ':' does not stand in it; 2 records before it are in the topic"
     )
+    assert "; 1 record before it is in" in shell("produce", topic, "--key-separator", ":", text="g:7\nh\n").err
+    assert shell("produce", topic, text="one\n").err.startswith("1 record, ")
 
 
 def test_a_file_as_windows_saves_it_gives_the_same_records_or_a_reason(
@@ -173,7 +175,7 @@ def test_what_a_broker_refuses_is_counted_and_ends_with_1(shell: Shell, topic: s
     shell("topic", "configs", topic, "--set", "max.message.bytes=100")
     ended = shell("produce", topic, "--acks", "1", text="x" * 1000 + "\n")
     assert ended.code == 1
-    assert "automq: 1 records were not acknowledged: " in ended.err
+    assert "automq: 1 record was not acknowledged: " in ended.err
     assert "MSG_SIZE_TOO_LARGE" in ended.err
 
 

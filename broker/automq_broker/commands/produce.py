@@ -64,21 +64,20 @@ def command(
         finally:
             sender.finish()
         if refused is not None:
-            raise (
-                Refused(f"{refused}; {sender.records} records before it are in the topic")
-                if sender.records
-                else refused
-            )
+            sent = "1 record before it is" if sender.records == 1 else f"{sender.records} records before it are"
+            raise Refused(f"{refused}; {sent} in the topic") if sender.records else refused
     summary = sender.summary()
     if as_json:
         print_json(summary)
+    sent = "1 record" if sender.records == 1 else f"{sender.records} records"
     click.echo(
-        f"{summary['records']} records, {size_text(summary['bytes'])} in {summary['seconds']:.1f} s "
+        f"{sent}, {size_text(summary['bytes'])} in {summary['seconds']:.1f} s "
         f"({summary['records_per_s']:.0f} records/s, {size_text(summary['bytes_per_s'])}/s)",
         err=True,
     )
     if sender.failure is not None:
-        raise Refused(f"{sender.failed} records were not acknowledged: {sender.failure}")
+        failed = "1 record was" if sender.failed == 1 else f"{sender.failed} records were"
+        raise Refused(f"{failed} not acknowledged: {sender.failure}")
 
 
 class _Sender:
