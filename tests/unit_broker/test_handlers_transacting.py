@@ -339,3 +339,19 @@ def listed(context: RequestContext) -> Any:
 
 def context_at_0(context: RequestContext) -> RequestContext:
     return dataclasses.replace(context, api_version=0)
+
+
+def test_the_log_names_a_transaction_that_took_too_long_and_no_other(caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            producer = Producer(await joined(life), has_own_epochs=True)
+            await asyncio.sleep(1)
+            assert await producer.init(timeout_ms=5000) is E.NONE
+            assert [await producer.send(b"x"), await producer.end(is_commit=False)] == [E.NONE, E.NONE]
+            assert await producer.send(b"y") is E.NONE
+            await asyncio.sleep(60)
+
+    caplog.set_level("INFO")
+    run_virtual(scenario())
+    told = [(each.transactional_id, each.reason) for each in caplog.records if each.msg == "transaction aborted"]
+    assert told == [(NAME, "transaction.timeout.ms (5000) is over")]

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import logging
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
@@ -20,10 +21,11 @@ from automq_broker.transactions import records
 from automq_broker.transactions.config import EPOCH_PER_TRANSACTION, TransactionConfig
 from automq_broker.transactions.coordinator import Coordinator
 from automq_broker.transactions.transaction import TopicPartition, Transaction
-from automq_broker.transactions.values import AddRequest, Answer, EndRequest, InitRequest, SendMarkers, TakeId
+from automq_broker.transactions.values import AddRequest, Answer, EndRequest, GaveUp, InitRequest, SendMarkers, TakeId
 from automq_broker.wire.codes import ErrorCode
 
 R = TypeVar("R")
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -214,7 +216,11 @@ class TransactionCoordinators:
         """False for a topic of which this broker has not heard yet."""
         return partition.partition < (self._partition_count(partition.topic) or 0)
 
-    def _carry_out(self, shard: Shard[Coordinator], effect: TakeId | SendMarkers) -> None:
+    def _carry_out(self, shard: Shard[Coordinator], effect: TakeId | SendMarkers | GaveUp) -> None:
+        if isinstance(effect, GaveUp):
+            why = f"transaction.timeout.ms ({effect.timeout_ms}) is over" if self._level() else "transactions are off"
+            logger.info("transaction aborted", extra={"transactional_id": effect.transactional_id, "reason": why})
+            return
         if isinstance(effect, TakeId):
             self._start_task("a producer id for a transactional id", self._fetch_id(shard, effect.ticket))
             return

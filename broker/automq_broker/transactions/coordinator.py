@@ -23,6 +23,7 @@ from automq_broker.transactions.values import (
     Answer,
     Effect,
     EndRequest,
+    GaveUp,
     InitRequest,
     SendMarkers,
     TakeId,
@@ -137,9 +138,8 @@ class Coordinator:
             return [TakeId(ticket)]
         answer, value, is_promise, may_wait = decision
         if value is not None:
-            return self._change(
-                entry or self._create(name), value, partial(_answered, [] if token is None else [token], answer)
-            )
+            then = partial(_given_up, name, value) if token is None else partial(_answered, [token], answer)
+            return self._change(entry or self._create(name), value, then)
         if token is None:
             return []
         if may_wait and entry is not None and self.config.patience_ms:
@@ -373,6 +373,10 @@ class Coordinator:
     def _ticket(self) -> int:
         self._tickets += 1
         return self._tickets
+
+
+def _given_up(name: str, value: Transaction, fault: ErrorCode, _: Now) -> list[Effect]:
+    return [GaveUp(name, value.timeout_ms)] if fault is ErrorCode.NONE else []
 
 
 def _answered(tokens: list[Token], answer: Answer, fault: ErrorCode, _now: Now) -> list[Effect]:

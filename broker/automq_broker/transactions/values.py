@@ -81,13 +81,22 @@ class SendMarkers:
     partitions: frozenset[TopicPartition]
 
 
-Effect = Reply | Append[TransactionRecord] | TakeId | SendMarkers
+@dataclass(frozen=True, slots=True)
+class GaveUp:
+    """The coordinator has aborted a transaction unasked. Its producer is told only that it is fenced, so people must be."""
+
+    transactional_id: str
+    timeout_ms: int
+
+
+Effect = Reply | Append[TransactionRecord] | TakeId | SendMarkers | GaveUp
 
 __all__ = [
     "AddRequest",
     "Answer",
     "Effect",
     "EndRequest",
+    "GaveUp",
     "InitRequest",
     "SendMarkers",
     "TakeId",
