@@ -15,6 +15,7 @@ from automq_broker.engine.epoch_fenced import EpochFencedMetadata
 from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.producers import expire_producers
 from automq_broker.engine.recover import claim_wal, read_wal, replay, write_superblock
+from automq_broker.engine.ring_watch import watch_ring
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.engine.wal_heartbeat import watch_device
@@ -90,6 +91,7 @@ def _start_work(engine: Engine) -> list[asyncio.Task[None]]:
         supervisor.start("compaction of internal topics", engine.internal_cleaner.run()),
         supervisor.start("sweep", engine.sweeper.run()),
         supervisor.start("producer expiry", expiry),
+        supervisor.start("fill of the write-ahead log", watch_ring(engine.admission)),
     ]
 
 

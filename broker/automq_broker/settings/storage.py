@@ -59,7 +59,7 @@ class BucketSettings(Group):
         64 * MIB,
         low=5 * MIB,
         unit="bytes",
-        meaning="Parts in which larger objects are uploaded; S3's least is 5 MiB.",
+        meaning="The most that an upload from the log puts into one object; larger ones go in such parts. S3's least is 5 MiB.",
         why="64 MiB: fewer requests to pay for than AutoMQ's 16 MiB.",
     )
     set_compaction_interval_minutes: int = integer(
