@@ -254,6 +254,15 @@ def test_a_late_marker_does_not_end_the_next_transaction_where_each_has_its_own_
     assert refused.value.code == ErrorCode.INVALID_PRODUCER_EPOCH
 
 
+def test_a_marker_is_the_last_that_is_told_of_its_producer() -> None:
+    play = Play()
+    play.send(1)
+    play.log.prepare_marker(plain(attributes=CONTROL, producer_id=1, producer_epoch=0), COMMIT, NOW + 5)
+    assert [row.last_timestamp for row in play.log.producers.active()] == [NOW + 5]
+    play.log.prepare(idempotent(1, 1, attributes=TRANSACTIONAL, max_timestamp=NOW + 2), NOW + 9)
+    assert [row.last_timestamp for row in play.log.producers.active()] == [NOW + 2]
+
+
 def test_whoever_began_to_ask_before_a_marker_is_too_late() -> None:
     play = Play()
     entries = play.log.producers.entering

@@ -73,6 +73,12 @@ class Producer:
         """Where its newest batch ends; -1 if none is known."""
         return self.window[-FIELDS + LAST_OFFSET] if self.window else -1
 
+    @property
+    def last_timestamp(self) -> int:
+        """Of its newest batch, which between transactions is a marker."""
+        has_ended = self.is_transactional and not self.is_open
+        return self.window[-1] if self.window and not has_ended else self.active_ms
+
     def has_only_ended(self, epoch: int) -> bool:
         """Whether a marker is all that tells of it at this epoch: that says nothing of its sequences."""
         return self.epoch == epoch and not self.window and not self.is_open

@@ -243,7 +243,7 @@ class ProducerStates:
                 producer_id,
                 entry.epoch,
                 entry.last_sequence,
-                entry.window[-1] if entry.window else entry.active_ms,
+                entry.last_timestamp,
                 entry.coordinator_epoch,
                 entry.transaction_start,
             )

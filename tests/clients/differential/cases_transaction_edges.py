@@ -92,6 +92,20 @@ def a_partition_without_records_gets_a_marker(world: World, version: int) -> Ste
     yield _producers(topic)
 
 
+@case(61)
+def a_producers_last_timestamp_is_that_of_its_marker(world: World, version: int) -> Steps:
+    def view(answer: Any) -> Any:
+        return [row.last_timestamp == BASE_TIME_MS + 100 for row in answer.topics[0].partitions[0].active_producers]
+
+    topic, producer = world.topic(), Producer(world).begun()
+    asked = Ask(message=_producers(topic).message, view=view)
+    for is_commit in (True, False):
+        producer.wrote(topic)
+        yield asked
+        producer.ended(is_commit=is_commit)
+        yield asked
+
+
 @case(END, only=(5,))
 def a_commit_outlives_one_of_its_topics(world: World, version: int) -> Steps:
     kept, deleted, producer = world.topic(configs=_ONE_SEGMENT), world.topic("gone"), Producer(world).begun()
