@@ -106,6 +106,17 @@ def a_producers_last_timestamp_is_that_of_its_marker(world: World, version: int)
         yield asked
 
 
+@case(0, only=(10,))
+def a_producer_goes_on_in_a_topic_that_was_made_anew(world: World, version: int) -> Steps:
+    topic, producer = world.topic(), Producer(world).begun()
+    producer.wrote(topic)
+    world.aside(DeleteTopicsRequest(topic_names=[topic], timeout_ms=10_000), 5)
+    world.create(topic, 1, {})
+    producer.ended(is_commit=True)
+    yield Ask(message=producer.add(topic, 0), version=3)
+    yield _send(producer, topic)
+
+
 @case(END, only=(5,))
 def a_commit_outlives_one_of_its_topics(world: World, version: int) -> Steps:
     kept, deleted, producer = world.topic(configs=_ONE_SEGMENT), world.topic("gone"), Producer(world).begun()
