@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import itertools
 from collections.abc import Callable
 from typing import Any
 
@@ -85,6 +86,24 @@ async def test_no_batch_passes_one_whose_time_ran_out_while_they_waited(life: Li
     coordinator.delay_s = 0.01
     assert [await coordinator.send(partition, each) for each in batches] == [E.NONE, E.NONE]
     assert partition.log.high_watermark == 2
+
+
+@on_a_broker
+async def test_no_batch_passes_a_first_one_that_the_log_refuses(life: Life, partition: Partition) -> None:
+    """Java's producer splits a batch that is too large and sends the parts, while the next batch is on its way."""
+    coordinator, large = FakeCoordinator(life), b"x" * 600_000
+    ways = itertools.product((0, 2), (False, True), (False, True))
+    for producer, (version, is_behind_marker, is_at_once) in enumerate(ways):
+        if is_behind_marker:
+            await partition.append(marker(producer, 1, is_commit=True, coordinator_epoch=3))
+        first = coordinator.send(partition, transactional(producer, 1, 0, large, large), version)
+        if not is_at_once:
+            await first
+        second = transactional(producer, 1, 2, b"x")
+        assert await coordinator.send(partition, second, version) is E.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert await first is E.MESSAGE_TOO_LARGE
+        again = [transactional(producer, 1, 0, large), transactional(producer, 1, 1, large), second]
+        assert [await coordinator.send(partition, each, version) for each in again] == [E.NONE] * 3
 
 
 @on_a_broker

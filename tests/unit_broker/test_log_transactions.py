@@ -266,11 +266,11 @@ def test_a_marker_is_the_last_that_is_told_of_its_producer() -> None:
 def test_whoever_began_to_ask_before_a_marker_is_too_late() -> None:
     play = Play()
     entries = play.log.producers.entering
-    entries.finish(1, entries.begin(1, 0))
-    guard = entries.begin(1, 0)
+    entries.finish(1, entries.begin(1, 0, 0))
+    guard = entries.begin(1, 0, 0)
     play.end(2, COMMIT)
     play.end(1, COMMIT)
-    again = entries.begin(1, 0)
+    again = entries.begin(1, 0, 0)
     with pytest.raises(ClientFault) as refused:
         entries.finish(1, guard)
     assert refused.value.code == ErrorCode.INVALID_TXN_STATE
@@ -279,7 +279,7 @@ def test_whoever_began_to_ask_before_a_marker_is_too_late() -> None:
     with pytest.raises(ClientFault) as refused:  # let in, and on its way to the log
         play.send(1)
     assert refused.value.code == ErrorCode.INVALID_TXN_STATE
-    entries.finish(1, entries.begin(1, 0))
+    entries.finish(1, entries.begin(1, 0, 0))
     play.next.clear()
     play.send(1)
 
@@ -289,7 +289,7 @@ def test_the_marker_of_the_last_transaction_does_not_keep_the_next_one_out() -> 
     play = Play()
     play.send(1)
     entries = play.log.producers.entering
-    guard = entries.begin(1, 1)
+    guard = entries.begin(1, 1, 0)
     play.end(1, Marker(0, is_commit=True, has_own_epoch=True), is_bumped=True)
     entries.finish(1, guard)
     play.send(1)

@@ -174,7 +174,7 @@ class TransactionalAppends:
             raise producers.resends.gap(text, header, None, self._clock.now_ms())
         # SAFETY: where the epoch outlives a transaction, a late batch that waited would become part of the next one.
         for tries_left in reversed(range(_TRIES if who.version >= _EPOCH_PER_TRANSACTION else 1)):
-            guard = producers.entering.begin(header.producer_id, header.producer_epoch)
+            guard = producers.entering.begin(header.producer_id, header.producer_epoch, header.base_sequence)
             error: int = ErrorCode.COORDINATOR_NOT_AVAILABLE
             try:
                 error = _judged(await self._ask(who, header, partition), partition, header)

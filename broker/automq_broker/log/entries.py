@@ -5,16 +5,19 @@ batch came late, and would stay open for ever.
 """
 
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.log.producer import comes_after
 from automq_broker.wire.codes import ErrorCode
 
 
 class Guard:
     """One producer's wish to begin, at one epoch; `askers` wait for the coordinator's answer."""
 
-    __slots__ = ("askers", "epoch", "has_joined")
+    __slots__ = ("askers", "epoch", "first_sequence", "has_joined")
 
-    def __init__(self, epoch: int) -> None:
+    def __init__(self, epoch: int, first_sequence: int) -> None:
         self.epoch = epoch
+        self.first_sequence = first_sequence
+        """The earliest that was asked about. The log may refuse that batch, and its client send it again in parts."""
         self.askers = 0
         self.has_joined = False
 
@@ -30,13 +33,15 @@ class Entries:
         self.late: dict[int, int] = {}
         """Epochs of producers whose batch was let in, and whose transaction ended before it came to the log."""
 
-    def begin(self, producer_id: int, epoch: int) -> Guard:
+    def begin(self, producer_id: int, epoch: int, sequence: int) -> Guard:
         """The coordinator is about to be asked; the guard tells later whether a marker came. Several may ask at once."""
         self.late.pop(producer_id, None)
         guard = self._find(producer_id, epoch)
         if guard is None:
-            guard = Guard(epoch)
+            guard = Guard(epoch, sequence)
             self._guards.setdefault(producer_id, []).append(guard)
+        elif comes_after(guard.first_sequence, sequence):
+            guard.first_sequence = sequence
         guard.askers += 1
         return guard
 
@@ -64,6 +69,11 @@ class Entries:
         """Whether the coordinator has let in the first records of a transaction that are still to come."""
         guard = self._find(producer_id, epoch)
         return guard is not None and guard.has_joined
+
+    def would_pass(self, producer_id: int, epoch: int, sequence: int) -> bool:
+        """Whether an earlier batch was to begin the transaction, and has not come to the log."""
+        guard = self._find(producer_id, epoch)
+        return guard is not None and comes_after(sequence, guard.first_sequence)
 
     def opened(self, producer_id: int, epoch: int) -> None:
         """The transaction has its first batch here: its marker is to come."""

@@ -105,7 +105,7 @@ class ProducerStates:
         retry older than the window, and for a new epoch that does not begin at 0 (Kafka 4.x never answers
         DUPLICATE_SEQUENCE_NUMBER); INVALID_TXN_STATE for a plain batch while the producer has a transaction open. A
         producer without state may begin anywhere (KIP-360), as may one of which only a marker tells: unlike Kafka, since it
-        may have been forgotten minutes ago. `Resends` has the exceptions.
+        may have been forgotten minutes ago. `Resends` and `Entries` have the exceptions.
         """
         if not self.is_complete:
             raise Bug("a producer was judged before the partition's checkpoint was restored")
@@ -113,7 +113,7 @@ class ProducerStates:
             self.entering.check(header.producer_id, header.producer_epoch)
         entry = self._table.get(header.producer_id)
         if entry is None or (not entry.window and entry.has_only_ended(header.producer_epoch)):
-            self.resends.check_newcomer(header, now_ms)
+            self._check_newcomer(header, now_ms)
             return None
         first, epoch = header.base_sequence, header.producer_epoch
         if epoch == entry.epoch:
@@ -145,6 +145,15 @@ class ProducerStates:
         if entry.transaction_start != NO_TRANSACTION:
             _check_in_transaction(header)
         return None
+
+    def _check_newcomer(self, header: BatchHeader, now_ms: int) -> None:
+        self.resends.check_newcomer(header, now_ms)
+        if self.entering.would_pass(header.producer_id, header.producer_epoch, header.base_sequence):
+            text = (
+                f"Out of order sequence number for producer {header.producer_id}: {header.base_sequence} (incoming seq. "
+                "number), the first batch of its transaction was refused and comes first"
+            )
+            raise self.resends.gap(text, header, None, now_ms)
 
     def check_marker(self, header: BatchHeader, marker: Marker) -> None:
         """Raises ClientFault: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED for a marker that is overtaken."""

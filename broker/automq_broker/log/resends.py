@@ -14,7 +14,7 @@ once to a batch: its retry gets Kafka's answer.
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.log.producer import SEQUENCE_MAX, WINDOW_BATCHES, Producer
+from automq_broker.log.producer import SEQUENCE_MAX, WINDOW_BATCHES, Producer, comes_after
 from automq_broker.wire.codes import ErrorCode
 
 K = TypeVar("K")
@@ -120,7 +120,7 @@ class Resends:
         skipped = self.skipped.get(batch.producer_id)
         if skipped is None or skipped.epoch != batch.producer_epoch:
             return False
-        return 0 < (batch.base_sequence - skipped.sequence) & SEQUENCE_MAX <= SEQUENCE_MAX // 2
+        return comes_after(batch.base_sequence, skipped.sequence)
 
 
 def _previous_leader_first() -> ClientFault:

@@ -58,6 +58,14 @@ def a_transaction_whose_first_sequence_is_not_0(world: World, version: int) -> S
     yield _send(producer, topic, base_sequence=0)
 
 
+@case(0, only=(10, 12))
+def no_batch_passes_a_first_one_that_is_too_large(world: World, version: int) -> Steps:
+    topic, producer = world.topic(configs={"max.message.bytes": "1000"}), Producer(world).begun()
+    yield Ask(message=producer.add(topic, 0), version=3)
+    for sequence, size in ((0, 1000), (2, 10), (0, 10), (2, 10)):
+        yield _send(producer, topic, base_sequence=sequence, size=size)
+
+
 @case(END, only=(3, 5))
 def a_producer_comes_back_after_its_timeout(world: World, version: int) -> Steps:
     topic, producer = world.topic(), Producer(world).begun()
