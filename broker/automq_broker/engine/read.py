@@ -49,13 +49,19 @@ class ReadAnswer:
     last_stable_offset: Offset
     log_start_offset: Offset
     aborted: Sequence[Aborted] = ()
+    has_more: bool = False
+    """Readable records follow these batches."""
 
 
 def _answer(
-    log: PartitionLog, segments: list[memoryview], size_bytes: int, aborted: Sequence[Aborted] = ()
+    log: PartitionLog,
+    segments: list[memoryview],
+    size_bytes: int,
+    aborted: Sequence[Aborted] = (),
+    has_more: bool = False,
 ) -> ReadAnswer:
     stable = log.last_stable_offset if log.is_stability_known else Offset(-1)
-    return ReadAnswer(segments, size_bytes, log.high_watermark, stable, log.start_offset, aborted)
+    return ReadAnswer(segments, size_bytes, log.high_watermark, stable, log.start_offset, aborted, has_more)
 
 
 class Reader:
@@ -115,7 +121,8 @@ class Reader:
         if not segments:
             return None
         self.tail_bytes_total += size
-        return _answer(log, segments, size, () if transactions is None else transactions.aborted_among(offset, end))
+        aborted = () if transactions is None else transactions.aborted_among(offset, end)
+        return _answer(log, segments, size, aborted, end < limit)
 
     async def readable_end(self, partition: Partition, isolation: Isolation) -> Offset:
         """Where a reader stops now. That of committed records may wait for what the bucket knows of transactions.
@@ -167,7 +174,7 @@ class Reader:
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, str(error)) from error
                 trouble = error
                 continue
-            return _answer(partition.log, segments, size, aborted)
+            return _answer(partition.log, segments, size, aborted, end < limit)
         self.storage_errors_total += 1
         log.error(
             "stored data cannot be read",

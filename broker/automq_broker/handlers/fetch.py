@@ -82,7 +82,7 @@ async def _wait_and_read(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
     while True:
-        if read is not None and (news := _wait_for_news(asks, request.min_bytes - read.taken, deadline, context)):
+        if read is not None and (news := _wait_for_news(asks, request.min_bytes - read.counted, deadline, context)):
             await news
         budget, is_whole = await _read_all(request, asks, deadline, context)
         if _is_enough(request, asks, budget) or loop.time() >= deadline:
@@ -184,6 +184,8 @@ def _share_out(request: FetchRequest, asks: list[Ask], reads: _Reads, context: R
             _take(ask, read.result(), budget)
         elif not read_now(ask, budget, context):
             read_now(ask, Budget(0, taken=1), context)  # its watermarks alone, until there is more
+            if read is None:
+                budget.leave_behind(ask)
     # The shares of late ones stay unused, and the store may withhold their objects for ever.
     budget.is_cut |= not all(read.done() for read in reads.values())
     return budget
@@ -220,7 +222,7 @@ def _take(ask: Ask, outcome: ReadAnswer | ClientFault, budget: Budget) -> None:
 def _is_enough(request: FetchRequest, asks: list[Ask], budget: Budget) -> bool:
     """Enough bytes, no partition to wait for, or news that must not wait (an error)."""
     return (
-        budget.taken >= request.min_bytes
+        budget.counted >= request.min_bytes
         or (budget.taken > 0 and budget.room < request.min_bytes)
         or request.max_wait_ms <= 0
         or not asks

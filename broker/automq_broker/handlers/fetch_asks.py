@@ -15,7 +15,7 @@ gets pages that it just used, and finds them in the CPU's cache. Fetches of 8 Mi
 answered by 2 MiB each 0.4 s. Between machines large answers save round trips; here one takes 0.1 ms."""
 
 _ANY_BYTES = 1
-"""The usual min_bytes. Who asks for more is not cut short: whole batches might stay below both, and the answer would wait."""
+"""The usual min_bytes. Who asks for more wants large answers, and is not cut short."""
 
 
 @dataclass(slots=True)
@@ -59,6 +59,19 @@ class Budget:
 
     is_cut: bool = False
     """The broker gives less than the client asked for."""
+
+    unfilled: int = 0
+    """What partitions with more records have left of their limits."""
+
+    @property
+    def counted(self) -> int:
+        """Towards min_bytes. Whole batches seldom fill a limit, and no wait would fill the rest."""
+        return self.taken + self.unfilled
+
+    def leave_behind(self, ask: Ask) -> None:
+        """The partition has records that this answer will not hold. That is no reason for an empty answer."""
+        if self.taken:
+            self.unfilled += max(0, ask.want.partition_max_bytes - ask.size_bytes)
 
     def limit(self, partition_max_bytes: int) -> int:
         """The share of the partition whose turn it is."""

@@ -141,6 +141,8 @@ def fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     else:
         row.records = []
         ask.size_bytes = 0
+    if answer.has_more or (answer.size_bytes and not is_taken):
+        budget.leave_behind(ask)
 
 
 def _diverges(ask: Ask, context: RequestContext) -> bool:

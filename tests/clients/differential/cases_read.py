@@ -94,6 +94,13 @@ def an_empty_fetch_waits_and_then_answers(world: World, version: int) -> Steps:
     yield _fetch(world, version, world.seeded(), 0, max_wait_ms=150, min_bytes=10_000_000)
 
 
+@case(FETCH, only=(12,))
+def a_backlog_is_not_waited_for(world: World, version: int) -> Steps:
+    for limit in ("partition_max_bytes", "max_bytes"):
+        request = _fetch(world, version, world.seeded(), max_wait_ms=20_000, min_bytes=200, **{limit: 200})
+        yield Ask(message=request, timeout_s=5)
+
+
 @case(FETCH, only=(4, 12, 18))
 def log_append_time_is_in_the_batch(world: World, version: int) -> Steps:
     topic = world.topic(configs={"message.timestamp.type": "LogAppendTime"})
