@@ -76,6 +76,26 @@ def test_lookups_by_time_read_across_bucket_and_tail_and_while_batches_move_betw
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("is_one_batch", [False, True])
+def test_the_newest_record_is_one_that_was_not_deleted(is_one_batch: bool) -> None:
+    written = [Record(timestamp=NOW + each, value=b"v") for each in (900, 10, 31, 30, 31, 20)]
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            (partition,) = await partitions(life, 1)
+            engine = life.running.engine
+            for some in [written] if is_one_batch else [[each] for each in written]:
+                await partition.append(records.encode_batch(some))
+            found = []
+            for start in range(1, 7):
+                await engine.trimmer.advance_start(partition, start)
+                newest = await engine.timestamps.newest(partition)
+                found.append(newest and newest.offset)
+            assert found == [2, 2, 4, 4, 5, None]
+
+    run_virtual(scenario())
+
+
 def test_bytes_behind_a_batch_are_not_stored() -> None:
     async def scenario() -> None:
         async with World().life() as life:

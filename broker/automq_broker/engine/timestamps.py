@@ -100,7 +100,21 @@ class TimeLookup:
     async def newest(self, partition: Partition) -> Found | None:
         """The first record that carries the largest timestamp of the partition (KIP-734)."""
         newest = await _settled(partition, lambda: self._largest_timestamp(partition))
-        return None if newest < 0 else await self.first_at_or_after(partition, newest)
+        if newest < 0:
+            return None
+        return await self.first_at_or_after(partition, newest) or await self._newest_below(partition, newest)
+
+    async def _newest_below(self, partition: Partition, above: int) -> Found | None:
+        """The summaries' largest timestamp is a deleted record's: halve the time in which the next one lies.
+
+        COST: some forty lookups, mostly in the one block that the log's start cuts.
+        """
+        best = await self.first_at_or_after(partition, 0)
+        while best is not None and best.timestamp + 1 < above:
+            middle = (best.timestamp + above) // 2
+            found = await self.first_at_or_after(partition, middle)
+            best, above = (best, middle) if found is None else (found, above)
+        return best
 
     async def _largest_timestamp(self, partition: Partition) -> int:
         newest, after = -1, partition.log.start_offset - 1

@@ -5,6 +5,7 @@ Checked: partitions named twice (one INVALID_REQUEST for both), leader epoch, sp
 older version asking for a newer one gets UNSUPPORTED_VERSION for that partition. Not found is (-1, -1) without an error; so
 is, for readers of committed records, what lies at or above the last stable offset.
 Ours: there is no second tier behind the log from a client's point of view, so -4 equals -2, and -5 and -6 find nothing.
+-3 finds no record below the log's start; Kafka may name one that was deleted.
 A lookup that the bucket holds up is REQUEST_TIMED_OUT, as Kafka's is for remote data.
 Ignored: replica ids; timeout_ms (v10): a lookup reads at most one data block.
 """
