@@ -9,7 +9,7 @@ sys.path[:0] = [str(ROOT / "broker"), str(ROOT / "operator")]
 
 import click  # noqa: E402
 from automq_broker.cli import commands  # noqa: E402
-from automq_operator.__main__ import main as operator  # noqa: E402
+from automq_operator.cli import main as operator  # noqa: E402
 from automq_operator.commands import commands as operators_commands  # noqa: E402
 
 PAGE = ROOT / "docs" / "commands.md"

@@ -1,6 +1,6 @@
 """The console's gateway in the operator's chart."""
 
-from automq_operator.__main__ import main
+from automq_operator.cli import main
 from charts.rendering import OPERATOR, objects, one
 
 

@@ -12,7 +12,7 @@ import click
 import pytest
 from automq_broker import cli
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
-from automq_operator.__main__ import main as operator
+from automq_operator.cli import main as operator
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 from automq_operator import names
-from automq_operator.__main__ import main
+from automq_operator.cli import main
 from automq_operator.explain import Dump, from_nothing
 from automq_operator.settings import Settings, settings_from
 from automq_operator.spec import AutoMQClusterSpec

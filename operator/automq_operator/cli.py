@@ -1,0 +1,154 @@
+"""`automq-operator`: run the operator, or let it explain what it would do."""
+
+import asyncio
+import logging
+import os
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import click
+from pydantic import ValidationError
+
+from automq_operator.kube import KubeError
+from automq_operator.settings import Settings, settings_from
+
+_LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+_EXTRA: Final = frozenset({"aiohttp", "boto3", "botocore", "cryptography", "kopf", "kubernetes", "urllib3", "yaml"})
+
+
+class _Commands(click.Group):
+    """What is wrong with an installation, a file or a connection is told in a line."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """See click.Group."""
+        try:
+            return super().invoke(ctx)
+        except ModuleNotFoundError as error:
+            if (error.name or "").partition(".")[0] not in _EXTRA:
+                raise
+            lack = f"{error.name} is not installed; the operator needs it: pip install 'automq[operator]'"
+            raise click.ClickException(lack) from error
+        except KubeError as error:
+            raise click.ClickException(str(error)) from error
+
+
+@click.group(
+    cls=_Commands,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="""\b
+Examples:
+  automq-operator run
+  automq-operator plan -f cluster.yaml
+""",
+)
+def main() -> None:
+    """Runs Kafka clusters (AutoMQCluster) on Kubernetes. Settings come from AUTOMQ_OPERATOR_ variables."""
+
+
+@main.command(
+    epilog="""\b
+Examples:
+  automq-operator run                                              as the chart runs it
+  AUTOMQ_OPERATOR_WATCH_NAMESPACES=kafka automq-operator run       for resources of one namespace
+"""
+)
+def run() -> None:
+    """Work, as soon as this process holds the Lease."""
+    from automq_operator.run import run as work  # noqa: PLC0415  kopf is no business of `plan --world`
+
+    logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
+    logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # else a line for every change of every pod
+    raise SystemExit(asyncio.run(work(_settings())))
+
+
+@main.command(
+    epilog="""\b
+Examples:
+  automq-operator plan -f cluster.yaml                       what would be done to the cluster now
+  automq-operator plan -f cluster.yaml --dump world.json     and keep what was seen
+  automq-operator plan -f cluster.yaml --world world.json    the same again, without a cluster
+"""
+)
+@click.option("-f", "file", type=click.File("rb"), required=True, help="The resource, as YAML; - is standard input.")
+@click.option(
+    "--world", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="A world from an earlier --dump."
+)
+@click.option("--dump", type=click.Path(dir_okay=False, path_type=Path), help="Write what was seen to this file.")
+def plan(file: BinaryIO, world: Path | None, dump: Path | None) -> None:
+    """Say what would be done now, and why; change nothing.
+
+    Where no Kubernetes cluster is in reach: what would be made for this file.
+    """
+    from automq_operator import explain  # noqa: PLC0415
+    from automq_operator.observe.frame import UnreadableError  # noqa: PLC0415
+
+    try:
+        resource = explain.resource_of(file.read())
+        if world is not None:
+            click.echo("\n".join(explain.from_dump(resource, world)))
+            return
+        found, seen = explain.from_cluster(resource, _settings())
+    except UnreadableError as error:
+        raise click.ClickException(f"{file.name}: {error}") from error
+    click.echo("\n".join(found))
+    if dump is not None and seen is None:
+        click.echo(f"{dump} is not written: there is nothing to be seen of this cluster yet", err=True)
+    elif dump is not None and seen is not None:
+        dump.write_text(seen.model_dump_json(indent=1))
+
+
+@main.command(
+    epilog="""\b
+Examples:
+  automq-operator remaining && helm uninstall automq-operator
+"""
+)
+@click.option(
+    "--undo", envvar="AUTOMQ_UNINSTALL_UNDO", help="Told besides: what undoes an uninstall that this refuses."
+)
+def remaining(undo: str | None) -> None:
+    """Fail, and name them, while AutoMQClusters exist: without an operator they cannot end in order."""
+    from automq_operator.explain import remaining_clusters  # noqa: PLC0415
+
+    found = remaining_clusters(_settings())
+    if found:
+        kept = f". To keep them, and the operator: {undo}" if undo else ""
+        raise click.ClickException(f"these AutoMQClusters exist; delete them first: {', '.join(found)}{kept}")
+    click.echo("no AutoMQCluster exists")
+
+
+@main.command(
+    epilog="""\b
+Examples:
+  automq-operator console --namespace kafka --all-interfaces       as the chart runs it
+"""
+)
+@click.option("--namespace", required=True, help="Whose clusters are served.")
+@click.option("--port", type=click.IntRange(1, 65535), default=8080, show_default=True, help="Where it listens.")
+@click.option("--all-interfaces", is_flag=True, help="Listen on every address, and not on 127.0.0.1 alone.")
+def console(namespace: str, port: int, all_interfaces: bool) -> None:
+    """Serve the consoles of all clusters of a namespace at one address. It must be able to reach their pods."""
+    from aiohttp import web  # noqa: PLC0415
+
+    from automq_operator.gateway.app import application  # noqa: PLC0415
+    from automq_operator.gateway.directory import Directory  # noqa: PLC0415
+    from automq_operator.platforms.kubernetes.client import connect  # noqa: PLC0415
+
+    logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
+    app = application(Directory(connect(), namespace))
+    try:
+        web.run_app(app, host=None if all_interfaces else "127.0.0.1", port=port, access_log=None, shutdown_timeout=5)
+    except OSError as error:
+        raise click.ClickException(f"cannot listen on port {port}: {error.strerror}") from error
+
+
+def _settings() -> Settings:
+    try:
+        return settings_from(os.environ)
+    except ValidationError as error:
+        first = error.errors(include_url=False)[0]
+        name = "_".join(map(str, first["loc"])).upper()
+        raise click.ClickException(f"AUTOMQ_OPERATOR_{name}: {first['msg']}") from error
+
+
+__all__ = ["main"]
