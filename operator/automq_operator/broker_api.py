@@ -129,8 +129,15 @@ class BrokerApi:
 
     async def is_healthy(self, node_id: int) -> bool:
         """Whether its loop turns."""
+        return await self._says_yes(node_id, "/healthz")
+
+    async def is_ready(self, node_id: int) -> bool:
+        """Whether it serves clients."""
+        return await self._says_yes(node_id, "/readyz")
+
+    async def _says_yes(self, node_id: int, path: str) -> bool:
         try:
-            return (await self._in_thread(self._send, node_id, "GET", "/healthz", None, _ASK_S))[0] == 200
+            return (await self._in_thread(self._send, node_id, "GET", path, None, _ASK_S))[0] == 200
         except NoAnswerError:
             return False
 

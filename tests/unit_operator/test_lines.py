@@ -1,10 +1,13 @@
 """What `automq up` tells: each thing once, and nothing of an earlier failure for a new one."""
 
+from dataclasses import replace
+
 import pytest
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy
 from automq_operator.report.lines import Changes
 from automq_operator.report.screen import PlainReport
+from automq_operator.world import InstanceState, Status
 from twins.operator_world import ClusterTwin
 
 _POLICY = Policy(failover=FailoverPolicy(restart_grace_s=0))
@@ -29,6 +32,7 @@ def test_that_all_brokers_serve_is_told_each_time_that_it_becomes_so(capsys: pyt
     twin.kill(2)
     report.decided(twin.world(), Plan())
     assert capsys.readouterr().out.count("3 of 3 brokers serve") == 1
+    twin.boot(2)
     twin.settle(2)
     report.decided(twin.world(), Plan())
     assert capsys.readouterr().out.count("3 of 3 brokers serve") == 1
@@ -53,3 +57,38 @@ def test_a_replacement_that_starts_says_what_is_waited_for(monkeypatch: pytest.M
         lines_of(twin, Changes(), 1)
         reasons |= {each.reason for each in twin.memory.recoveries}
     assert "waiting until the new broker is ready" in reasons
+
+
+def test_an_adopter_that_outlives_its_work_is_removed_once_and_is_not_said_to_be_in_the_way() -> None:
+    twin, changes = ClusterTwin.of(3), Changes()
+    twin.kill(2)
+    while not twin.adopters:
+        lines_of(twin, changes, 1)
+    twin.brokers[2] = replace(twin.brokers[2], status=Status.STOPPED, partitions_open=0, takeover=None)
+    told = []
+    for _ in range(3):  # its process takes its time to end
+        told += changes.of(twin.world(), plan(twin.world(), twin.now, _POLICY), {})
+    assert told == [
+        "broker 2: adopter done: nothing depends on its log; it starts as soon as its adopter has ended",
+        "remove the adopter of broker 2: its work is over: the broker is STOPPED",
+    ]
+
+
+@pytest.mark.parametrize(
+    "seen", [{"state": InstanceState.ENDED}, {"state": InstanceState.SILENT}, {"unready_since": 1.0}], ids=str
+)
+def test_a_broker_that_only_the_metadata_take_for_active_is_not_said_to_serve(
+    seen: dict[str, object], capsys: pytest.CaptureFixture[str]
+) -> None:
+    twin = ClusterTwin.of(3)
+    twin.instances[2] = replace(twin.instances[2], **seen)
+    PlainReport().decided(twin.world(), Plan())
+    assert capsys.readouterr().out == ""
+
+
+def test_one_late_answer_is_no_reason_to_say_again_that_all_serve(capsys: pytest.CaptureFixture[str]) -> None:
+    twin, report = ClusterTwin.of(3), PlainReport()
+    for unready_since in (None, 1.0, None):
+        twin.instances[2] = replace(twin.instances[2], unready_since=unready_since)
+        report.decided(twin.world(), Plan())
+    assert capsys.readouterr().out.count("3 of 3 brokers serve") == 1

@@ -67,11 +67,18 @@ def start(case: Case, this_round: Round, reason: str) -> Outcome:
     if instance is not None and case.proof is None:
         return wait_for_proof(case, this_round)
     if any(each.state in (AdopterState.PENDING, AdopterState.RUNNING) for each in case.adopters):
-        return Outcome(gate="volume", reason="an adopter has its volume")
+        return Outcome(gate="volume", reason=_why_after_adopter(case))
     pause = _pause(instance, this_round) if instance is not None else None
     if pause is None and instance is not None and instance.quick_ends and instance.detail:
         reason = f"{reason} ({instance.detail})"  # a busy machine looks only when the pause is over
     return pause or Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)
+
+
+def _why_after_adopter(case: Case) -> str:
+    """An adopter reports that it is done a moment before it ends."""
+    if case.broker is not None and case.broker.status is Status.STOPPED:
+        return "nothing depends on its log; it starts as soon as its adopter has ended"
+    return "an adopter has its volume"
 
 
 def _leave_to_platform(case: Case, instance: Instance) -> Outcome:

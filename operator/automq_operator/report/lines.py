@@ -55,6 +55,9 @@ _DESCRIPTIONS: Final[dict[type, str]] = {
     LetGo: "let the cluster go",
 }
 
+_LASTING: Final = (DeleteAdopter, DrainBroker, StopBroker)
+"""Steps that are planned again and again until their effect is seen."""
+
 
 class Changes:
     """Remembers what was told, so that a state that lasts is told once."""
@@ -63,6 +66,7 @@ class Changes:
         self._deferred: dict[str, str] = {}
         self._stages: dict[RecoveryKey, Stage] = {}
         self._broken = ""
+        self._lasting: set[Step] = set()
 
     def of(self, world: World, planned: Plan, failures: dict[Step, str]) -> list[str]:
         """What is new in this one; without failures also before anything is done."""
@@ -71,7 +75,9 @@ class Changes:
         lines = self._stage_lines(planned)
         for step in planned.steps:
             failure = failures.get(step)
-            lines.append(f"{describe(step)}: {step.reason}" + (f" -- not done: {failure}" if failure else ""))
+            if failure or step not in self._lasting:
+                lines.append(f"{describe(step)}: {step.reason}" + (f" -- not done: {failure}" if failure else ""))
+        self._lasting = {step for step in planned.steps if isinstance(step, _LASTING)}
         deferred = {f"{each.subject}/{each.gate}": f"{each.subject}: {each.reason}" for each in planned.deferrals}
         lines += [line for key, line in deferred.items() if key not in self._deferred and line not in told]
         self._deferred = deferred

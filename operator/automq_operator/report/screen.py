@@ -15,7 +15,7 @@ from automq_operator.decide.values import Plan
 from automq_operator.memory import Recovery
 from automq_operator.report.lines import Changes
 from automq_operator.steps import Step
-from automq_operator.world import InstanceState, Status, World
+from automq_operator.world import Broker, Instance, InstanceState, Status, World
 
 _EVENTS_SHOWN = 8
 _STYLES = {Status.ACTIVE: "green", Status.RECOVERING: "yellow", Status.FENCED: "yellow", Status.RESCUING: "red"}
@@ -38,8 +38,10 @@ class PlainReport:
         """See loop.Reporter. That all is well is seen on a screen; here it is told."""
         for line in self._changes.of(world, planned, {}):
             self.say(line)
-        before, self._all_serve = self._all_serve, _all_serve(world)
-        if self._all_serve and not before:
+        if not _all_run(world):
+            self._all_serve = False
+        elif not self._all_serve and _all_are_ready(world):
+            self._all_serve = True
             self.say(f"{len(world.slots)} of {len(world.slots)} brokers serve")
 
     def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
@@ -129,6 +131,8 @@ class ScreenReport:
             notes.append("not started")
         elif instance.state is not InstanceState.RUNNING:
             notes.append(f"{instance.state.value}: {instance.detail}")
+        elif instance.unready_since is not None:
+            notes.append("not ready")
         if broker is not None and broker.is_cordoned:
             notes.append("draining")
         epoch, leaders = ("-", "-") if broker is None else (str(broker.broker_epoch), str(broker.partitions_open))
@@ -150,9 +154,18 @@ class ScreenReport:
         )
 
 
-def _all_serve(world: World) -> bool:
-    brokers = [world.broker(each.node_id) for each in world.slots]
-    return all(each is not None and each.status is Status.ACTIVE for each in brokers)
+def _all_run(world: World) -> bool:
+    """The metadata alone do not tell: they call a dead or frozen broker active until its session ends."""
+    return all(_runs(world.broker(each.node_id), world.instance(each.node_id)) for each in world.slots)
+
+
+def _runs(broker: Broker | None, instance: Instance | None) -> bool:
+    is_active = broker is not None and broker.status is Status.ACTIVE
+    return is_active and instance is not None and instance.state is InstanceState.RUNNING
+
+
+def _all_are_ready(world: World) -> bool:
+    return all(each.unready_since is None for each in world.instances if world.is_wanted(each.node_id))
 
 
 def _recovery_line(recovery: Recovery, now: float) -> Text:

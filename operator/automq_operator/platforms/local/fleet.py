@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import signal
 import sys
 from dataclasses import dataclass
 
@@ -32,6 +31,14 @@ class _Health:
     counted: str = ""
     is_awaited: bool = False
     """It was started here and has not answered yet."""
+    is_starting: bool = False
+    """It was started here and has not been ready yet."""
+    unready_since: float | None = None
+
+    def note_readiness(self, is_ready: bool, now: float) -> None:
+        """What it said at this look."""
+        self.unready_since = None if is_ready else self.unready_since or now
+        self.is_starting = self.is_starting and not is_ready
 
 
 class Fleet:
@@ -70,21 +77,29 @@ class Fleet:
         alive = self.alive()
         healthy = dict(zip(alive, await asyncio.gather(*map(self._api.is_healthy, alive)), strict=True))
         self.answering = [node_id for node_id in alive if healthy[node_id]]
+        ready = dict(zip(self.answering, await asyncio.gather(*map(self._api.is_ready, self.answering)), strict=True))
+        for node_id in alive:
+            self._health_of(node_id, self.brokers[node_id], now).note_readiness(ready.get(node_id, False), now)
         return [
             self._instance(node_id, process, healthy.get(node_id, False), now)
             for node_id, process in sorted(self.brokers.items())
         ]
+
+    def starting(self) -> list[int]:
+        """Brokers whose process was started here, lives, and has not been ready yet."""
+        return [node_id for node_id in self.alive() if node_id in self._health and self._health[node_id].is_starting]
 
     def ended_left_out(self, now: float) -> list[Instance]:
         """Brokers that this run does not ask for, and whose process of an earlier run has ended."""
         ended = {node_id: process for node_id, process in self._left_out.items() if not process.is_alive()}
         return [self._instance(node_id, process, False, now) for node_id, process in ended.items()]
 
+    def _health_of(self, node_id: int, process: LockedProcess, now: float) -> _Health:
+        return self._health.setdefault(node_id, _Health(heard_at=_started_at(process, now) + _START_GRACE_S))
+
     def _instance(self, node_id: int, process: LockedProcess, is_healthy: bool, now: float) -> Instance:
-        # One that an earlier automq up started may have been started later than now, by a clock that was set back since.
-        started_at = min(process.mark.started_at, now)
-        health = self._health.setdefault(node_id, _Health(heard_at=started_at + _START_GRACE_S))
-        state, since, detail, proof = InstanceState.RUNNING, started_at, "", None
+        health = self._health_of(node_id, process, now)
+        state, since, detail, proof = InstanceState.RUNNING, _started_at(process, now), "", None
         if not process.is_alive():
             state, since, detail, proof = self._end_of(health, process)
         elif is_healthy:
@@ -102,6 +117,7 @@ class Fleet:
             proof=proof,
             detail=detail,
             quick_ends=health.quick_ends,
+            unready_since=health.unready_since if state is InstanceState.RUNNING else None,
         )
 
     def _end_of(self, health: _Health, process: LockedProcess) -> tuple[InstanceState, float, str, Proof]:
@@ -131,6 +147,7 @@ class Fleet:
         self.brokers[node_id] = started
         health = self._health.setdefault(node_id, _Health(heard_at=0.0))
         health.heard_at, health.is_silent, health.is_awaited = clock.now() + _START_GRACE_S, False, True
+        health.is_starting, health.unready_since = True, None
         self._watch(started)
 
     async def create_adopter(self, step: CreateAdopter) -> None:
@@ -162,16 +179,14 @@ class Fleet:
         self.adopters[process.uid] = process
         self._watch(process)
 
-    def delete_adopter(self, uid: str) -> None:
+    async def delete_adopter(self, uid: str) -> None:
         """Forget an adopter; one that runs is ended, which costs its progress and nothing else."""
         process = self.adopters.get(uid)
         if process is None:
             return
-        if process.is_alive():
-            process.signal(signal.SIGKILL)
-            return
-        process.lock.unlink(missing_ok=True)
-        del self.adopters[uid]
+        if await process.kill():
+            process.lock.unlink(missing_ok=True)
+            del self.adopters[uid]
 
     def seen_adopters(self) -> list[Adopter]:
         """Every adopter that was not deleted."""
@@ -185,6 +200,11 @@ class Fleet:
         task = asyncio.create_task(wait(), name=f"end of {process.lock.parent.name}/{process.lock.name}")
         self._waits.add(task)
         task.add_done_callback(self._waits.discard)
+
+
+def _started_at(process: LockedProcess, now: float) -> float:
+    """One that an earlier automq up started may have been started later than now, by a clock that was set back since."""
+    return min(process.mark.started_at, now)
 
 
 def _adopter(uid: str, process: LockedProcess) -> Adopter:

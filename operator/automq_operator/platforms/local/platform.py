@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+from dataclasses import replace
 from typing import assert_never
 
 from automq_broker.contract import admin
@@ -66,7 +67,7 @@ class LocalPlatform:
         if metadata is not None:
             await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
-        brokers = tuple(map(broker_api.as_seen, metadata.brokers)) if metadata else ()
+        brokers = tuple(map(self._as_it_is, metadata.brokers)) if metadata else ()
         left_out = self._left_out_with_logs(brokers)
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
@@ -89,6 +90,12 @@ class LocalPlatform:
             else "",
             memory=self._memory,
         )
+
+    def _as_it_is(self, told: admin.Broker) -> Broker:
+        """The metadata call a dead broker active until its session ends; that says nothing of its next process."""
+        broker = broker_api.as_seen(told)
+        is_outdated = broker.status is Status.ACTIVE and broker.node_id in self._fleet.starting()
+        return replace(broker, status=Status.RECOVERING) if is_outdated else broker
 
     def _left_out_with_logs(self, brokers: tuple[Broker, ...]) -> list[Instance]:
         """Dead brokers beyond --brokers that did not stop in good order: their partitions wait until their log is drained."""
@@ -133,7 +140,7 @@ class LocalPlatform:
             case CreateAdopter():
                 await self._fleet.create_adopter(step)
             case DeleteAdopter():
-                self._fleet.delete_adopter(step.uid)
+                await self._fleet.delete_adopter(step.uid)
             case ConfirmDrained():
                 question = admin.AdoptDoneRequest(node_id=step.key.node_id, broker_epoch=step.granted_epoch)
                 await self._api.change(self._fleet.answering, admin.ADOPT_DONE, admin.Done, question)

@@ -20,6 +20,8 @@ from automq_operator.platforms.local import clock
 QUICK_END_S = 10.0
 """A process that ends sooner than this after its start did not really run."""
 
+_KILL_S = 10.0
+"""So long the end of a killed process is waited for: one that waits for a disk ends only when that answers."""
 _TAIL_BYTES = 4096
 _MARK_BYTES = 1024
 """Room for a mark. It is taken before the process starts, for on a full disk no reader could tell afterwards who it is."""
@@ -91,7 +93,16 @@ class LockedProcess:
     def signal(self, which: signal.Signals) -> None:
         """Send a signal to exactly this process, if it still is one."""
         if self.mark.pid and self.is_alive():
-            os.kill(self.mark.pid, which)
+            with suppress(ProcessLookupError):  # it has ended just now
+                os.kill(self.mark.pid, which)
+
+    async def kill(self) -> bool:
+        """End it by force; whether it has ended."""
+        self.signal(signal.SIGKILL)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_KILL_S):
+                await self.wait()
+        return not self.is_alive()
 
     async def wait(self) -> None:
         """Until it has ended."""

@@ -1,0 +1,139 @@
+"""The platform of `automq up` with processes that stand in for brokers and adopters, and admin pages that a test sets."""
+
+import asyncio
+import signal
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from automq_operator.broker_api import BrokerApi
+from automq_operator.decide.values import Plan
+from automq_operator.platforms.local.fleet import Fleet
+from automq_operator.platforms.local.layout import Layout, lay_out
+from automq_operator.platforms.local.platform import LocalPlatform
+from automq_operator.platforms.local.processes import LockedProcess, spawn
+from automq_operator.report.screen import PlainReport
+from automq_operator.steps import DeleteAdopter
+from automq_operator.world import Broker, Status
+
+SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
+ABOUT_AN_ADOPTER = {"node_id": 2, "broker_epoch": 5, "volume": "v", "granted_epoch": 7, "beside": 1, "attempt": 1}
+
+
+class Pages(BrokerApi):
+    """Two brokers that the metadata call active, with a partition each."""
+
+    def __init__(self) -> None:
+        super().__init__({}, "")
+        self.healthy, self.ready = {1, 2}, {1, 2}
+        self.brokers = {
+            each: Broker(node_id=each, status=Status.ACTIVE, broker_epoch=each, volume="v", partitions_open=1)
+            for each in (1, 2)
+        }
+
+    async def is_healthy(self, node_id: int) -> bool:
+        return node_id in self.healthy
+
+    async def is_ready(self, node_id: int) -> bool:
+        return node_id in self.ready
+
+    async def figures(self, node_id: int) -> None:
+        return None
+
+    async def metadata(self, node_ids: Sequence[int]) -> Any:
+        controller = SimpleNamespace(node_id=1)
+        cluster = SimpleNamespace(cluster_id="c", controller=controller, partitions=2, partitions_moving=0)
+        return SimpleNamespace(cluster=cluster, brokers=tuple(self.brokers.values())) if node_ids else None
+
+
+@pytest.fixture(autouse=True)
+def _pages_tell_brokers_as_planners_know_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("automq_operator.broker_api.as_seen", lambda broker: broker)
+
+
+class Bench:
+    """A data directory in which an earlier `automq up` has left processes."""
+
+    def __init__(self, data: Path) -> None:
+        self.layout: Layout = lay_out(data, brokers=2, bucket=None, port=21092, settings=())
+        self.processes: list[LockedProcess] = []
+
+    async def leave(self, lock: Path, program: str, about: dict[str, object]) -> LockedProcess:
+        log = lock.with_name("broker.log") if lock.name == "process.lock" else lock.with_suffix(".log")
+        process = await spawn([sys.executable, "-c", program], lock=lock, log=log, about=about)
+        self.processes.append(process)
+        while not process.last_line():
+            await asyncio.sleep(0.01)
+        return process
+
+    async def broker(self, node_id: int, program: str = SLEEPER) -> LockedProcess:
+        return await self.leave(self.layout.broker(node_id) / "process.lock", program, {})
+
+    async def adopter(self) -> LockedProcess:
+        return await self.leave(self.layout.adopters / "2-7-1.lock", SLEEPER, ABOUT_AN_ADOPTER)
+
+    def up(self, api: BrokerApi) -> tuple[Fleet, LocalPlatform]:
+        fleet = Fleet(self.layout, api, asyncio.Event())
+        return fleet, LocalPlatform(self.layout, fleet, api)
+
+
+def on_a_bench(data: Path, body: Callable[[Bench], Awaitable[None]]) -> None:
+    async def run() -> None:
+        bench = Bench(data)
+        try:
+            await body(bench)
+        finally:
+            for process in bench.processes:
+                process.signal(signal.SIGKILL)
+                await process.wait()
+
+    asyncio.run(run())
+
+
+def test_an_adopter_that_still_runs_is_removed_in_one_step(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        adopter = await bench.adopter()
+        fleet, platform = bench.up(BrokerApi({}, ""))
+        await platform.act(DeleteAdopter(uid=adopter.uid, node_id=2, reason="its work is over"))
+        assert fleet.seen_adopters() == []
+        assert not adopter.lock.exists()
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize("healthy", [{1}, {1, 2}], ids=["frozen", "starting"])
+def test_all_are_said_to_serve_only_once_each_says_so_itself(
+    tmp_path: Path, healthy: set[int], capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(1)
+        await bench.broker(2)
+        pages, report = Pages(), PlainReport()
+        _, platform = bench.up(pages)
+        pages.healthy, pages.ready = healthy, {1}
+        report.decided(await platform.observe(), Plan())
+        assert capsys.readouterr().out == ""
+        pages.healthy = pages.ready = {1, 2}
+        report.decided(await platform.observe(), Plan())
+        assert "2 of 2 brokers serve" in capsys.readouterr().out
+
+    on_a_bench(tmp_path, body)
+
+
+def test_a_new_process_is_not_taken_for_the_active_one_before_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(1)
+        pages = Pages()
+        fleet, platform = bench.up(pages)
+        monkeypatch.setattr("automq_operator.platforms.local.fleet.spawn", lambda *_, **__: bench.broker(2))
+        await fleet.start_broker(2)
+        for ready, status in (({1}, Status.RECOVERING), ({1, 2}, Status.ACTIVE), ({1}, Status.ACTIVE)):
+            pages.ready = ready
+            assert [each.status for each in (await platform.observe()).brokers] == [Status.ACTIVE, status]
+
+    on_a_bench(tmp_path, body)
