@@ -23,3 +23,27 @@ def test_the_log_of_a_dead_broker_that_is_left_out_is_drained(tmp_path: Path) ->
         assert "start broker 3" not in up.log().rpartition("Ctrl-C stops")[2]
     finally:
         up.end_leftovers()
+
+
+def test_a_broker_that_is_left_out_and_still_runs_is_drained_and_stopped(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path)
+    up.brokers = 2
+    topics = ("a", "b")
+    try:
+        up.start()
+        up.wait_told("2 of 2 brokers serve", 60)
+        for topic in topics:  # one for each broker
+            make_topic(up.bootstrap, topic)
+            assert produce(up.bootstrap, topic, [b"1"]) == [b"1"]
+        up.kill()
+        up.brokers = 1
+        up.spawn()
+        up.wait_told("stop broker 2: it is no longer wanted, and it is empty", 60)
+        up.wait_told("let broker 2 have partitions again: it was drained by the operator and has ended", 60)
+        assert [read_back(up.bootstrap, topic, 1) for topic in topics] == [[b"1"]] * 2
+        assert up.stop() == 0
+        assert up.alive() == []
+        assert up.log().count("stop broker 2") == 1
+        assert "fence broker 2" not in up.log()
+    finally:
+        up.end_leftovers()

@@ -78,6 +78,11 @@ class UpProcess:
         """The process of a broker, as its lock file names it."""
         return int(json.loads((self.data / "brokers" / str(node_id) / "process.lock").read_text())["pid"])
 
+    def alive(self) -> list[int]:
+        """Brokers whose process holds its lock."""
+        found = {int(lock.parent.name): find(lock, lock) for lock in self.data.glob("brokers/*/process.lock")}
+        return sorted(node_id for node_id, process in found.items() if process is not None and process.is_alive())
+
     def signal(self, node_id: int, which: signal.Signals) -> None:
         """Hurt a broker."""
         os.kill(self.pid(node_id), which)

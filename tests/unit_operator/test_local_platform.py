@@ -16,7 +16,7 @@ from automq_operator.platforms.local.layout import Layout, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
 from automq_operator.report.screen import PlainReport
-from automq_operator.steps import DeleteAdopter
+from automq_operator.steps import DeleteAdopter, StopBroker
 from automq_operator.world import Broker, Status
 
 SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
@@ -135,5 +135,25 @@ def test_a_new_process_is_not_taken_for_the_active_one_before_it(
         for ready, status in (({1}, Status.RECOVERING), ({1, 2}, Status.ACTIVE), ({1}, Status.ACTIVE)):
             pages.ready = ready
             assert [each.status for each in (await platform.observe()).brokers] == [Status.ACTIVE, status]
+
+    on_a_bench(tmp_path, body)
+
+
+def test_a_broker_beyond_those_asked_for_is_asked_to_stop_once_since_a_second_signal_would_force_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(1)
+        left_out = await bench.broker(2)
+        bench.layout = lay_out(tmp_path, brokers=1, bucket=None, port=None, settings=())
+        _, platform = bench.up(Pages())
+        seen = (await platform.observe()).instance(2)
+        assert seen is not None
+        sent = []
+        with monkeypatch.context() as patch:
+            patch.setattr("os.kill", lambda *arguments: sent.append(arguments))
+            for _ in range(2):
+                await platform.act(StopBroker(node_id=2, uid=seen.uid, reason="it is no longer wanted"))
+        assert sent == [(left_out.mark.pid, signal.SIGTERM)]
 
     on_a_bench(tmp_path, body)

@@ -159,8 +159,7 @@ def _only_one(data: Path) -> Iterator[None]:
 
 async def _run(layout: Layout) -> int:
     ended, stop = asyncio.Event(), asyncio.Event()
-    pages = {node: ("127.0.0.1", ports.admin) for node, ports in layout.ports.items()}
-    api = BrokerApi(pages, layout.token_file.read_text().strip())
+    api = BrokerApi(layout.admin_pages, layout.token_file.read_text().strip())
     fleet = Fleet(layout, api, ended)
     platform = LocalPlatform(layout, fleet, api)
     forced = _on_signals(stop)
@@ -219,7 +218,7 @@ async def _stop_all(fleet: Fleet, forced: asyncio.Event) -> None:
     alive = fleet.alive()
     say(f"stopping {len(alive)} brokers; Ctrl-C again kills them, which loses nothing")
     for node_id in alive:
-        fleet.brokers[node_id].signal(signal.SIGTERM)
+        fleet.brokers[node_id].stop()
     force = asyncio.create_task(forced.wait(), name="force")
     ends = {asyncio.create_task(_stopped(fleet, node_id), name=f"stop of {node_id}") for node_id in alive}
     deadline = time.monotonic() + _STOP_S

@@ -53,8 +53,8 @@ class Fleet:
         self.answering: list[int] = []
         """Brokers that answered at the last look: the others are not asked anything that could be waited for."""
         self.brokers: dict[int, LockedProcess] = {}
+        """The last process of each, also of those that this run does not ask for."""
         self.adopters: dict[str, LockedProcess] = {}
-        self._left_out: dict[int, LockedProcess] = {}
         self._find_leftovers()
 
     def _find_leftovers(self) -> None:
@@ -62,7 +62,7 @@ class Fleet:
             folder = self._layout.broker(node_id)
             process = find(folder / "process.lock", folder / "broker.log")
             if process is not None:
-                (self.brokers if node_id in self._layout.ports else self._left_out)[node_id] = process
+                self.brokers[node_id] = process
         for lock in sorted(self._layout.adopters.glob("*.lock")):
             process = find(lock, lock.with_suffix(".log"))
             if process is not None:
@@ -88,11 +88,6 @@ class Fleet:
     def starting(self) -> list[int]:
         """Brokers whose process was started here, lives, and has not been ready yet."""
         return [node_id for node_id in self.alive() if node_id in self._health and self._health[node_id].is_starting]
-
-    def ended_left_out(self, now: float) -> list[Instance]:
-        """Brokers that this run does not ask for, and whose process of an earlier run has ended."""
-        ended = {node_id: process for node_id, process in self._left_out.items() if not process.is_alive()}
-        return [self._instance(node_id, process, False, now) for node_id, process in ended.items()]
 
     def _health_of(self, node_id: int, process: LockedProcess, now: float) -> _Health:
         return self._health.setdefault(node_id, _Health(heard_at=_started_at(process, now) + _START_GRACE_S))

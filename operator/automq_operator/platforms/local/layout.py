@@ -13,7 +13,7 @@ import re
 import secrets
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -60,8 +60,8 @@ class Layout:
     bucket: str
     ports: Mapping[int, Ports]
     settings: tuple[str, ...] = ()
-    left_out: tuple[int, ...] = ()
-    """Brokers of an earlier run that this one does not ask for."""
+    left_out: Mapping[int, Ports] = field(default_factory=dict)
+    """Brokers of an earlier run that this one does not ask for; they may still run."""
 
     def settings_of(self, node_id: int) -> list[str]:
         """What was set for this broker; its own come last and win."""
@@ -97,6 +97,11 @@ class Layout:
     def adopters(self) -> Path:
         """One file per adopter."""
         return self.data / "up" / "adopters"
+
+    @property
+    def admin_pages(self) -> dict[int, tuple[str, int]]:
+        """Host and port by node id, also of those that are left out."""
+        return {node_id: ("127.0.0.1", each.admin) for node_id, each in {**self.ports, **self.left_out}.items()}
 
     @property
     def bootstrap(self) -> str:
@@ -145,7 +150,7 @@ def lay_out(
         bucket=bucket or str(data / "bucket"),
         ports=ports,
         settings=settings,
-        left_out=tuple(sorted(known.keys() - ports.keys())),
+        left_out={node_id: each for node_id, each in known.items() if node_id not in ports},
     )
     for path in (layout.token_file, layout.secret_file):
         _write_secret_once(path)

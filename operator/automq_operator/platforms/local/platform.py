@@ -1,7 +1,6 @@
 """The platform of `automq up`: the world is processes and what brokers say; steps are signals, starts and admin calls."""
 
 import asyncio
-import signal
 from dataclasses import replace
 from typing import assert_never
 
@@ -37,7 +36,7 @@ from automq_operator.steps import (
     UncordonBroker,
     UntaintHost,
 )
-from automq_operator.world import Broker, Host, Instance, Slot, Status, Volume, World
+from automq_operator.world import Broker, Host, Instance, InstanceState, Slot, Status, Volume, World
 
 _MEMORY = TypeAdapter(Memory)
 
@@ -68,7 +67,7 @@ class LocalPlatform:
             await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
         brokers = tuple(map(self._as_it_is, metadata.brokers)) if metadata else ()
-        left_out = self._left_out_with_logs(brokers)
+        instances = [each for each in instances if self._matters(each, brokers)]
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
         return World(
@@ -76,10 +75,10 @@ class LocalPlatform:
             is_metadata_known=metadata is not None,
             controller=metadata.cluster.controller.node_id if metadata else None,
             brokers=brokers,
-            instances=(*instances, *left_out),
+            instances=tuple(instances),
             volumes=tuple(
                 Volume(name=self._layout.volume(node_id), node_id=node_id, holder=holders.get(node_id))
-                for node_id in (*self._layout.ports, *(each.node_id for each in left_out))
+                for node_id in sorted({*self._layout.ports, *(each.node_id for each in instances)})
             ),
             hosts=(Host(name=HOST),),
             adopters=tuple(self._fleet.seen_adopters()),
@@ -97,10 +96,11 @@ class LocalPlatform:
         is_outdated = broker.status is Status.ACTIVE and broker.node_id in self._fleet.starting()
         return replace(broker, status=Status.RECOVERING) if is_outdated else broker
 
-    def _left_out_with_logs(self, brokers: tuple[Broker, ...]) -> list[Instance]:
-        """Dead brokers beyond --brokers that did not stop in good order: their partitions wait until their log is drained."""
-        unstopped = {each.node_id for each in brokers if each.status is not Status.STOPPED}
-        return [each for each in self._fleet.ended_left_out(clock.now()) if each.node_id in unstopped]
+    def _matters(self, instance: Instance, brokers: tuple[Broker, ...]) -> bool:
+        """One beyond --brokers does until it has stopped in good order, or its log is drained."""
+        if instance.node_id in self._layout.ports or instance.state is not InstanceState.ENDED:
+            return True
+        return any(each.node_id == instance.node_id and each.status is not Status.STOPPED for each in brokers)
 
     async def remember(self, memory: Memory) -> None:
         """See loop.Platform; a file, replaced whole.
@@ -128,7 +128,7 @@ class LocalPlatform:
     def _stop(self, step: StopBroker) -> None:
         process = self._fleet.brokers.get(step.node_id)
         if process is not None and process.uid == step.uid:
-            process.signal(signal.SIGTERM)
+            process.stop()
 
     async def _carry_out(self, step: Step) -> None:
         match step:

@@ -45,6 +45,7 @@ class LockedProcess:
         self.mark = mark
         self._child = child
         self._ended_at: float | None = None
+        self._is_stopping = False
 
     @property
     def uid(self) -> str:
@@ -95,6 +96,12 @@ class LockedProcess:
         if self.mark.pid and self.is_alive():
             with suppress(ProcessLookupError):  # it has ended just now
                 os.kill(self.mark.pid, which)
+
+    def stop(self) -> None:
+        """Ask it to end in order, once: a broker takes a second SIGTERM as the order to end without flushing."""
+        if not self._is_stopping:
+            self._is_stopping = True
+            self.signal(signal.SIGTERM)
 
     async def kill(self) -> bool:
         """End it by force; whether it has ended."""
