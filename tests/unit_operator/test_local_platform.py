@@ -4,17 +4,19 @@ import asyncio
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from automq_operator.broker_api import BrokerApi
+from automq_operator.broker_api import BrokerApi, NoAnswerError
 from automq_operator.decide.values import Plan
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
+from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
 from automq_operator.steps import DeleteAdopter, StopBroker
 from automq_operator.world import Broker, Status
@@ -39,6 +41,9 @@ class Pages(BrokerApi):
 
     async def is_ready(self, node_id: int) -> bool:
         return node_id in self.ready
+
+    async def change(self, *_: Any) -> Any:
+        raise NoAnswerError("no broker answers")
 
     async def figures(self, node_id: int) -> None:
         return None
@@ -155,5 +160,24 @@ def test_a_broker_beyond_those_asked_for_is_asked_to_stop_once_since_a_second_si
             for _ in range(2):
                 await platform.act(StopBroker(node_id=2, uid=seen.uid, reason="it is no longer wanted"))
         assert sent == [(left_out.mark.pid, signal.SIGTERM)]
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("status", "partitions_open", "unflushed"),
+    [(Status.RESCUING, 1, [2]), (Status.ACTIVE, 0, [2]), (Status.FENCED, 0, []), (Status.STOPPED, 0, [])],
+)
+def test_a_stop_ends_adopters_and_names_the_dead_whose_log_is_not_drained(
+    tmp_path: Path, status: Status, partitions_open: int, unflushed: list[int]
+) -> None:
+    async def body(bench: Bench) -> None:
+        await (await bench.broker(2)).kill()
+        await bench.adopter()
+        pages = Pages()
+        fleet, _ = bench.up(pages)
+        known = (replace(pages.brokers[2], status=status, partitions_open=partitions_open),)
+        assert await Stop(bench.layout, fleet, known, asyncio.Event()).run(pages) == unflushed
+        assert not any(each.is_alive() for each in fleet.adopters.values())
 
     on_a_bench(tmp_path, body)

@@ -7,28 +7,25 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 import click
-from automq_broker.contract import admin
 from automq_broker.contract.local import UP_LOCK_FILE
 
 from automq_operator import loop
-from automq_operator.broker_api import BrokerApi, NoAnswerError, RefusedError
+from automq_operator.broker_api import BrokerApi
 from automq_operator.decide.values import FailoverPolicy, Policy
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, lay_out, split_setting
 from automq_operator.platforms.local.platform import LocalPlatform
+from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, say
 
 _INTERVAL_S: Final = 1.0
 _BROKERS_MAX: Final = 64
-_STOP_S: Final = 60.0
-_ANNOUNCE_S: Final = 3.0
 
 # Nothing on a laptop restarts a dead broker by itself, so nothing is gained by waiting for it.
 _POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0))
@@ -92,6 +89,7 @@ def command(
     """Run a whole cluster: brokers as processes, and an operator that recovers those that die.
 
     Ctrl-C stops all brokers in order, a second one at once. On the same data a second `automq up` goes on.
+    Exit codes: 0 every log is flushed, 1 refused, or a broker's log is not flushed and must be kept.
     """
     for setting in settings:
         _check_setting(setting, brokers)
@@ -177,9 +175,9 @@ async def _run(layout: Layout) -> int:
         stopping.cancel()
         reconciling.cancel()
         await asyncio.gather(reconciling, return_exceptions=True)
-    await _announce_stop(fleet, api)
-    await _stop_all(fleet, forced)
-    return 0
+    unflushed = await Stop(layout, fleet, platform.known, forced).run(api)
+    _tell_unflushed(unflushed, layout.data)
+    return 1 if unflushed else 0
 
 
 @contextlib.contextmanager
@@ -204,37 +202,13 @@ def _on_signals(stop: asyncio.Event) -> asyncio.Event:
     return forced
 
 
-async def _announce_stop(fleet: Fleet, api: BrokerApi) -> None:
-    """All brokers stop: each is to keep its partitions. One that does not know it hands them over, which is no harm."""
-    question = admin.StopClusterRequest(seconds=round(_STOP_S))
-    asked = [*fleet.answering, *(node_id for node_id in fleet.alive() if node_id not in fleet.answering)]
-    with contextlib.suppress(NoAnswerError, RefusedError, TimeoutError):
-        async with asyncio.timeout(_ANNOUNCE_S):
-            await api.change(asked, admin.STOP_CLUSTER, admin.ClusterStopping, question)
-
-
-async def _stop_all(fleet: Fleet, forced: asyncio.Event) -> None:
-    """All brokers at once; each flushes. What is killed instead is recovered at the next start."""
-    alive = fleet.alive()
-    say(f"stopping {len(alive)} brokers; Ctrl-C again kills them, which loses nothing")
-    for node_id in alive:
-        fleet.brokers[node_id].stop()
-    force = asyncio.create_task(forced.wait(), name="force")
-    ends = {asyncio.create_task(_stopped(fleet, node_id), name=f"stop of {node_id}") for node_id in alive}
-    deadline = time.monotonic() + _STOP_S
-    while ends and not force.done() and time.monotonic() < deadline:
-        done, _ = await asyncio.wait({*ends, force}, return_when=asyncio.FIRST_COMPLETED, timeout=1.0)
-        ends -= done
-    force.cancel()
-    for node_id in fleet.alive():
-        say(f"broker {node_id} is killed; its log is recovered at the next start")
-        fleet.brokers[node_id].signal(signal.SIGKILL)
-    await asyncio.gather(*ends)
-
-
-async def _stopped(fleet: Fleet, node_id: int) -> None:
-    await fleet.brokers[node_id].wait()
-    say(f"broker {node_id}: {fleet.brokers[node_id].how_it_ended()}")
+def _tell_unflushed(node_ids: list[int], data: Path) -> None:
+    for node_id in node_ids:
+        say(
+            f"automq: the log of broker {node_id} is not flushed, and may hold records that are nowhere else: "
+            f"keep it, and run `automq up` on {data} again, which recovers it",
+            sys.stderr,
+        )
 
 
 __all__ = ["command"]

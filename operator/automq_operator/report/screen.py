@@ -4,6 +4,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import TextIO
 
 from rich.console import Console, Group
 from rich.live import Live
@@ -21,10 +22,10 @@ _EVENTS_SHOWN = 8
 _STYLES = {Status.ACTIVE: "green", Status.RECOVERING: "yellow", Status.FENCED: "yellow", Status.RESCUING: "red"}
 
 
-def say(line: str) -> None:
+def say(line: str, stream: TextIO | None = None) -> None:
     """Best effort: a full disk or a terminal that is gone changes nothing of what is told."""
     with suppress(OSError):
-        print(line, flush=True)
+        print(line, file=stream, flush=True)
 
 
 class PlainReport:

@@ -53,6 +53,8 @@ class LocalPlatform:
         """Why the memory is in this process alone."""
         self._clusters = KnownClusters(layout)
         self.figures: dict[int, Figures] = {}
+        self.known: tuple[Broker, ...] | None = None
+        """The brokers of the metadata at the last look; None if no broker told."""
 
     async def observe(self) -> World:
         """See loop.Platform."""
@@ -67,6 +69,7 @@ class LocalPlatform:
             await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
         brokers = tuple(map(self._as_it_is, metadata.brokers)) if metadata else ()
+        self.known = brokers if metadata else None
         instances = [each for each in instances if self._matters(each, brokers)]
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}

@@ -1,0 +1,120 @@
+"""The end of a local cluster: all brokers stop at once, no process is left, and it is known whose log is not flushed."""
+
+import asyncio
+import contextlib
+import json
+import sys
+from collections.abc import Coroutine, Iterable
+from typing import Any, Final
+
+from automq_broker.contract import admin
+
+from automq_operator.broker_api import BrokerApi, NoAnswerError, RefusedError
+from automq_operator.platforms.local.fleet import Fleet
+from automq_operator.platforms.local.layout import Layout
+from automq_operator.report.screen import say
+from automq_operator.world import Broker, Status
+
+_STOP_S: Final = 60.0
+_ANNOUNCE_S: Final = 3.0
+
+
+class Stop:
+    """One stop. `known` is what the metadata said at the last look, None if no broker told; `forced` ends every wait."""
+
+    def __init__(self, layout: Layout, fleet: Fleet, known: tuple[Broker, ...] | None, forced: asyncio.Event) -> None:
+        self._layout = layout
+        self._fleet = fleet
+        self._known = known
+        self._forced = forced
+        self._ran = fleet.alive()
+        self._flushed: set[int] = set()
+
+    async def run(self, api: BrokerApi) -> list[int]:
+        """Returns the brokers whose log may hold records that are nowhere else."""
+        await self._end_adopters()
+        await self._announce(api)
+        say(f"stopping {len(self._ran)} brokers; Ctrl-C again kills them, and their logs are then needed")
+        for node_id in self._ran:
+            self._fleet.brokers[node_id].stop()
+        await self._wait_for(map(self._see_end, self._ran))
+        killed = self._fleet.alive()
+        await asyncio.gather(*map(self._kill, killed))
+        return [each for each in sorted(self._fleet.brokers) if each in killed or self._is_log_needed(each)]
+
+    async def _end_adopters(self) -> None:
+        """Without brokers an adopter can commit nothing; the next start goes on where it was."""
+        await asyncio.gather(*(each.kill() for each in self._fleet.adopters.values()))
+
+    async def _announce(self, api: BrokerApi) -> None:
+        """Each is to keep its partitions. One that does not know it hands them over, which is no harm."""
+        question = admin.StopClusterRequest(seconds=round(_STOP_S))
+        asked = sorted(self._ran, key=lambda node_id: node_id not in self._fleet.answering)
+        with contextlib.suppress(NoAnswerError, RefusedError, TimeoutError):
+            async with asyncio.timeout(_ANNOUNCE_S):
+                await api.change(asked, admin.STOP_CLUSTER, admin.ClusterStopping, question)
+
+    async def _wait_for(self, works: Iterable[Coroutine[Any, Any, None]]) -> None:
+        """Until all are done, the time is up, or a person has lost patience."""
+        tasks = [asyncio.create_task(each, name="end of a broker") for each in works]
+        done = asyncio.gather(*tasks, return_exceptions=True)
+        force = asyncio.create_task(self._forced.wait(), name="force")
+        waits: set[asyncio.Future[Any]] = {done, force}
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED, timeout=_STOP_S)
+        for task in (*tasks, force):
+            task.cancel()
+        await done
+
+    async def _see_end(self, node_id: int) -> None:
+        process = self._fleet.brokers[node_id]
+        await process.wait()
+        if process.exit_code is None and await self._is_marked_clean(node_id):
+            self._flushed.add(node_id)
+            say(f"broker {node_id}: ended, and its log is flushed")
+        else:
+            say(f"broker {node_id}: {process.how_it_ended()}")
+
+    async def _kill(self, node_id: int) -> None:
+        has_ended = await self._fleet.brokers[node_id].kill()
+        say(f"broker {node_id} is killed" + ("" if has_ended else ", and has not ended yet: look at its disk"))
+
+    async def _is_marked_clean(self, node_id: int) -> bool:
+        """Only a parent learns an exit code, so of a broker that an earlier `automq up` started the log itself is asked."""
+        command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json"]
+        command += ["--config", str(self._layout.properties_file(node_id))]
+        try:
+            return bool(json.loads(await _output_of(command))["newest"]["is_clean"])
+        except (OSError, ValueError):
+            return False
+
+    def _is_log_needed(self, node_id: int) -> bool:
+        process = self._fleet.brokers[node_id]
+        if process.exit_code == 0 or node_id in self._flushed:
+            return False
+        if self._known is None:
+            # Nothing at all is known of one that had ended before this run.
+            return node_id in self._ran or process.exit_code is not None
+        return any(each.node_id == node_id and _may_have_records(each) for each in self._known)
+
+
+def _may_have_records(broker: Broker) -> bool:
+    """One that served may have been given partitions since the last look."""
+    return broker.partitions_open > 0 or broker.status is Status.ACTIVE
+
+
+async def _output_of(command: list[str]) -> bytes:
+    """In a session of its own, where the terminal's signals do not reach it."""
+    nothing = asyncio.subprocess.DEVNULL
+    child = await asyncio.create_subprocess_exec(
+        *command, stdin=nothing, stdout=asyncio.subprocess.PIPE, stderr=nothing, start_new_session=True
+    )
+    try:
+        return (await child.communicate())[0]
+    except asyncio.CancelledError:
+        with contextlib.suppress(ProcessLookupError):
+            child.kill()
+        await child.wait()
+        raise
+
+
+__all__ = ["Stop"]
