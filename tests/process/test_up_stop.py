@@ -1,8 +1,10 @@
 """The end of `automq up`: no process is left, and the exit code tells whether every log is flushed."""
 
 import os
+import select
 import signal
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,7 @@ from twins.child_process import wait_until
 from twins.up_process import UpProcess
 
 UNFLUSHED = "automq: the log of broker 1 is not flushed"
+HEARS_HANGUPS = "signal.signal(signal.SIGHUP, signal.SIG_DFL)"  # the tests themselves may run under nohup
 
 
 @pytest.fixture
@@ -22,9 +25,15 @@ def up(tmp_path: Path) -> Iterator[UpProcess]:
         up.end_leftovers()
 
 
-def serve(up: UpProcess) -> int:
+def launcher(*lines: str) -> list[str]:
+    """Runs these lines, and then its arguments with buffered output, as a shell would."""
+    ending = "os.environ.pop('PYTHONUNBUFFERED')", "os.execv(sys.argv[1], sys.argv[1:])"
+    return [sys.executable, "-c", "\n".join(("import os, signal, sys", *lines, *ending))]
+
+
+def serve(up: UpProcess, through: Sequence[str] = ()) -> int:
     """The pid of `automq up`, once it has seen its broker serve."""
-    process = up.spawn()
+    process = up.spawn(through)
     process.wait_ready(lambda: "1 of 1 brokers serve" in process.log(), 60)
     return process.pid
 
@@ -59,3 +68,56 @@ def test_a_broker_that_dies_during_the_stop_is_named_too(up: UpProcess, is_inher
     up.signal(1, signal.SIGKILL)
     assert exit_code(up) == 1
     assert UNFLUSHED in up.log()
+
+
+def read_until(descriptor: int, words: bytes) -> None:
+    shown = bytearray()
+
+    def is_shown() -> bool:
+        if select.select([descriptor], [], [], 0)[0]:
+            shown.extend(os.read(descriptor, 1 << 16))
+        return words in shown
+
+    wait_until(is_shown, 60, f"automq up shows {words!r}")
+
+
+def test_a_terminal_that_is_closed_stops_the_brokers_in_order(up: UpProcess) -> None:
+    window, terminal = os.openpty()
+    try:
+        log_in = f"os.login_tty(os.open({os.ttyname(terminal)!r}, os.O_RDWR))"
+        up.spawn(launcher(HEARS_HANGUPS, "os.environ['TERM'] = 'xterm'", log_in))
+        read_until(window, b"ACTIVE")
+    finally:
+        os.close(terminal)
+        os.close(window)
+    assert exit_code(up) == 0
+    assert up.alive() == []
+
+
+def test_an_output_whose_reader_has_gone_changes_neither_the_stop_nor_its_code(up: UpProcess, tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    reader = os.open(pipe, os.O_RDWR)
+    try:
+        process = up.spawn(launcher(HEARS_HANGUPS, f"os.dup2(os.open({str(pipe)!r}, os.O_WRONLY), 1)"))
+        read_until(reader, b"1 of 1 brokers serve")
+    finally:
+        os.close(reader)
+    os.kill(process.pid, signal.SIGHUP)
+    assert (exit_code(up), up.log(), up.alive()) == (0, "", [])
+
+
+def test_a_second_hangup_kills_nothing_for_shell_and_kernel_each_send_one(up: UpProcess) -> None:
+    pid = serve(up, launcher(HEARS_HANGUPS))
+    up.signal(1, signal.SIGSTOP)
+    os.kill(pid, signal.SIGHUP)
+    up.wait_told("stopping 1 broker", 60)
+    os.kill(pid, signal.SIGHUP)
+    up.signal(1, signal.SIGCONT)
+    assert exit_code(up) == 0
+
+
+def test_under_nohup_a_hangup_stops_nothing(up: UpProcess) -> None:
+    os.kill(serve(up, launcher("signal.signal(signal.SIGHUP, signal.SIG_IGN)")), signal.SIGHUP)
+    up.signal(1, signal.SIGKILL)
+    wait_until(lambda: up.log().count("start broker 1") == 2, 60, "it still looks after its broker")
+    assert "stopping" not in up.log()

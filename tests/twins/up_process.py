@@ -36,16 +36,21 @@ class UpProcess:
         """Exec, and wait until every broker answers Kafka's protocol."""
         self.spawn().wait_ready(self.is_ready, 60)
 
-    def spawn(self) -> ChildProcess:
-        """Exec without waiting."""
+    def spawn(self, launcher: Sequence[str] = ()) -> ChildProcess:
+        """Exec without waiting; through `launcher`, a program that execs its arguments, if there is one."""
+        command = [*launcher, *self.command()]
+        self.process = ChildProcess(command, log_path=self._log, environment={"PYTHONUNBUFFERED": "1"})
+        return self.process
+
+    def command(self) -> list[str]:
+        """What the next start runs."""
         command = [sys.executable, "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
         command += ["--wal", self._wal, "--brokers", str(self.brokers)]
         if self._bucket is not None:
             command += ["--bucket", self._bucket]
         for setting in self._settings:
             command += ["--set", setting]
-        self.process = ChildProcess(command, log_path=self._log, environment={"PYTHONUNBUFFERED": "1"})
-        return self.process
+        return command
 
     def is_ready(self) -> bool:
         """Whether every broker answers."""

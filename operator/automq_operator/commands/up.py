@@ -22,7 +22,7 @@ from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, lay_out, split_setting
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.stop import Stop
-from automq_operator.report.screen import PlainReport, ScreenReport, say
+from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
 
 _INTERVAL_S: Final = 1.0
 _BROKERS_MAX: Final = 64
@@ -88,7 +88,9 @@ def command(
 ) -> None:
     """Run a whole cluster: brokers as processes, and an operator that recovers those that die.
 
-    Ctrl-C stops all brokers in order, a second one at once. On the same data a second `automq up` goes on.
+    Ctrl-C stops all brokers in order, a second one at once. SIGTERM does the same, and a closed terminal stops them in
+    order, except under nohup. On the same data a second `automq up` goes on.
+
     Exit codes: 0 every log is flushed, 1 refused, or a broker's log is not flushed and must be kept.
     """
     for setting in settings:
@@ -112,7 +114,9 @@ def command(
             _check_settings(layout)
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
             say(f"clients need --bootstrap-server 127.0.0.1:{first}: by default they ask port {DEFAULT_PORT}")
-        raise SystemExit(asyncio.run(_run(layout)))
+        code = asyncio.run(_run(layout))
+    drop_unsaid()
+    raise SystemExit(code)
 
 
 def _check_setting(setting: str, brokers: int) -> None:
@@ -191,14 +195,21 @@ def _reporter(heading: str, platform: LocalPlatform) -> Iterator[PlainReport | S
 
 
 def _on_signals(stop: asyncio.Event) -> asyncio.Event:
-    """The first SIGINT or SIGTERM sets `stop`, the second one the event that is returned."""
-    forced = asyncio.Event()
+    """SIGINT, SIGTERM and SIGHUP set `stop`; a second SIGINT or SIGTERM sets the event that is returned.
+
+    A hangup forces nothing, since one closed terminal sends several. Under nohup it stays ignored.
+    """
+    asked, forced = asyncio.Event(), asyncio.Event()
 
     def handle() -> None:
-        (forced if stop.is_set() else stop).set()
+        (forced if asked.is_set() else asked).set()
+        stop.set()
 
+    running = asyncio.get_running_loop()
     for which in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(which, handle)
+        running.add_signal_handler(which, handle)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        running.add_signal_handler(signal.SIGHUP, stop.set)
     return forced
 
 
