@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.pods import seconds
+from automq_operator.observe.fields import seconds
 from automq_operator.shapes import config
 from twins.kube_api import KubeTwin, copied
 

@@ -7,6 +7,7 @@ from typing import Any
 from automq_operator import names
 from automq_operator.kube import InvalidError, KubeError, Object
 from automq_operator.observe import pods
+from automq_operator.observe.nodes import is_own_taint
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.shapes.zones import wanted_node_ids
 from twins.kube_world import S3, KubeWorld
@@ -329,7 +330,7 @@ class Mishaps:
             if name in controllers.dead | controllers.frozen:
                 controllers.boot_node(name)
             spec = controllers.node(name)["spec"]
-            spec["taints"] = [each for each in spec.get("taints", ()) if pods.is_own_taint(each)]
+            spec["taints"] = [each for each in spec.get("taints", ()) if is_own_taint(each)]
         wanted = world.resource["spec"]["brokers"] | {"paused": []}
         is_bad = world.resource["spec"].get("image") in {MISSING, *controllers.denied_images}
         image = {"image": self._image_wanted} if is_bad else {}

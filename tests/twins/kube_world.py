@@ -26,6 +26,7 @@ from automq_operator.observe.machines import MachineState, ProviderError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.shapes import config
+from automq_operator.shapes.adopter import read_about
 from automq_operator.shapes.cluster import Installation
 from twins.admin_api import FixedClock
 from twins.kube_api import KubeTwin
@@ -328,7 +329,7 @@ class KubeWorld:
             broker.status = admin.BrokerStatus.FENCED
 
     def _drain(self, adopter: Object) -> None:
-        key, about = pods.read_about(adopter)
+        key, about = read_about(adopter)
         broker = self.brokers[key.node_id]
         if broker.epoch == about["grantedEpoch"] and broker.status is admin.BrokerStatus.RESCUING:
             broker.open, broker.assigned, broker.clean = 0, 0, True

@@ -8,7 +8,9 @@ from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, No
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import explained
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.machines import ProviderError
+from automq_operator.observe.nodes import is_own_taint
 from automq_operator.shapes.adopter import adopter
 from automq_operator.steps import (
     CreateAdopter,
@@ -135,7 +137,7 @@ async def declare_dead(host: str, proof: Proof, context: StepContext) -> None:
     failover = context.cluster.spec.failover
     nodes = await _nodes(host, context)
     node = (nodes or {}).get(host)
-    if seen_pods.is_ready(node):
+    if is_ready(node):
         raise StepFailedError(f"node {host} is ready again")
     machine = dict(context.world.memory.machines).get(host) or str((node or {}).get("spec", {}).get("providerID") or "")
     is_provider_sure = proof in (Proof.MACHINE_STOPPED, Proof.NODE_GONE)
@@ -160,7 +162,7 @@ async def untaint_host(step: UntaintHost, context: StepContext) -> None:
     """Exactly the taint that the operator set."""
     node = await context.api.get(kube.NODE, "", step.host)
     taints = node["spec"].get("taints") or []
-    left = [each for each in taints if not seen_pods.is_own_taint(each)]
+    left = [each for each in taints if not is_own_taint(each)]
     if left != taints:
         await _write_taints(node, left, context)
 

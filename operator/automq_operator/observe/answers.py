@@ -8,6 +8,7 @@ from automq_broker.contract import admin
 
 from automq_operator.broker_api import Metadata
 from automq_operator.observe import pods
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import binding_id
 from automq_operator.observe.look import Look
 from automq_operator.observe.stranded import at_other_address
@@ -30,7 +31,7 @@ async def answers_of(brokers: Asked, node_ids: Sequence[int]) -> dict[int, Metad
 def unaccounted(look: Look, metadata: Metadata) -> set[int | None]:
     """Brokers that clients are sent to, although these metadata do not have them as active."""
     active = {each.node_id for each in metadata.brokers if each.status is admin.BrokerStatus.ACTIVE}
-    return {pods.node_id_of(each) for each in look.pods if pods.is_ready(each)} - active
+    return {pods.node_id_of(each) for each in look.pods if is_ready(each)} - active
 
 
 def chosen(look: Look, cluster: Cluster, answers: Mapping[int, Metadata]) -> Metadata | None:

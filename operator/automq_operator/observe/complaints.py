@@ -9,7 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from automq_operator.kube import Object
-from automq_operator.observe.pods import node_id_of, seconds
+from automq_operator.observe.fields import seconds
+from automq_operator.observe.pods import node_id_of
 
 ABSENT_S: Final = 20.0
 """A pod that is missing for so long is not on its way: its StatefulSet makes one within a second."""

@@ -10,6 +10,7 @@ from automq_operator import names
 from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
 from automq_operator.observe import pods
+from automq_operator.observe.containers import last_line, was_ready_since_its_end
 from automq_operator.observe.look import Look
 from automq_operator.shapes.cluster import Cluster
 from automq_operator.shapes.config import CLUSTER_ID
@@ -60,8 +61,8 @@ def mismatch(look: Look, cluster: Cluster) -> str:
 
 
 def _misses_cluster(pod: Object, cluster_id: str) -> bool:
-    line = pods.last_line(pod)
-    return _OF_THE_BUCKET in line and cluster_id in line and not pods.was_ready_since_its_end(pod)
+    line = last_line(pod)
+    return _OF_THE_BUCKET in line and cluster_id in line and not was_ready_since_its_end(pod)
 
 
 def _is_image_known(look: Look, cluster: Cluster) -> bool:
@@ -70,7 +71,7 @@ def _is_image_known(look: Look, cluster: Cluster) -> bool:
 
 def _is_setting_refused(look: Look) -> bool:
     """A tag can be moved back to an older release."""
-    return any(f"{CLUSTER_ID}=" in line and _NOT_A_SETTING in line for line in map(pods.last_line, look.pods))
+    return any(f"{CLUSTER_ID}=" in line and _NOT_A_SETTING in line for line in map(last_line, look.pods))
 
 
 def _is_rolled_out(look: Look, cluster: Cluster) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.pods import ended_in_order
+from automq_operator.observe.containers import ended_in_order
 from automq_operator.quantity import size_bytes
 from automq_operator.world import Volume
 

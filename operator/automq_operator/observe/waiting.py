@@ -4,7 +4,7 @@ or late."""
 from collections.abc import Iterable, Mapping, Sequence
 
 from automq_operator.kube import Object
-from automq_operator.observe.pods import seconds
+from automq_operator.observe.fields import seconds
 
 
 class Waiting:

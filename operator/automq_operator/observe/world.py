@@ -11,11 +11,15 @@ from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.observe import identity, pods, secret_rotation
+from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waits_for_volume
+from automq_operator.observe.adopters import adopter
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
+from automq_operator.observe.nodes import hosts
 from automq_operator.observe.volumes import volumes_of
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import zones
@@ -51,7 +55,7 @@ def world_of(
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
     seen = _Seen(look, nodes, waited, _missed(metadata))
     taints = frozenset(cluster.spec.disruption.drain_taints)
-    adopters = [pods.adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
+    adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
     size = size_bytes(cluster.spec.wal.size)
     volumes = volumes_of(look.claims, look.pods, look.volumes, seen.ghosts, look.departed, size=size)
     if not cluster.has_volumes:
@@ -70,7 +74,7 @@ def world_of(
         instances=tuple(seen.instances[each] for each in sorted(seen.instances)),
         volumes=volumes,
         disks=disks(look, memory.clean) if ends else (),
-        hosts=_hosts(pods.hosts(look.nodes, look.pods, taints, hosts_in_use(look)), volumes),
+        hosts=_hosts(hosts(look.nodes, look.pods, taints, hosts_in_use(look)), volumes),
         adopters=tuple(each for each in adopters if each is not None),
         loads=loads,
         features_due=_features_due(metadata, cluster),
@@ -111,7 +115,7 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     """Brokers that have no node, or not even a pod."""
     not_made = refused(look.stateful_sets, look.pods, look.complaints, waited)
     waiting = unprovided(look.pods, look.claims, waited)
-    return tuple(sorted([*pods.unplaced_brokers(look.pods), *not_made, *waiting]))
+    return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
 
 
 def _is_form_known(look: Look, cluster: Cluster) -> bool:
@@ -181,7 +185,7 @@ def suspects(look: Look, memory: Memory) -> dict[str, tuple[str, str]]:
     for name in sorted(hosts_in_use(look)):
         node = nodes.get(name)
         machine = known.get(name) or str((node or {}).get("spec", {}).get("providerID") or "")
-        if machine and not pods.is_ready(node):
+        if machine and not is_ready(node):
             found[name] = (machine, handles.get(name, ""))
     return found
 
@@ -246,11 +250,11 @@ class _Seen:
             node_id = int(claim.rpartition("-")[2]) if claim.rpartition("-")[2].isdigit() else -1
             if node_id < 0 or not volume:
                 continue
-            if node_id in self.instances and not pods.waits_for_volume(by_node.get(node_id), attached.get(volume)):
+            if node_id in self.instances and not waits_for_volume(by_node.get(node_id), attached.get(volume)):
                 continue
             if attached.get(volume) is None and driver_of.get(volume, "") not in drivers:
                 continue
-            left = pods.leftover(
+            left = leftover(
                 by_node.get(node_id),
                 node_id,
                 attached.get(volume),
@@ -272,7 +276,7 @@ class _Seen:
             node_id = pods.node_id_of(pod)
             if node_id is None or node_id not in silent or node_id in self.instances:
                 continue
-            found = pods.unplaced(pod, node_id, self._waited)
+            found = unplaced(pod, node_id, self._waited)
             if found is not None:
                 self.instances[node_id] = found
 

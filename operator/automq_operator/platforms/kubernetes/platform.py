@@ -17,6 +17,7 @@ from automq_operator.memory import Memory
 from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
 from automq_operator.observe.complaints import missing
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look
 from automq_operator.observe.machines import Provider, Verdicts
@@ -56,10 +57,10 @@ def _worth_asking(found: Sequence[Object], nodes: Sequence[Object] | None) -> li
 
     Ready pods come first: that is all that tells of a frozen broker, or of a dead node that may not be looked at.
     """
-    ready = {each["metadata"]["name"] for each in nodes or () if pods.is_ready(each)}
+    ready = {each["metadata"]["name"] for each in nodes or () if is_ready(each)}
     brokers = [each for each in found if pods.node_id_of(each) is not None]
     reachable = [each for each in brokers if each["spec"].get("nodeName") in ready]
-    return sorted(reachable or brokers, key=lambda each: (not pods.is_ready(each), pods.node_id_of(each)))
+    return sorted(reachable or brokers, key=lambda each: (not is_ready(each), pods.node_id_of(each)))
 
 
 class GoneError(Exception):

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from automq_operator import kube, names
 from automq_operator.kube import Kind, Object
 from automq_operator.observe.autoscalers import target_of
-from automq_operator.observe.pods import matters
+from automq_operator.observe.nodes import matters
 from automq_operator.platforms.kubernetes.claim_reconciler import ClaimReconciler
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.platforms.kubernetes.workers import Workers

@@ -17,8 +17,8 @@ from automq_operator.decide.topics import Claim, DropTopic, Topic, TopicStep, ju
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import NotFoundError, Object
+from automq_operator.observe.fields import seconds
 from automq_operator.observe.look import ends_with_its_namespace
-from automq_operator.observe.pods import seconds
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of
 from automq_operator.spec import AutoMQTopicSpec

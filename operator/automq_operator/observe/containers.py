@@ -1,0 +1,118 @@
+"""A pod's container in its kubelet's words: whether it runs, why it cannot start, how it ended."""
+
+from typing import Final
+
+from automq_operator.kube import Object
+from automq_operator.observe.fields import condition, is_ready, seconds
+from automq_operator.world import InstanceState
+
+_CANNOT_START: Final = frozenset(
+    {
+        "ImagePullBackOff",
+        "ErrImagePull",
+        "ErrImageNeverPull",
+        "InvalidImageName",
+        "ImageInspectError",
+        "RegistryUnavailable",
+        "CreateContainerConfigError",
+        "CreateContainerError",
+        "RunContainerError",
+        "FailedMount",
+    }
+)
+"""Why a container waits that did not begin to run, in the kubelet's own words (the last one: observe.complaints)."""
+_NEVER_RAN: Final = _CANNOT_START | {"CrashLoopBackOff"}
+_QUICK_END_S: Final = 60.0
+
+
+def container_state(pod: Object) -> tuple[InstanceState, float, str, bool]:
+    """State, since when, why, and whether the kubelet itself says so."""
+    created = seconds(pod["metadata"].get("creationTimestamp"))
+    status = container_status(pod)
+    if not status:
+        if pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
+            return InstanceState.ENDED, created, str(pod["status"].get("reason", "it ended")), False
+        return InstanceState.RUNNING, created, "it is being started", False
+    state = status.get("state", {})
+    if "running" in state:
+        return InstanceState.RUNNING, seconds(state["running"].get("startedAt")) or created, "", True
+    last = terminated(pod)
+    if "terminated" in state or state.get("waiting", {}).get("reason") in _NEVER_RAN:
+        why = state.get("waiting", {}).get("reason") or last.get("reason", "")
+        code = f", exit code {last['exitCode']}" if "exitCode" in last else ""
+        text = last_line(pod)
+        return (
+            InstanceState.ENDED,
+            seconds(last.get("finishedAt")) or created,
+            f"{why}{code}{': ' + text if text else ''}",
+            True,
+        )
+    return InstanceState.RUNNING, created, "it is being started", False
+
+
+def cannot_start(pod: Object) -> str:
+    """Why its container did not begin to run; a pull that fails and the pause before the next are told as the same."""
+    waiting = container_status(pod).get("state", {}).get("waiting", {})
+    reason = str(waiting.get("reason", ""))
+    if reason not in _CANNOT_START or not is_restarted(pod):
+        return ""
+    reason = {"ErrImagePull": "ImagePullBackOff"}.get(reason, reason)
+    message = " ".join(str(waiting.get("message", "")).split())[:500]
+    return f"{reason}: {message}" if message else reason
+
+
+def is_restarted(pod: Object) -> bool:
+    """Whether its kubelet starts its container again by itself."""
+    is_over = pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+    return not is_over and "deletionTimestamp" not in pod["metadata"]
+
+
+def ended_in_order(pod: Object) -> bool:
+    """Whether the kubelet's last word is that its container ended with 0, after it had been ready.
+
+    SAFETY: a broker of 0.1.0 that is stopped during its start ends with 0 too, and leaves its log as it found it.
+    """
+    state, _, _, is_reported = container_state(pod)
+    last, ready = terminated(pod), condition(pod, "Ready")
+    unready_since = seconds(ready.get("lastTransitionTime"))
+    was_never_ready = ready.get("status") == "False" and unready_since <= seconds(last.get("startedAt"))
+    return state is InstanceState.ENDED and is_reported and last.get("exitCode") == 0 and not was_never_ready
+
+
+def last_line(pod: Object) -> str:
+    """What its container said last when it ended last; "" if it never did."""
+    return "".join(str(terminated(pod).get("message", "")).strip().splitlines()[-1:])
+
+
+def was_ready_since_its_end(pod: Object) -> bool:
+    """Whether its last line is history: the kubelet keeps that for as long as the next container runs."""
+    changed = seconds(condition(pod, "Ready").get("lastTransitionTime"))
+    return is_ready(pod) or changed > seconds(terminated(pod).get("finishedAt"))
+
+
+def quick_ends(pod: Object, last: Object) -> int:
+    lasted_s = seconds(last.get("finishedAt")) - seconds(last.get("startedAt"))
+    return int(container_status(pod).get("restartCount", 0)) if last and lasted_s < _QUICK_END_S else 0
+
+
+def container_status(pod: Object) -> Object:
+    return next(iter(pod.get("status", {}).get("containerStatuses") or ()), {})
+
+
+def terminated(pod: Object) -> Object:
+    status = container_status(pod)
+    found: Object = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated") or {}
+    return found
+
+
+__all__ = [
+    "cannot_start",
+    "container_state",
+    "container_status",
+    "ended_in_order",
+    "is_restarted",
+    "last_line",
+    "quick_ends",
+    "terminated",
+    "was_ready_since_its_end",
+]

@@ -1,0 +1,77 @@
+"""Nodes as a World has them, and what is reported of their machines."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from automq_operator import names
+from automq_operator.kube import Object
+from automq_operator.observe.fields import condition, node_name
+from automq_operator.world import Host, Proof
+
+NO_PROOFS: Final[Mapping[str, Proof]] = {}
+
+
+def hosts(
+    nodes: list[Object] | None,
+    pods: list[Object],
+    drain_taints: frozenset[str],
+    used: frozenset[str] = frozenset(),
+) -> tuple[Host, ...]:
+    """Nodes in use, and those that leave or that the operator itself called dead: a cluster is about few of all.
+
+    Without permission to see them: those of the pods, taken for ready, so that nothing is proof.
+    """
+    if nodes is None:
+        seen = {node_name(pod): pod["metadata"]["labels"].get(names.ZONE_LABEL, "") for pod in pods if node_name(pod)}
+        return tuple(Host(name=name, zone=zone) for name, zone in sorted(seen.items()))
+    found = [_host(each, drain_taints, used) for each in nodes if each["metadata"]["name"] in used or _is_marked(each)]
+    return tuple(sorted((each for each in found if each.is_in_use or each.is_leaving or each.is_tainted), key=_name))
+
+
+def _is_marked(node: Object) -> bool:
+    return "deletionTimestamp" in node["metadata"] or bool(node.get("spec", {}).get("taints"))
+
+
+def _name(host: Host) -> str:
+    return host.name
+
+
+def _host(node: Object, drain_taints: frozenset[str], used: frozenset[str]) -> Host:
+    metadata, taints = node["metadata"], node.get("spec", {}).get("taints") or ()
+    return Host(
+        name=metadata["name"],
+        zone=metadata.get("labels", {}).get(names.TOPOLOGY_ZONE, ""),
+        is_ready=condition(node, "Ready").get("status") == "True",
+        is_leaving="deletionTimestamp" in metadata or any(taint["key"] in drain_taints for taint in taints),
+        machine=str(node.get("spec", {}).get("providerID") or ""),
+        is_tainted=any(map(is_own_taint, taints)),
+        is_in_use=metadata["name"] in used,
+    )
+
+
+def matters(obj: Object) -> tuple[object, ...]:
+    """What of a node, a volume or an attachment can change a plan: nodes report much that cannot."""
+    spec, metadata = obj.get("spec", {}), obj["metadata"]
+    ready = condition(obj, "Ready").get("status")
+    attached = obj.get("status", {}).get("attached")
+    reclaim = spec.get("persistentVolumeReclaimPolicy")
+    return ready, spec.get("taints"), metadata.get("deletionTimestamp"), attached, reclaim
+
+
+def proof_of(node: Object | None, name: str = "", proofs: Mapping[str, Proof] = NO_PROOFS) -> Proof | None:
+    """What is reported about a machine: the out-of-service taint, or its provider. Silence says nothing.
+
+    SAFETY: the operator's own taint is no proof, else its first error would prove itself.
+    """
+    taints = node.get("spec", {}).get("taints") or () if node is not None else ()
+    if any(each["key"] == names.OUT_OF_SERVICE and not is_own_taint(each) for each in taints):
+        return Proof.OUT_OF_SERVICE
+    return proofs.get(name)
+
+
+def is_own_taint(taint: Object) -> bool:
+    """Whether the operator set it."""
+    return bool(taint["key"] == names.OUT_OF_SERVICE and taint.get("value") == names.OWN_TAINT)
+
+
+__all__ = ["NO_PROOFS", "hosts", "is_own_taint", "matters", "proof_of"]
