@@ -121,3 +121,16 @@ def test_under_nohup_a_hangup_stops_nothing(up: UpProcess) -> None:
     up.signal(1, signal.SIGKILL)
     wait_until(lambda: up.log().count("start broker 1") == 2, 60, "it still looks after its broker")
     assert "stopping" not in up.log()
+
+
+def test_a_log_in_the_bucket_tells_that_a_broker_of_an_earlier_run_has_flushed_it(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path, wal="s3")
+    up.brokers = 1
+    try:
+        serve(up)
+        up.kill()
+        serve(up)
+        assert up.stop() == 0
+        assert "broker 1: ended, and its log is flushed" in up.log()
+    finally:
+        up.end_leftovers()
