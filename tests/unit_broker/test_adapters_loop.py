@@ -5,6 +5,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 _PROGRAM = """
 import asyncio, os, signal, sys, threading, time
 from automq_broker.adapters.loop import on_stop_signals, run_loop
@@ -74,3 +76,25 @@ def test_a_stop_that_may_take_for_ever_begins_all_the_same() -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
     assert (done.returncode, done.stdout) == (0, "stops\n")
     assert "Traceback" not in done.stderr
+
+
+_HUNG_UP = """
+import asyncio, os, signal
+from automq_broker.adapters.loop import on_stop_signals, run_loop
+
+async def main():
+    signal.signal(signal.SIGHUP, signal.{before})
+    on_stop_signals(lambda: print("stops"))
+    for _ in range(2):
+        os.kill(os.getpid(), signal.SIGHUP)
+        await asyncio.sleep(0.2)
+
+run_loop(main())
+"""
+
+
+@pytest.mark.parametrize(("before", "told"), [("SIG_DFL", "stops\n"), ("SIG_IGN", "")], ids=["in a terminal", "nohup"])
+def test_a_closed_terminal_stops_in_order_however_many_hangups_it_sends(before: str, told: str) -> None:
+    program = _HUNG_UP.format(before=before)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
+    assert (done.returncode, done.stdout) == (0, told)

@@ -61,8 +61,9 @@ def _report(_loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 def on_stop_signals(
     stop: Callable[[], None], unfinished: Callable[[], str] = str, *, limit_s: float | None = None
 ) -> None:
-    """Call `stop` on the first SIGTERM or SIGINT; the second one ends the process at once.
+    """Call `stop` on the first SIGTERM, SIGINT or SIGHUP; a second SIGTERM or SIGINT ends the process at once.
 
+    A hangup forces nothing, since one closed terminal sends several. Under nohup it stays ignored.
     `unfinished` says in words what a forced exit would leave undone; it is shown with the notice of the first signal.
     A process that lives `limit_s` after the first signal is ended with code 1, whatever its loop or a thread waits for.
     """
@@ -70,6 +71,8 @@ def on_stop_signals(
     received: list[signal.Signals] = []
 
     def handle(which: signal.Signals) -> None:
+        if received and which is signal.SIGHUP:
+            return
         received.append(which)
         if len(received) > 1:
             log.warning("forced exit", extra={"signal": which.name, "unfinished": unfinished()})
@@ -84,6 +87,8 @@ def on_stop_signals(
 
     for which in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(which, handle, which)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        loop.add_signal_handler(signal.SIGHUP, handle, signal.SIGHUP)
 
 
 def end_after(limit_s: float, reason: str) -> None:
