@@ -62,14 +62,14 @@ def disk(tmp_path, monkeypatch):
     return disk
 
 
-def device_on(disk: FastIo) -> DirectWal:
+def device_on(disk: FastIo, pacing: Pacing | None = None) -> DirectWal:
     return DirectWal(
         disk,
         capacity_bytes=CAPACITY_BYTES,
         alignment_bytes=4096,
         handle="twin:1",
         lock_fd=os.open(disk.path, os.O_RDONLY),
-        pacing=Pacing(),
+        pacing=pacing or Pacing(),
     )
 
 
@@ -124,6 +124,15 @@ def test_the_loop_does_the_writes_of_a_fast_device_and_hardly_any_once_that_is_s
         assert await share_on_the_loop(disk, device, 0.0003) > 0.8
         assert await share_on_the_loop(disk, device, 0.005) < 0.005
         assert await share_on_the_loop(disk, device, 0.0003, *[0.005] * 9) < 0.03, "quick only now and then"
+        await device.close()
+
+    asyncio.run(main())
+
+
+def test_no_write_of_a_paced_device_is_done_on_the_loop_where_it_could_not_wait(disk):
+    async def main():
+        device = device_on(disk, Pacing(iops=1e6))
+        assert await share_on_the_loop(disk, device, 0.0001) == 0
         await device.close()
 
     asyncio.run(main())

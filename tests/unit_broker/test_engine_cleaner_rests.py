@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from automq_broker.engine.cleaner_rests import CleanerRests
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.objects.cleaning import Piece
 from twins.engine_world import World
 from twins.helpers import Helper
@@ -74,6 +75,17 @@ def test_a_burst_into_compacted_partitions_is_caught_up_with_before_the_next_res
         appends.bytes_total += 1000
         rested.append(rests.after(1000, 0.01) > 0)
     assert rested == [False] * 4 + [True] * 2
+
+
+def test_a_coordinators_log_has_to_be_kept_up_with_whatever_its_policy_says():
+    async def scenario():
+        async with World().life(config=SMALL) as life:
+            (partition,) = await opened(life, name=GROUPS_TOPIC, cleanup_policy="delete")
+            await put(life, partition, {b"k": b"v"})
+            appender = life.running.engine.appender
+            assert appender.compacted_bytes_total == appender.bytes_total > 0
+
+    run_virtual(scenario())
 
 
 def read_per_appended(monkeypatch, *, batches_per_object, value_bytes):

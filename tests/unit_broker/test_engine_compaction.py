@@ -283,3 +283,25 @@ def test_a_stop_that_comes_while_an_input_expires_is_not_forgotten(monkeypatch: 
             assert [stop.done() for stop in stops] == [True]
 
     run_virtual(scenario())
+
+
+def test_an_input_that_expires_ends_the_reads_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(own_bytes=1), compaction_interval_s=100)
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            await uploaded(life)
+            reads = []
+
+            async def expired_or_withheld(_: object) -> None:
+                reads.append(asyncio.current_task())
+                await asyncio.sleep(1 if len(reads) == 1 else 1000)
+                monkeypatch.undo()
+                raise NotMine("the object expired")
+
+            monkeypatch.setattr(life.running.engine.compactor.reads, "get", expired_or_withheld)
+            await asyncio.sleep(300)
+            assert len(reads) > 1
+            assert all(read.done() for read in reads)
+
+    run_virtual(scenario())

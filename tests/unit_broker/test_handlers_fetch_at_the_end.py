@@ -10,13 +10,14 @@ from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, Fetc
 from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import World
 from twins.producing import batch, partitions
+from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_handlers_cold_fetch import context_of
 
 
-async def row_at(life, offset, *, epoch=-1, **asked):
+async def row_at(life, offset, *, epoch=-1, min_bytes=1, **asked):
     want = FetchPartition(fetch_offset=offset, last_fetched_epoch=epoch, partition_max_bytes=1 << 20)
-    request = FetchRequest(min_bytes=1, topics=[FetchTopic(topic="t", partitions=[want])], **asked)
+    request = FetchRequest(min_bytes=min_bytes, topics=[FetchTopic(topic="t", partitions=[want])], **asked)
     answer = fetch.handle(request, context_of(life))
     return (answer if isinstance(answer, FetchResponse) else await answer).responses[0].partitions[0]
 
@@ -73,3 +74,38 @@ def test_what_happens_between_the_first_look_and_the_wait_is_answered_at_once(ev
             partition.is_open = True
 
     run_virtual(scenario())
+
+
+async def waited_s(life, event, **asked):
+    """How long a fetch from the start takes, if `event` comes after a tenth of a second."""
+    loop = asyncio.get_running_loop()
+    began, row = loop.time(), asyncio.ensure_future(row_at(life, 0, max_wait_ms=500, **asked))
+    await asyncio.sleep(0.1)
+    await event
+    assert (await row).records
+    return round(loop.time() - began, 1)
+
+
+def test_what_was_there_before_the_wait_counts_towards_min_bytes():
+    async def scenario():
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            await partition.append(batch(0))
+            assert await waited_s(life, appended(partition, batch(1)), min_bytes=2 * len(batch(0))) == 0.1
+
+    run_virtual(scenario())
+
+
+def test_a_marker_smaller_than_min_bytes_ends_the_wait_for_the_records_of_its_transaction():
+    async def scenario():
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            await partition.append(transactional(7, 0, 0, bytes(1000)))
+            commit = appended(partition, marker(7, 0, is_commit=True))
+            assert await waited_s(life, commit, min_bytes=1000, isolation_level=1) == 0.1
+
+    run_virtual(scenario())
+
+
+async def appended(partition, data):
+    await partition.append(data)

@@ -99,6 +99,25 @@ def test_less_than_min_bytes_leaves_after_max_wait() -> None:
     beside_a_withheld_object(scenario)
 
 
+def test_a_fetch_that_other_records_did_not_satisfy_goes_on_waiting_for_the_object() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored(world)
+        async with world.life() as life:
+            consumer = Consumer(life, await start(life))
+            await consumer.partitions[1].append(BATCH)
+            consumer.offsets = [0, 2, 1, 1]
+            life.bucket.faults = Faults(latency_s=(3.15, 3.15))  # for the index, and again for the block
+            assert [await consumer.poll() for _ in range(2)] == [3.0, 3.0]
+            poll = asyncio.ensure_future(consumer.poll(min_bytes=2 * len(BATCH)))
+            await asyncio.sleep(0.1)
+            await consumer.partitions[1].append(BATCH)
+            assert (await poll, consumer.offsets) == (0.3, [1, 3, 1, 1])
+            life.bucket.faults = Faults()
+
+    run_virtual(scenario())
+
+
 def test_who_reads_behind_the_object_is_waited_for() -> None:
     async def scenario(consumer: Consumer) -> None:
         other = Consumer(consumer.life, consumer.partitions)

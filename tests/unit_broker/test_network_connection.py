@@ -508,38 +508,58 @@ class _RecordingTransport:
         return False
 
 
-def test_answers_of_one_turn_of_the_loop_leave_as_one_piece() -> None:
-    class Registry:
-        def opened(self, connection: Connection) -> None:
-            connection.view.principal = "User:x"
+class _Registry:
+    def opened(self, connection: Connection) -> None:
+        connection.view.principal = "User:x"
 
-        def lost(self, connection: Connection, reason: str) -> None:
-            pass
+    def lost(self, connection: Connection, reason: str) -> None:
+        pass
 
+
+def _after_heartbeats(count: int, serve: Any) -> tuple[Connection, _RecordingTransport]:
+    """A connection that has read so many requests at once."""
+    shared = Shared(
+        limits=Limits(),
+        serve=serve,
+        accepted=versions_of(SERVED),
+        unsupported_api_versions=ApiVersionsResponse,
+        meters=CountingMeters(),
+        clock=HandClock(),
+        registry=_Registry(),
+        quotas=ClientQuotas(HandClock()),
+    )
+    view = ConnectionView(connection_id=1, listener="A", client_host="h", client_port=1, is_tls=False, opened_at=0)
+    connection, transport = Connection(shared, view), _RecordingTransport()
+    connection.connection_made(transport)  # type: ignore[arg-type]
+    frames = b"".join(encode_request(12, 0, number, "c", request_class(12)()) for number in range(count))
+    connection.get_buffer(-1)[: len(frames)] = frames
+    connection.buffer_updated(len(frames))
+    return connection, transport
+
+
+@pytest.mark.parametrize("is_late", [True, False])
+def test_answers_of_one_turn_of_the_loop_leave_as_one_piece(is_late: bool) -> None:
     async def scenario() -> None:
         gate = Gate()
-        shared = Shared(
-            limits=Limits(),
-            serve=gate,
-            accepted=versions_of(SERVED),
-            unsupported_api_versions=ApiVersionsResponse,
-            meters=CountingMeters(),
-            clock=HandClock(),
-            registry=Registry(),
-            quotas=ClientQuotas(HandClock()),
-        )
-        view = ConnectionView(connection_id=1, listener="A", client_host="h", client_port=1, is_tls=False, opened_at=0)
-        connection, transport = Connection(shared, view), _RecordingTransport()
-        connection.connection_made(transport)  # type: ignore[arg-type]
-        frames = b"".join(encode_request(12, 0, number, "c", request_class(12)()) for number in range(5))
-        connection.get_buffer(-1)[: len(frames)] = frames
-        connection.buffer_updated(len(frames))
+        connection, transport = _after_heartbeats(5, gate if is_late else lambda *_: HeartbeatResponse())
         for future in gate.futures:
             future.set_result(HeartbeatResponse())
         for _ in range(3):
             await asyncio.sleep(0)
         assert len(transport.pieces) == 1
         assert transport.pieces[0].count(b"\x00\x00\x00\x06\x00\x00\x00") == 5
+        connection.connection_lost(None)
+
+    asyncio.run(scenario())
+
+
+def test_an_answer_that_no_other_can_join_does_not_wait_for_the_end_of_the_turn() -> None:
+    async def scenario() -> None:
+        gate = Gate()
+        connection, transport = _after_heartbeats(1, gate)
+        gate.futures[0].set_result(HeartbeatResponse())
+        await asyncio.sleep(0)  # the future tells the connection
+        assert len(transport.pieces) == 1
         connection.connection_lost(None)
 
     asyncio.run(scenario())
