@@ -131,3 +131,36 @@ def test_what_a_broker_of_another_version_let_in_leaves_the_other_settings_in_fo
     world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts=given))
     assert configs.settings.topics.log_retention_ms == 5000
     assert configs.settings.topics.num_partitions == load_settings().topics.num_partitions
+
+
+@pytest.mark.parametrize(
+    ("key", "own", "common"),
+    [
+        ("message.max.bytes", "2000000", "10MB"),
+        ("group.consumer.assignment.interval.ms", "500", "99000"),
+        ("max.connections.per.ip", "50", "0"),
+        ("log.retention.ms", "5000", "0"),
+    ],
+)
+def test_a_value_for_all_brokers_is_judged_also_by_one_that_has_its_own(key: str, own: str, common: str) -> None:
+    configs = _configs(MetaWorld(nodes=1), name="1", **{key: own})
+    with pytest.raises(Refused, match=key):
+        configs.check({key: common}, {key: own})
+
+
+def test_a_stored_typing_error_behind_a_brokers_own_value_ends_no_broker_and_can_be_corrected() -> None:
+    world = MetaWorld(nodes=1)
+    _configs(world, message_max_bytes="10MB", log_retention_ms="5000")
+    configs = _configs(world, name="1", message_max_bytes="6000")
+    assert (configs.settings.topics.message_max_bytes, configs.settings.topics.log_retention_ms) == (6000, 5000)
+    assert [row.name for row in configs.defaults()] == ["log.retention.ms"]
+    configs.check({"message.max.bytes": "10000000", "log.retention.ms": "5000"}, {"message.max.bytes": "6000"})
+
+
+@pytest.mark.parametrize("name", ["", "1"])
+def test_the_last_addresses_that_are_let_in_cannot_be_taken_away(name: str) -> None:
+    closed = {"max.connections.per.ip": "0"}
+    configs = _configs(MetaWorld(nodes=1), name=name, **closed, max_connections_per_ip_overrides="127.0.0.1:5")
+    for after in (closed, {**closed, "max.connections.per.ip.overrides": ""}):
+        with pytest.raises(Refused, match="overrides"):
+            configs.check({} if name else after, after if name else {})

@@ -23,6 +23,8 @@ class LiveConfigs:
         self._node = str(settings.node.node_id)
         self._seen: tuple[Mapping[str, str], Mapping[str, str]] | None = None
         self._settings = settings
+        self._common = settings
+        """Those of a broker without dynamic configs of its own."""
         self._rows: dict[str, ConfigRow] = {}
         self._defaults: list[ConfigRow] = []
 
@@ -49,8 +51,14 @@ class LiveConfigs:
 
     def check(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> None:
         """Whether these dynamic configs would be accepted; raises Refused. What is set already is not judged again."""
-        after = self._static.with_dynamic(cluster=self._judged(cluster, ""), broker=self._judged(broker, self._node))
-        _check_zeros({**self._changed(cluster, ""), **self._changed(broker, self._node)}, after)
+        after = self._common_and_own(self._judged(cluster, ""), self._judged(broker, self._node))
+        for changed in (self._changed(cluster, ""), self._changed(broker, self._node)):
+            _check_retention(changed)
+        self._refresh()
+        if any(map(_lets_nobody_in, after)) and not any(map(_lets_nobody_in, (self._common, self._settings))):
+            raise Refused(
+                "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
+            )
 
     def follow(self, take: Callable[[Settings], None]) -> None:
         """Hand over the settings in force now, and again each time that a dynamic config changes."""
@@ -68,13 +76,18 @@ class LiveConfigs:
             return
         self._seen = (cluster, broker)
         try:
-            self._settings = self._static.with_dynamic(cluster=cluster, broker=broker)
+            self._common, self._settings = self._common_and_own(cluster, broker)
         except Refused:
             cluster, broker = self._taken(cluster, ""), self._taken(broker, self._node)
-            self._settings = self._static.with_dynamic(cluster=cluster, broker=broker)
+            self._common, self._settings = self._common_and_own(cluster, broker)
         self._rows = {row.name: row for row in self._settings.describe(with_foreign=True)}
-        common = self._static.with_dynamic(cluster=cluster).describe(with_foreign=True)
+        common = self._common.describe(with_foreign=True)
         self._defaults = [_without_static(row) for row in common if row.source is ConfigSource.DYNAMIC_DEFAULT_BROKER]
+
+    def _common_and_own(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> tuple[Settings, Settings]:
+        """Raises Refused. Only the value that wins is judged, so a broker's own one would hide a wrong one of all."""
+        common = self._static.with_dynamic(cluster=cluster)
+        return common, self._static.with_dynamic(cluster=cluster, broker=broker) if broker else common
 
     def _stored(self, name: str) -> Mapping[str, str]:
         return self._metadata.state.configs(ResourceType.BROKER, name)
@@ -102,14 +115,15 @@ class LiveConfigs:
         return found
 
 
-def _check_zeros(changed: Mapping[str, str], after: Settings) -> None:
-    """Kafka's rules for two values that harm all at once: every record would go, or no client could come in to undo it."""
+def _check_retention(changed: Mapping[str, str]) -> None:
+    """Kafka's rule: every record would go."""
     if int(changed.get("log.retention.ms", -1)) == 0:
         raise Refused("log.retention.ms must be unlimited (-1) or, greater than or equal to 1")
-    if int(changed.get("max.connections.per.ip", 1)) == 0 and not after.network.max_connections_per_ip_overrides:
-        raise Refused(
-            "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
-        )
+
+
+def _lets_nobody_in(settings: Settings) -> bool:
+    """No client could come in to undo that."""
+    return settings.network.max_connections_per_ip == 0 and not settings.network.max_connections_per_ip_overrides
 
 
 def _without_static(row: ConfigRow) -> ConfigRow:
