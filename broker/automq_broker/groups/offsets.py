@@ -26,7 +26,7 @@ from automq_broker.groups.values import (
     TopicToFetch,
     TransactionalCommitRequest,
 )
-from automq_broker.groups.written import NO_TOPIC_ID, CommittedOffset, OffsetRecord
+from automq_broker.groups.written import CommittedOffset, OffsetRecord
 from automq_broker.kernel.java import utf16_length
 from automq_broker.kernel.machines import Token
 from automq_broker.wire.codes import ErrorCode
@@ -160,10 +160,7 @@ def fetched(group: AnyGroup | None, topics: tuple[TopicToFetch, ...] | None) -> 
 
 
 def _of_same_topic(value: CommittedOffset | None, topic: TopicToFetch) -> CommittedOffset | None:
-    """A position committed for a deleted topic means nothing in a new one of the same name."""
-    if value is None or NO_TOPIC_ID in (value.topic_id, topic.topic_id) or value.topic_id == topic.topic_id:
-        return value
-    return None
+    return value if value is not None and value.is_of(topic.topic_id) else None
 
 
 def on_offset_delete(turn: Turn, group: AnyGroup, request: OffsetDeleteRequest, token: Token) -> None:

@@ -19,6 +19,10 @@ class CommittedOffset:
     expire_ms: int = -1
     topic_id: uuid.UUID = NO_TOPIC_ID
 
+    def is_of(self, topic_id: uuid.UUID) -> bool:
+        """A position committed for a deleted topic means nothing in a new one of the same name."""
+        return self.topic_id == topic_id or NO_TOPIC_ID in (self.topic_id, topic_id)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberValue:

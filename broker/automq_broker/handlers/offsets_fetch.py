@@ -116,7 +116,7 @@ def _stranger(topic: OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchRe
 def _topic(
     topic: values.FetchedTopic, unstable: frozenset[tuple[str, int]], context: "RequestContext"
 ) -> OffsetFetchResponseTopics | None:
-    """None where the version speaks of ids only and the topic no longer has one."""
+    """None where the version speaks of ids only and the topic no longer has one, or all is of a deleted namesake."""
     known = context.services.metadata.state.topic(topic.name)
     topic_id = NO_TOPIC_ID if known is None else known.topic_id
     if context.api_version >= _TOPIC_IDS_FROM and topic_id == NO_TOPIC_ID:
@@ -126,7 +126,10 @@ def _topic(
         if (topic.name, index) in unstable
         else _partition(index, value or _NOTHING, ErrorCode.NONE)
         for index, value in topic.partitions
+        if value is None or value.is_of(topic_id)
     ]
+    if topic.partitions and not rows:
+        return None
     return OffsetFetchResponseTopics(name=topic.name, topic_id=topic_id, partitions=rows)
 
 

@@ -1,7 +1,7 @@
 """TxnOffsetCommit (key 28), versions 0-5: the offsets of a group that are committed together with a transaction's records.
 
 Checked: rights, partitions that do not exist fail alone, and the member if one is named (KIP-447). Who may write is the
-word of the transaction's coordinator.
+word of the transaction's coordinator. Topic ids are kept with the offsets, as by OffsetCommit.
 From version 5 on the group's partition takes part by itself; before, AddOffsetsToTxn comes first.
 """
 
@@ -52,6 +52,7 @@ async def handle(request: TxnOffsetCommitRequest, context: "RequestContext") -> 
             row.committed_offset,
             row.committed_leader_epoch,
             row.committed_metadata or "",
+            context.services.metadata.state.topic_ids[topic.name],
         )
         for topic in request.topics
         for row in topic.partitions
