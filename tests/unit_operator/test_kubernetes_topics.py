@@ -127,6 +127,21 @@ def test_of_two_resources_about_one_topic_the_older_decides_and_the_other_takes_
     assert kafka.topic("t") == (4, {})
 
 
+def test_a_resource_that_never_had_the_say_takes_no_topic_along_when_both_are_deleted(kafka: Topics) -> None:
+    kafka.apply("payments")
+    kafka.world.api.now += 5
+    kafka.apply("copied", topicName="payments", deletionPolicy="Delete")
+    kafka.reconcile()
+    assert kafka.told("copied")[:2] == ("False", "Conflict")
+    kafka.delete("payments")
+    kafka.delete("copied")
+    for _ in range(3):
+        kafka.reconcile()
+        kafka.world.api.now += 20
+    assert kafka.resource("copied") is None
+    assert kafka.topic("payments") is not None
+
+
 def test_what_one_topic_is_refused_keeps_no_other_back_and_is_told_once(kafka: Topics) -> None:
     kafka.apply("a", config={"retention.ms": "soon"})
     kafka.apply("b", config={"retention.ms": {"days": 1}})

@@ -6,10 +6,14 @@ A topic that is gone is not made anew by itself, since an empty one in its place
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 from uuid import UUID
 
 from automq_operator.decide.topic_ids import is_made_by_operator, new_id
 from automq_operator.decide.verdicts import Verdict, first_of
+
+CONFLICT: Final = "Conflict"
+"""The reason of a resource that has no say, since an older one is about its topic."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,9 +139,7 @@ def judge(claim: Claim, first: Mapping[str, Claim], topic: Topic | None, refusal
     """After everything was tried. `refusal` is the brokers' own sentence, "" if they refused nothing."""
     owner = first.get(claim.topic, claim)
     if owner is not claim:
-        return Verdict(
-            False, "Conflict", f"AutoMQTopic {owner.name} is about topic {claim.topic} already, and is older"
-        )
+        return Verdict(False, CONFLICT, f"AutoMQTopic {owner.name} is about topic {claim.topic} already, and is older")
     if refusal:
         return Verdict(False, "Refused", refusal)
     if topic is None:
@@ -161,6 +163,7 @@ def judge(claim: Claim, first: Mapping[str, Claim], topic: Topic | None, refusal
 
 
 __all__ = [
+    "CONFLICT",
     "ChangeTopic",
     "Claim",
     "DropTopic",

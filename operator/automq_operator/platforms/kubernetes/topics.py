@@ -13,7 +13,7 @@ from automq_operator import kube, names
 from automq_operator.act import topics as acts
 from automq_operator.act.context import Brokers
 from automq_operator.broker_api import check_size
-from automq_operator.decide.topics import Claim, DropTopic, Topic, TopicStep, judge, plan_topics
+from automq_operator.decide.topics import CONFLICT, Claim, DropTopic, Topic, TopicStep, judge, plan_topics
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import NotFoundError, Object
@@ -138,6 +138,7 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
     if len(topic) > _TOPIC_NAME_MAX:
         raise ValueError(f"a topic's name has at most {_TOPIC_NAME_MAX} characters: give it one in topicName")
     is_same_cluster = status.get("clusterId") == cluster_id and status.get("topicId")
+    is_going = "deletionTimestamp" in metadata
     return Claim(
         name=metadata["name"],
         uid=metadata["uid"],
@@ -145,11 +146,16 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
         made_at=metadata.get("creationTimestamp", ""),
         partitions=spec.partitions,
         configs=spec.config,
-        is_deleting=spec.deletion_policy == "Delete",
-        is_going="deletionTimestamp" in metadata,
+        is_deleting=spec.deletion_policy == "Delete" and not (is_going and _was_overruled(status)),
+        is_going=is_going,
         was=_as_uuid(status["topicId"]) if is_same_cluster else None,
         configured=tuple(status.get("config") or ()),
     )
+
+
+def _was_overruled(status: Object) -> bool:
+    """SAFETY: the topic is another resource's. That one may have been deleted a moment ago, and wanted it to stay."""
+    return any(each.get("reason") == CONFLICT for each in status.get("conditions") or ())
 
 
 def _topic_of(resource: Object) -> str:
