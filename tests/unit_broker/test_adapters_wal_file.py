@@ -519,6 +519,14 @@ def test_a_device_with_coarser_blocks_than_ours_is_refused(path):
     assert direct_alignment("/nowhere") == 4096
 
 
+@pytest.mark.parametrize("pacing", [Pacing(iops=3), Pacing(bytes_per_s=131_072)])
+def test_no_limit_holds_a_write_back_until_the_broker_takes_its_disk_for_dead(pacing):
+    pacing.delay_s(1000.0)
+    pacing.spend(16 * MIB)
+    assert 1 < pacing.delay_s(1000.0) <= 5
+    assert pacing.delay_s(1005.0) == 0
+
+
 def test_pacing_slows_the_writer_and_lets_merged_writes_count_as_one(path):
     async def main():
         device = open_file_wal(path, capacity_bytes=2 * MIB, pacing=Pacing(iops=100))

@@ -100,6 +100,7 @@ def test_every_value_knows_where_it_came_from(tmp_path: Path) -> None:
         ("s3.wal.upload.threshold=1073741824", "needs a larger write-ahead log"),
         ("s3.wal.capacity=67108863", "allowed are -1, and 67108864 or more"),
         ("s3.wal.bandwidth=125", "is in bytes per second; 125 MiB/s are 131072000"),
+        ("s3.wal.path=0@file:///wal?iops=3000&iobandwidth=125", "iobandwidth=125 is in bytes per second; 125 MiB/s are"),
         ("group.max.session.timeout.ms=1", "must not be larger"),
         ("group.consumer.session.timeout.ms=10000", "must be from group.consumer.min.session.timeout.ms=45000 to"),
         ("group.consumer.heartbeat.interval.ms=16000", "to group.consumer.max.heartbeat.interval.ms=15000"),

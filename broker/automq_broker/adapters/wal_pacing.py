@@ -5,6 +5,10 @@ _IO_BYTES = 256 * 1024
 
 _BURST_S = 0.02
 
+_DELAY_S_MAX = 5.0
+"""After ten seconds without an answer the broker takes its disk for dead, and ends. No volume is so slow: a limit that
+comes to more was typed in another unit."""
+
 
 class Pacing:
     """Two token buckets, operations and bytes per second; a limit of 0 means none. Times are monotonic seconds.
@@ -39,8 +43,9 @@ class Pacing:
 
     def spend(self, size_bytes: int) -> None:
         """A write of this size was started."""
-        self._operations -= -(-size_bytes // _IO_BYTES)
-        self._bytes -= size_bytes
+        operations = -(-size_bytes // _IO_BYTES)
+        self._operations = max(self._operations - operations, -self._iops * _DELAY_S_MAX)
+        self._bytes = max(self._bytes - size_bytes, -self._bytes_per_s * _DELAY_S_MAX)
 
 
 __all__ = ["Pacing"]

@@ -1,5 +1,7 @@
 """The bucket, the write-ahead log between clients and bucket, caches, and what runs behind them."""
 
+import re
+
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings.fields import GIB, INT_MAX, KIB, MIB, Group, integer, long, text
 
@@ -221,10 +223,11 @@ def compaction_memory_bytes(bucket: BucketSettings, cache: CacheSettings) -> int
 
 
 def check_wal_bandwidth(wal: WalSettings) -> None:
-    """Volumes are sold by MiB/s. Paced by that number, writes take so long that the broker takes its disk for dead."""
-    given = wal.bandwidth
+    """Volumes are sold by MiB/s. Paced by that number, every write takes seconds. What the log's URI says wins."""
+    in_uri = re.search(r"://.*[?&]iobandwidth=([0-9]{1,18})(&|$)", wal.path or "")
+    name, given = ("s3.wal.path: iobandwidth", int(in_uri[1])) if in_uri else ("s3.wal.bandwidth", wal.bandwidth)
     if 0 < given < _WAL_BANDWIDTH_MIN:
-        raise Refused(f"s3.wal.bandwidth={given} is in bytes per second; {given} MiB/s are {given * MIB}")
+        raise Refused(f"{name}={given} is in bytes per second; {given} MiB/s are {given * MIB}")
 
 
 __all__ = ["BucketSettings", "CacheSettings", "WalSettings", "check_wal_bandwidth", "compaction_memory_bytes"]
