@@ -234,6 +234,8 @@ class Load:
     bytes_in: float
     bytes_out: float
     baseline: float
+    is_held_back: bool = False
+    """Its bucket fails, or its log is so full that producers are slowed: clients may want more than it moves."""
 
     @property
     def utilisation(self) -> float:

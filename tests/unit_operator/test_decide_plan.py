@@ -3,11 +3,13 @@
 from dataclasses import replace
 
 import pytest
+from automq_operator.broker_api import Figures
 from automq_operator.decide.drain import is_anybody_else_there, why_draining
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy, RolloutPolicy, ScalePolicy, Window
 from automq_operator.decide.windows import is_open, opens_in
 from automq_operator.memory import Memory, Scaling
+from automq_operator.observe.rates import Rates
 from automq_operator.steps import (
     DeleteVolume,
     DrainBroker,
@@ -388,6 +390,27 @@ def test_windows_of_the_same_length_are_seen_whole_although_looks_come_a_little_
         twin.now += 10.02
     assert [type(step) for step in planned.steps] == [ScaleTo]
     assert len(twin.memory.scaling.samples) <= 8
+
+
+def scaled_by(figures: Figures, ratio: float, *, for_s: int = 900) -> list[int]:
+    """The first change in a quarter of an hour at this utilisation, if brokers tell these figures at first."""
+    twin, rates = ClusterTwin.of(3), Rates()
+    for passed_s in range(0, 900, 10):
+        told = figures if passed_s < for_s else Figures(0.0, 0.0, 0.0, 100.0)
+        told = replace(told, bytes_in=passed_s * ratio * 125_000)
+        loads = [rates.load(slot.node_id, "uid", told, 1, twin.now) for slot in twin.slots]
+        planned = plan(replace(twin.world(), loads=tuple(filter(None, loads))), twin.now, SCALING)
+        twin.memory, twin.now = planned.memory, twin.now + 10
+        if planned.steps:
+            return [step.count for step in planned.steps if isinstance(step, ScaleTo)]
+    return []
+
+
+@pytest.mark.parametrize("figures", [Figures(0, 0, 90, 100), Figures(0, 0, 10, 100, is_bucket_failing=True)])
+def test_brokers_that_their_bucket_holds_back_are_not_taken_for_idle(figures: Figures) -> None:
+    assert scaled_by(figures, 0.05) == []
+    assert scaled_by(figures, 0.05, for_s=400) == [2]
+    assert scaled_by(figures, 0.9) == [5]
 
 
 def test_the_mean_counts_and_one_hot_broker_alone_does_not_add_any() -> None:

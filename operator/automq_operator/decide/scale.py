@@ -52,7 +52,10 @@ def _sample(world: World, now: float, policy: ScalePolicy) -> tuple[float | None
         return None, f"fresh figures of {len(active) - len(fresh)} brokers are missing"
     if any(each.baseline <= 0 for each in fresh):
         return None, "the network baseline of a broker is not known"
-    return sum(each.utilisation for each in fresh) / len(fresh), None
+    mean = sum(each.utilisation for each in fresh) / len(fresh)
+    # What is held back is not idle: fewer brokers would have less room in their logs, and look more idle still.
+    least = (policy.high + policy.low) / 2 if any(each.is_held_back for each in fresh) else 0.0
+    return max(mean, least), None
 
 
 def _within(samples: tuple[tuple[float, float], ...], now: float, window_s: float) -> tuple[tuple[float, float], ...]:

@@ -7,6 +7,8 @@ from automq_operator.broker_api import Figures
 from automq_operator.world import Load
 
 _LEAST_S: Final = 5.0
+_SLOW_FILL: Final = 0.75
+"""Above this part of its log a broker slows its producers."""
 
 MBPS: Final = {
     "m6in.large": 3125, "m6in.xlarge": 6250, "m6in.2xlarge": 12500, "r6in.large": 3125, "r6in.xlarge": 6250,
@@ -52,6 +54,7 @@ class Rates:
                 bytes_in=(sample.bytes_in - before.bytes_in) / passed_s,
                 bytes_out=(sample.bytes_out - before.bytes_out) / passed_s,
                 baseline=(baseline_mbps or 0) * 125_000.0,
+                is_held_back=figures.is_bucket_failing or figures.wal_used > _SLOW_FILL * figures.wal_capacity,
             )
         return self._loads.get(node_id)
 
