@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters import giving_way
@@ -98,6 +99,34 @@ def test_a_full_disk_fails_the_write_with_a_clear_line():
         open("/dev/full", "wb", 0) as full,
     ):
         write_all(full.fileno(), [b"x" * 4096])
+
+
+def disk_with(monkeypatch, *, size_mib, free_mib):
+    told = SimpleNamespace(f_frsize=1 << 20, f_blocks=size_mib, f_bavail=free_mib)
+    monkeypatch.setattr(os, "statvfs", lambda _: told)
+
+
+@pytest.mark.parametrize(("size_mib", "free_mib"), [(100_000, 63), (100, 4)])
+def test_records_leave_room_for_the_commit_that_deletes_them(tmp_path, monkeypatch, size_mib, free_mib):
+    async def main():
+        bucket = DirectoryBucket(tmp_path)
+        disk_with(monkeypatch, size_mib=size_mib, free_mib=free_mib)
+        with pytest.raises(BucketUnavailable, match="disk is full"):
+            await bucket.put("data/0/1", [b"records"], if_absent=True)
+        await bucket.put_if_match("meta/head", b"2", await bucket.put("meta/head", [b"1"]))
+        await bucket.put("producers/1/1", [b"kept before the last records go"])
+        assert [each.key for each in await bucket.list("")] == ["meta/head", "producers/1/1"]
+        assert not list((tmp_path / ".tmp").iterdir())
+        disk_with(monkeypatch, size_mib=size_mib, free_mib=free_mib + 1)
+        await bucket.put("data/0/1", [b"records"], if_absent=True)
+        await bucket.close()
+
+    asyncio.run(main())
+
+
+def test_a_file_system_that_tells_no_size_takes_records(tmp_path, monkeypatch):
+    disk_with(monkeypatch, size_mib=0, free_mib=0)
+    asyncio.run(DirectoryBucket(tmp_path).put("data/0/1", [b"records"]))
 
 
 def test_a_short_write_goes_on_where_it_ended(tmp_path, monkeypatch):

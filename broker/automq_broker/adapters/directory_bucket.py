@@ -32,6 +32,7 @@ from automq_broker.adapters.directory_errors import translated
 from automq_broker.adapters.directory_files import (
     LIST_PAGE,
     check_key,
+    check_reserve,
     remove_abandoned,
     sync_file,
     walk,
@@ -39,6 +40,7 @@ from automq_broker.adapters.directory_files import (
 )
 from automq_broker.adapters.directory_names import DurableNames
 from automq_broker.kernel.errors import Corrupt
+from automq_broker.objects.keys import DATA_PREFIX
 from automq_broker.ports import BucketUnavailable, Buffer, NotFound, ObjectStat, PreconditionFailed
 
 T = TypeVar("T")
@@ -173,6 +175,8 @@ class DirectoryBucket:
         target = self._path(key)
         self._names.make_directory(target.parent)
         with self._temporary(segments) as (path, etag), self._names.durable(target) as sync:
+            if key.startswith(DATA_PREFIX):
+                check_reserve(path.parent)  # behind the write, so that those of other threads and processes count
             try:
                 with self._locked():
                     (os.link if if_absent else os.replace)(path, target)

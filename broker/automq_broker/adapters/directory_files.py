@@ -1,5 +1,6 @@
 """File-system steps below the directory bucket: durable writes, and keys in key order."""
 
+import errno
 import fcntl
 import os
 from collections.abc import Iterator, Sequence
@@ -12,6 +13,8 @@ from automq_broker.ports import Buffer
 
 LIST_PAGE = 1000
 _VECTORS_MAX = 512
+_RESERVE_BYTES_MAX = 64 << 20
+_RESERVES_IN_DISK = 20
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
 
@@ -51,6 +54,14 @@ def _behind(segments: list[Buffer], size: int) -> list[Buffer]:
             return [memoryview(segment)[size:], *segments[place + 1 :]]
         size -= len(segment)
     return []
+
+
+def check_reserve(directory: Path) -> None:
+    """Raise ENOSPC where the last of the disk is in use: only a commit deletes records, and it needs room itself."""
+    disk = os.statvfs(directory)
+    reserve = min(_RESERVE_BYTES_MAX, disk.f_blocks * disk.f_frsize // _RESERVES_IN_DISK)
+    if disk.f_bavail * disk.f_frsize < reserve:
+        raise OSError(errno.ENOSPC, f"its last {reserve} bytes are kept for metadata")
 
 
 def remove_abandoned(directory: Path, older_than_s: float, now_s: float) -> None:
@@ -131,6 +142,7 @@ def _may_hold(folder: str, prefix: str, start_after: str) -> bool:
 __all__ = [
     "LIST_PAGE",
     "check_key",
+    "check_reserve",
     "opened_directory",
     "remove_abandoned",
     "sync_directory",
