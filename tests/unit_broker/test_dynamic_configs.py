@@ -75,6 +75,7 @@ def test_throttles_of_moving_partitions_are_taken_shown_and_forgotten() -> None:
         ({"sasl.jaas.config": "hunter2"}, "secret"),
         ({"log.retention.ms": "0"}, "unlimited"),
         ({"max.connections.per.ip": "0"}, "overrides"),
+        ({"compression.gzip.level": "-2"}, "between 1 and 9"),
     ],
 )
 def test_what_kafka_refuses_at_run_time_is_refused(cluster: dict[str, str], reason: str) -> None:

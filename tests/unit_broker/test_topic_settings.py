@@ -71,3 +71,17 @@ def test_a_small_limit_for_producers_refuses_no_batch_that_a_coordinator_makes_o
     assert settings_of(replace(topic(), name=name, is_internal=True)).max_message_bytes > 2 * BATCH_BYTES
     larger = replace(topic(max_message_bytes="5000000"), name=name, is_internal=True)
     assert settings_of(larger).max_message_bytes == 5_000_000
+
+
+@pytest.mark.parametrize(
+    ("of_broker", "of_topic", "level"),
+    [("", None, None), ("fast", None, None), ("-2", None, None), ("7", None, 7), ("7", "-01", None), ("-2", "+3", 3)],
+)
+def test_no_level_reaches_the_codec_that_would_end_the_broker(
+    of_broker: str, of_topic: str | None, level: int | None
+) -> None:
+    settings = load_settings(environment={"AUTOMQ_COMPRESSION_GZIP_LEVEL": of_broker})
+    rows = {row.name: row for row in settings.describe(with_foreign=True)}
+    broker: Any = SimpleNamespace(row=rows.get, settings=settings)
+    row = topic(compression_type="gzip", **({"compression_gzip_level": of_topic} if of_topic else {}))
+    assert topic_settings(broker).settings_of(row).compression_level == level

@@ -5,13 +5,16 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import ClientFault, Refused
+from automq_broker.metadata import topic_configs
 from automq_broker.metadata.records import ConfigsChanged, Record
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.settings import Settings
 
 log = logging.getLogger("automq.broker")
+
+_LEVELS = frozenset(f"compression.{codec}.level" for codec in ("gzip", "lz4", "zstd"))
 
 
 class LiveConfigs:
@@ -54,6 +57,7 @@ class LiveConfigs:
         after = self._common_and_own(self._judged(cluster, ""), self._judged(broker, self._node))
         for changed in (self._changed(cluster, ""), self._changed(broker, self._node)):
             _check_retention(changed)
+            _check_levels(changed)
         self._refresh()
         if any(map(_lets_nobody_in, after)) and not any(map(_lets_nobody_in, (self._common, self._settings))):
             raise Refused(
@@ -119,6 +123,15 @@ def _check_retention(changed: Mapping[str, str]) -> None:
     """Kafka's rule: every record would go."""
     if int(changed.get("log.retention.ms", -1)) == 0:
         raise Refused("log.retention.ms must be unlimited (-1) or, greater than or equal to 1")
+
+
+def _check_levels(changed: Mapping[str, str]) -> None:
+    """Topics inherit them, so they have the same range."""
+    for name in sorted(_LEVELS & changed.keys()):
+        try:
+            topic_configs.parse(name, changed[name])
+        except ClientFault as fault:
+            raise Refused(fault.message) from fault
 
 
 def _lets_nobody_in(settings: Settings) -> bool:

@@ -13,12 +13,13 @@ from automq_broker.engine.parts import Budgets, TopicSettings
 from automq_broker.groups.config import ConsumerGroupConfig, MigrationPolicy, ShareGroupConfig, StreamsGroupConfig
 from automq_broker.handlers.config_rows import effective
 from automq_broker.handlers.context import HandlerSettings
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.admission import LogSettings
 from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.metadata.features import GROUP_VERSION, STREAMS_VERSION
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import TopicRow
-from automq_broker.metadata.topic_configs import TOPIC_CONFIGS
+from automq_broker.metadata.topic_configs import TOPIC_CONFIGS, parse
 from automq_broker.objects.cleaning_plan import CleaningConfig, InternalCleaningConfig
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.settings import Settings
@@ -241,12 +242,18 @@ def topic_settings(configs: LiveConfigs) -> TopicSettings:
 
     def level_of(compression_type: str, topic: TopicRow) -> int | None:
         name = f"compression.{compression_type}.level"
-        if name not in TOPIC_CONFIGS:
-            return None
-        level = config_of(topic, name)
-        return None if level == TOPIC_CONFIGS[name].default else int(level)
+        return _level(name, config_of(topic, name)) if name in TOPIC_CONFIGS else None
 
     return TopicSettings(settings_of=settings_of, config_of=config_of)
+
+
+def _level(name: str, text: str) -> int | None:
+    """None is the codec's default; also for what it would fail on, since no start judges a broker's level."""
+    try:
+        parse(name, text)
+    except ClientFault:
+        return None
+    return None if int(text) == int(TOPIC_CONFIGS[name].default) else int(text)
 
 
 __all__ = [
