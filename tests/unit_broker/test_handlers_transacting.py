@@ -10,6 +10,7 @@ from automq_broker.assembly.handlers import join_coordinators
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoordinators
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
+from automq_broker.engine.marker_orders import MarkerOrder
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.handlers import (
     api_versions,
@@ -50,11 +51,13 @@ from automq_broker.wire.apis.k26_end_txn import EndTxnRequest
 from automq_broker.wire.apis.k65_describe_transactions import DescribeTransactionsRequest
 from automq_broker.wire.apis.k66_list_transactions import ListTransactionsRequest
 from automq_broker.wire.codes import ErrorCode as E
-from twins.engine_world import Life, World
+from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.handler_context import context_of
 from twins.transactions import transactional
 from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_engine_cleaner_internal import compact_now
+from unit_broker.test_engine_marker_orders import taken
+from unit_broker.test_engine_transactions import committed
 
 NAME = "payments"
 
@@ -355,3 +358,38 @@ def test_the_log_names_a_transaction_that_took_too_long_and_no_other(caplog: pyt
     run_virtual(scenario())
     told = [(each.transactional_id, each.reason) for each in caplog.records if each.msg == "transaction aborted"]
     assert told == [(NAME, "transaction.timeout.ms (5000) is over")]
+
+
+@pytest.mark.parametrize("bound", ["the broker's", "the partition's"])
+def test_a_late_copy_of_an_order_that_was_forgotten_does_not_end_the_next_transaction(
+    monkeypatch: pytest.MonkeyPatch, bound: str
+) -> None:
+    async def others_come_and_go(life: Life, like: MarkerOrder, first_id: int) -> None:
+        for producer_id in range(first_id, first_id + 20):
+            await asyncio.sleep(0.01)
+            await taken(life, like._replace(producer_id=producer_id))
+
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, producers_max=2 if bound == "the broker's" else 1000)
+        async with World().life(config=config) as life:
+            producer = Producer(await joined(life), has_own_epochs=False)
+            partition, orders, copies = life.running.engine.partition("t", 0), life.running.engine.marker_orders, []
+            if bound == "the partition's":
+                partition.log.producers.producers_max = 2
+            take = orders.take
+            monkeypatch.setattr(orders, "take", lambda order, told: (copies.append(order), take(order, told)))
+            await asyncio.sleep(1)
+            assert await producer.init() is E.NONE
+            assert [*await producer.add(0), await producer.send(b"committed"), await producer.end()] == [E.NONE] * 3
+            await asyncio.sleep(1)
+            await others_come_and_go(life, copies[0], 9000)
+            assert [*await producer.add(0), await producer.send(b"aborted")] == [E.NONE] * 2
+            await others_come_and_go(life, copies[0], 9100)
+            assert await taken(life, copies[0]) is E.NONE
+            assert await producer.end(is_commit=False) is E.NONE
+            await asyncio.sleep(1)
+            assert await committed(life.running.engine, partition, 0, 1 << 20) == [b"committed"]
+            assert await committed_end(life) == partition.log.high_watermark
+            assert len(orders) < 10
+
+    run_virtual(scenario())

@@ -86,7 +86,8 @@ class Transactions:
             response = await self.ask(coordinator, JoinTransactionsRequest(joins=[join]))
         except (PeerUnavailable, PeerDenied):
             return Word(ErrorCode.COORDINATOR_NOT_AVAILABLE, -1)
-        return Word(response.answers[0].error_code, response.answers[0].coordinator_epoch)
+        (answer,) = response.answers
+        return Word(answer.error_code, answer.coordinator_epoch, answer.orders_done)
 
     async def _raise_floor(self, index: int) -> None:
         metadata = self._engine.metadata

@@ -69,6 +69,7 @@ class TransactionCoordinators:
         self._last_level = 0
         self._has_log = has_log
         self._partition_count = partition_count
+        self._orders = itertools.count(1)
         self._early: dict[int, PartitionHandle] = {}
         """Partitions that opened before the cluster had transactions."""
         self._runtime = CoordinatorRuntime(
@@ -76,7 +77,7 @@ class TransactionCoordinators:
                 topic=TRANSACTIONS_TOPIC,
                 what="transactions",
                 remedy="automq group accept-loss --transactions",
-                new_machine=partial(Coordinator, config.transactions, level, itertools.count(1), self._floor_of),
+                new_machine=partial(Coordinator, config.transactions, level, self._orders, self._floor_of),
                 encode=records.encode,
                 decode=records.decode,
                 carry_out=self._carry_out,
@@ -147,6 +148,10 @@ class TransactionCoordinators:
         """EndTxn; waits for the decision to be durable, not for the markers."""
         shard = self._shard(request.transactional_id)
         return shard.ask(shard.machine.on_end, request, respond)
+
+    def orders_so_far(self) -> int:
+        """No order of markers has a higher number yet, and all that follow do."""
+        return next(self._orders)
 
     async def join(self, request: AddRequest) -> tuple[ErrorCode, int]:
         """What a partition is told that gets a transaction's first records, and the epoch of the coordinator that says so.
@@ -230,7 +235,7 @@ class TransactionCoordinators:
 
         due = partial(Due, effect, shard.handle.stream_epoch)
         self._markers.send(
-            due(partition, marked, lambda: shard.state is ShardState.ACTIVE) for partition in effect.partitions
+            due(partition, marked, lambda: shard.state is ShardState.ACTIVE) for partition in sorted(effect.partitions)
         )
 
     async def _fetch_id(self, shard: Shard[Coordinator], ticket: int) -> None:

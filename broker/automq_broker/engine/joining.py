@@ -49,6 +49,8 @@ class Word(NamedTuple):
 
     error: int
     coordinator_epoch: int
+    orders_done: int = 0
+    """With a yes: its orders of markers up to this number are for the producer's earlier transactions."""
 
 
 Ask = Callable[[Transacting, Entrant, Partition], Awaitable[Word]]
@@ -177,7 +179,8 @@ class TransactionalAppends:
             guard = producers.entering.begin(header.producer_id, header.producer_epoch, header.base_sequence)
             error: int = ErrorCode.COORDINATOR_NOT_AVAILABLE
             try:
-                error = _judged(await self._ask(who, header, partition), partition, header)
+                word = await self._ask(who, header, partition)
+                error = _judged(word, partition, header)
             finally:
                 if error:
                     producers.entering.give_up(header.producer_id, guard)
@@ -186,6 +189,7 @@ class TransactionalAppends:
             await asyncio.sleep(_AGAIN_S)
         if error:
             raise ClientFault(error, "the coordinator of the transaction refuses the partition's part in it")
+        self._engine.marker_orders.settle(partition, header.producer_id, (word.coordinator_epoch, word.orders_done))
         if not _is_open(partition, header):  # else another request that asked at the same time was faster
             producers.entering.finish(header.producer_id, guard)
 

@@ -1,7 +1,8 @@
 """Markers that coordinators order: each is written once, however often and late the order comes.
 
 An order is repeated until it is confirmed, and a copy may wait somewhere meanwhile. Written a second time, it would end the
-next transaction of a producer that keeps its epoch (see ARCHITECTURE, Transactions).
+next transaction of a producer that keeps its epoch (see ARCHITECTURE, Transactions). What is remembered for that is bounded:
+when a transaction begins, its coordinator tells which orders are over, and that is kept for as long as it lasts.
 """
 
 import asyncio
@@ -47,9 +48,9 @@ class _Taken:
 
     __slots__ = ("place", "waiting")
 
-    def __init__(self, place: tuple[int, int], first: Told) -> None:
+    def __init__(self, place: tuple[int, int], waiting: list[Told] | None) -> None:
         self.place = place
-        self.waiting: list[Told] | None = [first]
+        self.waiting = waiting
 
     def refused(self) -> None:
         """Nothing was written: the next copy is as good as this one. SAFETY: copies of earlier orders stay late ones."""
@@ -92,23 +93,23 @@ class MarkerOrders:
             # The marker waits for the bucket. The answer must not: those to all other orders of that broker stand behind it.
             told(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             told = _unheard
-        orders = self._taken.setdefault(partition, {})
         place = (order.marker.coordinator_epoch, order.number)
-        known = orders.get(order.producer_id)
+        known = self._taken.get(partition, {}).get(order.producer_id)
         if known is not None and place <= known.place:
             if known.waiting is None or place < known.place:
                 told(ErrorCode.NONE)
             else:
                 known.waiting.append(told)
             return
-        orders.pop(order.producer_id, None)  # the bound forgets the producer that was idle longest
-        taken = orders[order.producer_id] = _Taken(place, told)
-        if len(orders) > partition.log.producers.producers_max:
-            del orders[next(iter(orders))]
-        self._room -= known is None
-        if self._room < 0:
-            self._make_room()
+        taken = _Taken(place, [told])
+        self._remember(partition, order.producer_id, taken)
         self._write(partition, order, taken)
+
+    def settle(self, partition: Partition, producer_id: int, place: tuple[int, int]) -> None:
+        """A transaction begins here, and orders up to (coordinator epoch, number) were for earlier ones."""
+        known = self._taken.get(partition, {}).get(producer_id)
+        if partition.is_open and (known is None or (known.waiting is None and known.place < place)):
+            self._remember(partition, producer_id, _Taken(place, None))
 
     def write(self, partition: Partition, producer_id: int, producer_epoch: int, marker: Marker, told: Told) -> None:
         """Write a marker that no coordinator has ordered, as often as a client asks."""
@@ -116,15 +117,29 @@ class MarkerOrders:
             told(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             return
         order = MarkerOrder(partition.stream_id, partition.stream_epoch, producer_id, producer_epoch, marker, 0)
-        self._write(partition, order, _Taken((marker.coordinator_epoch, 0), told))
+        self._write(partition, order, _Taken((marker.coordinator_epoch, 0), [told]))
+
+    def _remember(self, partition: Partition, producer_id: int, taken: _Taken) -> None:
+        orders = self._taken.setdefault(partition, {})
+        self._room -= orders.pop(producer_id, None) is None  # the bound forgets the producer that was idle longest
+        orders[producer_id] = taken
+        if len(orders) > partition.log.producers.producers_max:
+            idle = (key for key, each in orders.items() if not _is_needed(partition, key, each))
+            if (oldest := next(idle, None)) is not None:
+                del orders[oldest]
+        if self._room < 0:
+            self._make_room()
 
     def _make_room(self) -> None:
-        """SAFETY: only orders go that are in force, and whose producer was silent for so long that it is forgotten itself."""
+        """Orders go whose producer was silent for so long that it is forgotten itself."""
         if len(self) > self._producers_max:
             for partition, orders in self._taken.items():
                 find = partition.log.producers.find
-                kept = {key: each for key, each in orders.items() if each.waiting is not None or find(key) is not None}
-                self._taken[partition] = kept
+                self._taken[partition] = {
+                    key: each
+                    for key, each in orders.items()
+                    if find(key) is not None or _is_needed(partition, key, each)
+                }
         self._room = max(self._producers_max - len(self), self._producers_max // EVICTED_SHARE)
 
     def _is_keeper_ready(self, partition: Partition) -> bool:
@@ -178,6 +193,13 @@ class MarkerOrders:
 
     def _forget(self, partition: Partition) -> None:
         self._taken.pop(partition, None)
+
+
+def _is_needed(partition: Partition, producer_id: int, taken: _Taken) -> bool:
+    """SAFETY: it is not in force yet, or a late copy would find a transaction to end."""
+    producers = partition.log.producers
+    known = producers.find(producer_id)
+    return taken.waiting is not None or producers.entering.has(producer_id) or (known is not None and known.is_open)
 
 
 def _unheard(_: ErrorCode) -> None:

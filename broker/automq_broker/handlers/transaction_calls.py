@@ -68,13 +68,14 @@ class TransactionCalls:
             frozenset([TopicPartition(join.topic, join.partition)]),
             join.transaction_version,
         )
+        done = self._transactions.orders_so_far()  # ORDER: before; the transaction may end while the answer waits
         try:
             code, epoch = await self._transactions.join(request)
         except ClientFault as fault:
             return JoinAnswer(error_code=fault.code, coordinator_epoch=-1)
         except CloseConnection:  # its ids are being loaded anew
             return JoinAnswer(error_code=ErrorCode.NOT_COORDINATOR, coordinator_epoch=-1)
-        return JoinAnswer(error_code=code, coordinator_epoch=epoch)
+        return JoinAnswer(error_code=code, coordinator_epoch=epoch, orders_done=done)
 
 
 __all__ = ["KEYS", "TransactionCalls"]

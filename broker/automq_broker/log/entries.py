@@ -70,6 +70,10 @@ class Entries:
         guard = self._find(producer_id, epoch)
         return guard is not None and guard.has_joined
 
+    def has(self, producer_id: int) -> bool:
+        """Whether a transaction of the producer may be about to begin."""
+        return producer_id in self._guards
+
     def would_pass(self, producer_id: int, epoch: int, sequence: int) -> bool:
         """Whether an earlier batch was to begin the transaction, and has not come to the log."""
         guard = self._find(producer_id, epoch)

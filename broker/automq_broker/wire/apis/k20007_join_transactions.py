@@ -58,16 +58,18 @@ class JoinTransactionsRequest(Message):
 
 
 class JoinAnswer(Message):
-    __slots__ = ("error_code", "coordinator_epoch")
+    __slots__ = ("error_code", "coordinator_epoch", "orders_done")
 
     def __init__(
         self,
         *,
         error_code: int = 0,
         coordinator_epoch: int = 0,
+        orders_done: int = 0,
     ) -> None:
         self.error_code = error_code
         self.coordinator_epoch = coordinator_epoch
+        self.orders_done = orders_done
 
     SCHEMA = Schema(
         flexible="0+",
@@ -75,6 +77,7 @@ class JoinAnswer(Message):
         fields=(
             Field("error_code", "int16", "0+", 0),
             Field("coordinator_epoch", "int32", "0+", 0),
+            Field("orders_done", "int64", "0+", 0, tag=0, tagged="0+"),
         ),
     )
 
