@@ -146,7 +146,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
         "principal.builder.class listener.name.*.principal.builder.class config.providers",
     ),
     (
-        "batches are stored as they were sent, nothing is compressed here",
+        "batches are stored as they were sent; only topics whose compression.type names a codec take their level from here",
         "compression.gzip.level compression.lz4.level compression.zstd.level",
     ),
     (
