@@ -2,7 +2,7 @@
 
 A thread costs two wake-ups of a processor over the raw write when one write is in flight (30 us on bare metal, 150 on
 a virtual machine); an executor call per write costs three times that. Beside a busy loop it also waits twice for the
-interpreter lock, and its word for further turns of the loop: 2 ms in all. So small writes that find the thread idle are done
+interpreter lock, and its word for further turns of the loop: 1 to 2 ms. So small writes that find the thread idle are done
 on the loop itself while the device answers within half a millisecond. A cloud volume takes longer, or is paced: there the
 loop must not stop for them.
 """

@@ -87,7 +87,7 @@ class Appender:
         self.batches_total = 0
         self.bytes_total = 0
         self.compacted_bytes_total = 0
-        """Of these, in partitions that are compacted by key."""
+        """Of these, in partitions that are compacted by key, and in internal ones."""
         self.write_seconds = Histogram()
         """Of each group, from its hand-over until it and everything before it was durable."""
 
