@@ -17,6 +17,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 
+from automq_broker.adapters.time_slice import ask_for_short_slices
 from automq_broker.adapters.wal_io import WalIo
 from automq_broker.adapters.wal_pacing import Pacing
 from automq_broker.adapters.wal_zeroing import Zeroing
@@ -172,6 +173,7 @@ class DirectWal:
     # the writer thread
 
     def _run(self) -> None:
+        ask_for_short_slices()
         queue = self._queue
         item = queue.get()
         while item is not None:

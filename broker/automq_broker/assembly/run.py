@@ -10,6 +10,7 @@ from typing import Any
 from automq_broker.adapters.allocator import use_one_arena
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.loop import end_after, on_stop_signals, raise_open_files_limit, run_loop
+from automq_broker.adapters.time_slice import ask_for_short_slices
 from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker import Broker
 from automq_broker.assembly.wal import measured
@@ -35,6 +36,7 @@ def run(settings: Settings) -> int:
         log.warning("ignored setting", extra={"key": ignored.key, "reason": ignored.reason, "origin": ignored.origin})
     raise_open_files_limit()
     use_one_arena()
+    ask_for_short_slices()
     return run_loop(_run(settings))
 
 

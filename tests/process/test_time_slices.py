@@ -1,0 +1,60 @@
+"""On a busy machine an ack does not wait for the scheduler's tick: what the kernel says of a real broker's threads."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from automq_broker.adapters.time_slice import SLICE_NS
+from process.load import make_topic, produce
+from twins.broker_process import BrokerProcess
+
+
+def slice_of(thread: Path) -> int | None:
+    told = thread / "sched"
+    found = re.search(r"se\.slice\s*:\s*(\d+)", told.read_text()) if told.exists() else None
+    return int(found[1]) if found else None
+
+
+def kernel() -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+
+
+pytestmark = pytest.mark.skipif(
+    slice_of(Path("/proc/self")) is None or kernel() < (6, 12), reason="this kernel grants or shows no slices"
+)
+
+
+def test_the_loop_and_the_wal_writer_have_short_slices_and_the_workers_not(tmp_path):
+    broker = BrokerProcess(tmp_path)
+    broker.start()
+    try:
+        make_topic(broker.bootstrap, "t")
+        assert produce(broker.bootstrap, "t", [b"a"]) == [b"a"]
+        process = Path(f"/proc/{broker.process.pid}")
+        slices = [slice_of(thread) for thread in (process / "task").iterdir()]
+        assert slice_of(process) == SLICE_NS
+        assert slices.count(SLICE_NS) == 2 < len(slices)
+    finally:
+        broker.stop()
+
+
+@pytest.mark.parametrize(
+    ("chosen", "is_short"),
+    [("os.nice(3)", True), ("os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))", False)],
+)
+def test_the_priority_that_a_broker_was_started_with_stays(chosen, is_short):
+    program = f"""
+import os
+from automq_broker.adapters.time_slice import ask_for_short_slices
+{chosen}
+def priority(): return os.nice(0), os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK
+before = priority()
+ask_for_short_slices()
+assert priority() == before
+print(open("/proc/self/sched").read())
+"""
+    told = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
+    assert bool(re.search(rf"se\.slice\s*:\s*{SLICE_NS}\n", told)) == is_short
