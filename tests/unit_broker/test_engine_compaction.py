@@ -234,8 +234,9 @@ def test_a_partition_that_moved_to_another_broker_keeps_no_object_from_being_com
     run_virtual(in_cluster(scenario))
 
 
-def test_what_a_broker_left_behind_that_is_gone_for_good_is_compacted_by_another(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("is_forgotten", [False, True], ids=["scaled in", "forgotten"])
+def test_what_a_broker_left_behind_that_has_stopped_is_compacted_by_another(
+    monkeypatch: pytest.MonkeyPatch, is_forgotten: bool
 ) -> None:
     monkeypatch.setattr(Link, "is_active_controller", True)  # as the only one that is left
 
@@ -255,7 +256,9 @@ def test_what_a_broker_left_behind_that_is_gone_for_good_is_compacted_by_another
         epoch = first.running.engine.broker_epoch
         await first.die()
         await cluster.control.submit(NodeStopped(node_id=NodeId(1), broker_epoch=epoch, clean=True))
-        await cluster.control.submit(ForgetNode(node_id=NodeId(1)))
+        if is_forgotten:
+            await cluster.control.submit(ForgetNode(node_id=NodeId(1)))
+        await asyncio.sleep(1)
         assert await second.running.engine.compactor.compact() == 1
         assert {row.kind for row in cluster.control.state.objects.values()} == {ObjectKind.STREAM}
         for index in range(3):

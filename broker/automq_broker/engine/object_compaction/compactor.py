@@ -15,7 +15,7 @@ from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
-from automq_broker.metadata.rows import ObjectRow
+from automq_broker.metadata.rows import NodeStatus, ObjectRow
 from automq_broker.objects.compaction import CompactionPlan, plan_merges, plan_stream_sets
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata
@@ -162,10 +162,14 @@ class Compactor:
         return {span.object_id for span in spans if state.objects[span.object_id].kind == ObjectKind.STREAM}
 
     def _is_own(self, row: ObjectRow) -> bool:
-        """Written by this node, or by one that left for good: the controller looks after these."""
+        """Written by this node, or by one that has stopped: it may never return, so the controller looks after these.
+
+        Where it does return and both plan over one object, the second commit is refused.
+        """
         if row.node_id == self._node_id:
             return True
-        return self._metadata.is_active_controller and row.node_id not in self._metadata.state.nodes
+        writer = self._metadata.state.nodes.get(row.node_id)
+        return self._metadata.is_active_controller and (writer is None or writer.status is NodeStatus.STOPPED)
 
 
 __all__ = ["Compactor"]
