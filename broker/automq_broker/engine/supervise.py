@@ -8,6 +8,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+from automq_broker.kernel.errors import Bug
+
 
 class Supervisor:
     """Owns every background task below the services. Not restartable: after `stop` it takes no more tasks."""
@@ -48,8 +50,11 @@ class Supervisor:
 
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self.fail(error)
+        if not task.cancelled():
+            if (error := task.exception()) is not None:
+                self.fail(error)
+        elif not task.cancelling():  # what it waited for was cancelled: its work would be left undone for ever
+            self.fail(Bug(f"the task {task.get_name()!r} was cancelled unasked"))
 
 
 __all__ = ["Supervisor"]
