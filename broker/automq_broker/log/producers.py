@@ -9,12 +9,11 @@ partition, and by `producer_budget` for the broker.
 from collections.abc import Iterable
 from itertools import pairwise
 
-from automq_broker.kernel.errors import Bug, ClientFault, Corrupt
+from automq_broker.kernel.errors import Bug, Corrupt
 from automq_broker.kernel.ids import Offset
 from automq_broker.log import checkpoint
 from automq_broker.log.entries import Entries
 from automq_broker.log.producer import (
-    EPOCH_MAX,
     EVICTED_SHARE,
     FIELDS,
     NO_EPOCH,
@@ -25,13 +24,12 @@ from automq_broker.log.producer import (
     BatchSeen,
     Producer,
     ProducerRow,
-    last_sequence_of,
 )
 from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.resends import Resends
+from automq_broker.log.sequences import judge_batch, judge_marker
 from automq_broker.log.transactions import Ended, Transactions
 from automq_broker.wire.batches import TRANSACTIONAL
-from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 from automq_broker.wire.records import BatchHeader
 
@@ -99,83 +97,17 @@ class ProducerStates:
         return self._table.get(producer_id)
 
     def check(self, header: BatchHeader, now_ms: int) -> BatchSeen | None:
-        """None if the batch is the next one of its producer, the batch seen before if it is a retry.
-
-        Raises ClientFault: INVALID_PRODUCER_EPOCH for an older epoch, OUT_OF_ORDER_SEQUENCE_NUMBER for a gap, for a
-        retry older than the window, and for a new epoch that does not begin at 0 (Kafka 4.x never answers
-        DUPLICATE_SEQUENCE_NUMBER); INVALID_TXN_STATE for a plain batch while the producer has a transaction open. A
-        producer without state may begin anywhere (KIP-360), as may one of which only a marker tells: unlike Kafka, since it
-        may have been forgotten minutes ago. `Resends` and `Entries` have the exceptions.
-        """
+        """As `sequences.judge_batch`."""
         if not self.is_complete:
             raise Bug("a producer was judged before the partition's checkpoint was restored")
-        if self.entering.late and header.attributes & TRANSACTIONAL:
-            self.entering.check(header.producer_id, header.producer_epoch)
-        entry = self._table.get(header.producer_id)
-        if entry is None or (not entry.window and entry.has_only_ended(header.producer_epoch)):
-            self._check_newcomer(header, now_ms)
-            return None
-        first, epoch = header.base_sequence, header.producer_epoch
-        if epoch == entry.epoch:
-            expected = entry.last_sequence + 1
-            if first == expected or (first == 0 and expected > SEQUENCE_MAX):
-                if entry.transaction_start != NO_TRANSACTION:
-                    _check_in_transaction(header)
-                return None
-            seen = entry.find(first, last_sequence_of(first, header.last_offset_delta))
-            if seen is not None or epoch == NO_EPOCH:
-                return seen
-            text = (
-                f"Out of order sequence number for producer {header.producer_id}: {first} (incoming seq. number), "
-                f"{entry.last_sequence} (current end sequence number)"
-            )
-            raise self.resends.gap(text, header, entry, now_ms)
-        if epoch < entry.epoch:
-            raise ClientFault(
-                ErrorCode.INVALID_PRODUCER_EPOCH,
-                f"Epoch of producer {header.producer_id} is {epoch}, which is smaller than the last seen epoch "
-                f"{entry.epoch}",
-            )
-        if first != 0 and entry.epoch != NO_EPOCH:
-            text = (
-                f"Invalid sequence number for new epoch of producer {header.producer_id}: {epoch} (request epoch), "
-                f"{first} (seq. number), {entry.epoch} (current producer epoch)"
-            )
-            raise self.resends.gap(text, header, entry, now_ms)
-        if entry.transaction_start != NO_TRANSACTION:
-            _check_in_transaction(header)
-        return None
-
-    def _check_newcomer(self, header: BatchHeader, now_ms: int) -> None:
-        self.resends.check_newcomer(header, now_ms)
-        if self.entering.would_pass(header.producer_id, header.producer_epoch, header.base_sequence):
-            text = (
-                f"Out of order sequence number for producer {header.producer_id}: {header.base_sequence} (incoming seq. "
-                "number), the first batch of its transaction was refused and comes first"
-            )
-            raise self.resends.gap(text, header, None, now_ms)
+        return judge_batch(header, self._table.get(header.producer_id), self.resends, self.entering, now_ms)
 
     def check_marker(self, header: BatchHeader, marker: Marker) -> None:
-        """Raises ClientFault: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED for a marker that is overtaken."""
+        """As `sequences.judge_marker`."""
         if not self.is_complete:
             raise Bug("a marker was judged before the partition's checkpoint was restored")
-        entry = self._table.get(header.producer_id)
-        if entry is None:
-            return
-        # One of an epoch of its own that is known already is the retry of a marker, or comes too late (KAFKA-19999).
-        is_late = marker.has_own_epoch and header.producer_epoch == entry.epoch < EPOCH_MAX and entry.is_open
-        if header.producer_epoch < entry.epoch or is_late:
-            raise ClientFault(
-                ErrorCode.INVALID_PRODUCER_EPOCH,
-                f"Epoch of producer {header.producer_id} is {header.producer_epoch}, which is not above the last seen epoch "
-                f"{entry.epoch}",
-            )
-        if marker.coordinator_epoch < entry.coordinator_epoch:
-            raise ClientFault(
-                ErrorCode.TRANSACTION_COORDINATOR_FENCED,
-                f"Invalid coordinator epoch for producer {header.producer_id}: {marker.coordinator_epoch} (zombie), "
-                f"{entry.coordinator_epoch} (current)",
-            )
+        if (entry := self._table.get(header.producer_id)) is not None:
+            judge_marker(header, marker, entry)
 
     def end(self, header: BatchHeader, marker: Marker, offset: int, now_ms: int) -> None:
         """Note an appended marker. Without records of its producer it ends nothing, and its epochs count all the same."""
@@ -392,14 +324,6 @@ class ProducerStates:
         if self._budget is not None:
             self._budget.recount(self)
             self._budget.make_room()
-
-
-def _check_in_transaction(header: BatchHeader) -> None:
-    if not header.attributes & TRANSACTIONAL:
-        raise ClientFault(
-            ErrorCode.INVALID_TXN_STATE,
-            f"Expected transactional write from producer {header.producer_id}, which has a transaction open",
-        )
 
 
 __all__ = ["ProducerStates"]

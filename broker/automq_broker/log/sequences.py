@@ -1,0 +1,110 @@
+"""Whether a batch or a marker may follow what a partition knows of its producer: epochs and sequence numbers.
+
+Source: KIP-98, KIP-360; Kafka's ProducerAppendInfo (4.x).
+"""
+
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.log.entries import Entries
+from automq_broker.log.producer import (
+    EPOCH_MAX,
+    NO_EPOCH,
+    NO_TRANSACTION,
+    SEQUENCE_MAX,
+    BatchSeen,
+    Producer,
+    last_sequence_of,
+)
+from automq_broker.log.resends import Resends
+from automq_broker.wire.batches import TRANSACTIONAL
+from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.markers import Marker
+from automq_broker.wire.records import BatchHeader
+
+
+def judge_batch(
+    header: BatchHeader, entry: Producer | None, resends: Resends, entering: Entries, now_ms: int
+) -> BatchSeen | None:
+    """None if the batch is the next one of its producer, the batch seen before if it is a retry.
+
+    Raises ClientFault: INVALID_PRODUCER_EPOCH for an older epoch, OUT_OF_ORDER_SEQUENCE_NUMBER for a gap, for a
+    retry older than the window, and for a new epoch that does not begin at 0 (Kafka 4.x never answers
+    DUPLICATE_SEQUENCE_NUMBER); INVALID_TXN_STATE for a plain batch while the producer has a transaction open. A
+    producer without state may begin anywhere (KIP-360), as may one of which only a marker tells: unlike Kafka, since it
+    may have been forgotten minutes ago. `Resends` and `Entries` have the exceptions.
+    """
+    if entering.late and header.attributes & TRANSACTIONAL:
+        entering.check(header.producer_id, header.producer_epoch)
+    if entry is None or (not entry.window and entry.has_only_ended(header.producer_epoch)):
+        _judge_newcomer(header, resends, entering, now_ms)
+        return None
+    first, expected = header.base_sequence, entry.last_sequence + 1
+    if header.producer_epoch != entry.epoch:
+        _judge_other_epoch(header, entry, resends, now_ms)
+    elif first != expected and not (first == 0 and expected > SEQUENCE_MAX):
+        return _judge_retry(header, entry, resends, now_ms)
+    if entry.transaction_start != NO_TRANSACTION and not header.attributes & TRANSACTIONAL:
+        raise ClientFault(
+            ErrorCode.INVALID_TXN_STATE,
+            f"Expected transactional write from producer {header.producer_id}, which has a transaction open",
+        )
+    return None
+
+
+def _judge_newcomer(header: BatchHeader, resends: Resends, entering: Entries, now_ms: int) -> None:
+    resends.check_newcomer(header, now_ms)
+    if entering.would_pass(header.producer_id, header.producer_epoch, header.base_sequence):
+        text = (
+            f"Out of order sequence number for producer {header.producer_id}: {header.base_sequence} (incoming seq. "
+            "number), the first batch of its transaction was refused and comes first"
+        )
+        raise resends.gap(text, header, None, now_ms)
+
+
+def _judge_other_epoch(header: BatchHeader, entry: Producer, resends: Resends, now_ms: int) -> None:
+    first, epoch = header.base_sequence, header.producer_epoch
+    if epoch < entry.epoch:
+        raise ClientFault(
+            ErrorCode.INVALID_PRODUCER_EPOCH,
+            f"Epoch of producer {header.producer_id} is {epoch}, which is smaller than the last seen epoch "
+            f"{entry.epoch}",
+        )
+    if first != 0 and entry.epoch != NO_EPOCH:
+        text = (
+            f"Invalid sequence number for new epoch of producer {header.producer_id}: {epoch} (request epoch), "
+            f"{first} (seq. number), {entry.epoch} (current producer epoch)"
+        )
+        raise resends.gap(text, header, entry, now_ms)
+
+
+def _judge_retry(header: BatchHeader, entry: Producer, resends: Resends, now_ms: int) -> BatchSeen | None:
+    """Of the present epoch and not the next one: a gap, unless it is in the window."""
+    first = header.base_sequence
+    seen = entry.find(first, last_sequence_of(first, header.last_offset_delta))
+    if seen is not None or entry.epoch == NO_EPOCH:
+        return seen
+    text = (
+        f"Out of order sequence number for producer {header.producer_id}: {first} (incoming seq. number), "
+        f"{entry.last_sequence} (current end sequence number)"
+    )
+    raise resends.gap(text, header, entry, now_ms)
+
+
+def judge_marker(header: BatchHeader, marker: Marker, entry: Producer) -> None:
+    """Raises ClientFault: INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED for a marker that is overtaken."""
+    # One of an epoch of its own that is known already is the retry of a marker, or comes too late (KAFKA-19999).
+    is_late = marker.has_own_epoch and header.producer_epoch == entry.epoch < EPOCH_MAX and entry.is_open
+    if header.producer_epoch < entry.epoch or is_late:
+        raise ClientFault(
+            ErrorCode.INVALID_PRODUCER_EPOCH,
+            f"Epoch of producer {header.producer_id} is {header.producer_epoch}, which is not above the last seen epoch "
+            f"{entry.epoch}",
+        )
+    if marker.coordinator_epoch < entry.coordinator_epoch:
+        raise ClientFault(
+            ErrorCode.TRANSACTION_COORDINATOR_FENCED,
+            f"Invalid coordinator epoch for producer {header.producer_id}: {marker.coordinator_epoch} (zombie), "
+            f"{entry.coordinator_epoch} (current)",
+        )
+
+
+__all__ = ["judge_batch", "judge_marker"]
