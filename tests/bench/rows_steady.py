@@ -31,12 +31,15 @@ def steady(bench: Bench) -> list[Row]:
         lanes = ours, Lane(name="kafka", server=bench.kafka())
         for lane in lanes:
             _run_in(bench, lane)
-        for lane in lanes * bench.rounds:
-            p50, p99, _ = _once(bench, lane, groups=0)
-            *_, tail = _once(bench, lane, groups=_GROUPS)
-            acks["p50"].setdefault(lane.name, []).append(p50)
-            acks["p99"].setdefault(lane.name, []).append(p99)
-            tails.setdefault(lane.name, []).append(tail)
+        for turn in range(bench.rounds):
+            # What is compared follows each other: the machine's noise drifts within minutes.
+            in_turn = lanes[::-1] if turn % 2 else lanes
+            for lane in in_turn:
+                p50, p99, _ = _once(bench, lane, groups=0)
+                acks["p50"].setdefault(lane.name, []).append(p50)
+                acks["p99"].setdefault(lane.name, []).append(p99)
+            for lane in in_turn:
+                tails.setdefault(lane.name, []).append(_once(bench, lane, groups=_GROUPS)[-1])
     title = "20 MB/s, 16 partitions, linger 1 ms"
     return [
         _row(f"{title}: ack p50 / Kafka", acks["p50"], Demand(must=2.0, aim=1.0, is_least=False)),
