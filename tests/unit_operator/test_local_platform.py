@@ -20,6 +20,7 @@ from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
 from automq_operator.steps import DeleteAdopter, StopBroker
 from automq_operator.world import Broker, Status
+from twins.virtual_time import run_virtual
 
 SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
 ABOUT_AN_ADOPTER = {"node_id": 2, "broker_epoch": 5, "volume": "v", "granted_epoch": 7, "beside": 1, "attempt": 1}
@@ -179,5 +180,44 @@ def test_a_stop_ends_adopters_and_names_the_dead_whose_log_is_not_drained(
         known = (replace(pages.brokers[2], status=status, partitions_open=partitions_open),)
         assert await Stop(bench.layout, fleet, known, asyncio.Event()).run(pages) == unflushed
         assert not any(each.is_alive() for each in fleet.adopters.values())
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("settings", "variable", "waited_s"),
+    [
+        ((), None, 60),
+        (("automq.shutdown.timeout.ms=1000",), None, 16),
+        (("automq.shutdown.timeout.ms=1000", "2:automq.shutdown.timeout.ms=300000"), None, 315),
+        (("automq.shutdown.timeout.ms=1000",), "120000", 135),
+    ],
+)
+def test_a_stop_gives_brokers_the_time_that_they_were_started_with(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, settings: tuple[str, ...], variable: str | None, waited_s: int
+) -> None:
+    async def body(bench: Bench) -> None:
+        async def start(_: object, *, lock: Path, log: Path, about: dict[str, object]) -> LockedProcess:
+            return await bench.leave(lock, f"import signal; signal.signal(15, signal.SIG_IGN); {SLEEPER}", about)
+
+        async def stop(fleet: Fleet) -> float:
+            began = asyncio.get_running_loop().time()
+            assert await Stop(bench.layout, fleet, None, asyncio.Event()).run(Pages()) == [1, 2]
+            return killed_at[0] - began
+
+        async def kill(_: LockedProcess) -> bool:
+            killed_at.append(asyncio.get_running_loop().time())
+            return True
+
+        killed_at: list[float] = []
+        with monkeypatch.context() as patch:
+            patch.setattr("automq_operator.platforms.local.fleet.spawn", start)
+            if variable is not None:
+                patch.setenv("AUTOMQ_SHUTDOWN_TIMEOUT_MS", variable)
+            earlier = Fleet(replace(bench.layout, settings=settings), Pages(), asyncio.Event())
+            for node_id in (1, 2):
+                await earlier.start_broker(node_id)
+        monkeypatch.setattr(LockedProcess, "kill", kill)
+        assert round(await asyncio.to_thread(run_virtual, stop(bench.up(Pages())[0]))) == waited_s
 
     on_a_bench(tmp_path, body)

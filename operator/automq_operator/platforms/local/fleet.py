@@ -89,6 +89,11 @@ class Fleet:
         """Brokers whose process was started here, lives, and has not been ready yet."""
         return [node_id for node_id in self.alive() if node_id in self._health and self._health[node_id].is_starting]
 
+    def stop_limit_s(self, node_id: int) -> float | None:
+        """The time for a stop that was set when its process started; None if none was."""
+        limit_s: float | None = self.brokers[node_id].mark.about.get("stop_limit_s")
+        return limit_s
+
     def _health_of(self, node_id: int, process: LockedProcess, now: float) -> _Health:
         return self._health.setdefault(node_id, _Health(heard_at=_started_at(process, now) + _START_GRACE_S))
 
@@ -138,7 +143,9 @@ class Fleet:
             str(self._layout.properties_file(node_id)),
             *(["--set", f"automq.cluster.id={cluster_id}"] if cluster_id else []),
         ]
-        started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about={})
+        # With the process, since the next `automq up` may have other settings than it runs with.
+        about = {"stop_limit_s": self._layout.stop_limit_s(node_id)}
+        started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about=about)
         self.brokers[node_id] = started
         health = self._health.setdefault(node_id, _Health(heard_at=0.0))
         health.heard_at, health.is_silent, health.is_awaited = clock.now() + _START_GRACE_S, False, True

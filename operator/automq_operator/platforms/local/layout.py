@@ -73,6 +73,17 @@ class Layout:
         pairs = (each.partition("=") for each in reversed(self.settings_of(node_id)))
         return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
 
+    def stop_limit_s(self, node_id: int) -> float | None:
+        """How long a broker that is started now may take for its stop; None if nobody said so, or said nonsense.
+
+        It inherits this process's variables, which win over its file.
+        """
+        given = os.environ.get("AUTOMQ_SHUTDOWN_TIMEOUT_MS") or self.setting_of(node_id, "automq.shutdown.timeout.ms")
+        try:
+            return int(given) / 1000
+        except (ValueError, OverflowError):
+            return None
+
     @property
     def token_file(self) -> Path:
         """The admin API's token."""

@@ -16,6 +16,11 @@ from automq_operator.report.screen import say
 from automq_operator.world import Broker, Status
 
 _STOP_S: Final = 60.0
+"""So long a broker is given whose time for a stop was not set: that default is well below."""
+_MARGIN_S: Final = 15.0
+"""Beyond a time that was set. A broker ends itself then, so only a frozen one is killed."""
+_KEEP_PARTITIONS_S: Final = 60
+"""Until each has got its signal; how long its stop takes from then on does not count."""
 _ANNOUNCE_S: Final = 3.0
 
 
@@ -48,7 +53,7 @@ class Stop:
 
     async def _announce(self, api: BrokerApi) -> None:
         """Each is to keep its partitions. One that does not know it hands them over, which is no harm."""
-        question = admin.StopClusterRequest(seconds=round(_STOP_S))
+        question = admin.StopClusterRequest(seconds=_KEEP_PARTITIONS_S)
         asked = sorted(self._ran, key=lambda node_id: node_id not in self._fleet.answering)
         with contextlib.suppress(NoAnswerError, RefusedError, TimeoutError):
             async with asyncio.timeout(_ANNOUNCE_S):
@@ -60,10 +65,14 @@ class Stop:
         done = asyncio.gather(*tasks, return_exceptions=True)
         force = asyncio.create_task(self._forced.wait(), name="force")
         waits: set[asyncio.Future[Any]] = {done, force}
-        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED, timeout=_STOP_S)
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED, timeout=self._patience_s())
         for task in (*tasks, force):
             task.cancel()
         await done
+
+    def _patience_s(self) -> float:
+        limits = map(self._fleet.stop_limit_s, self._ran)
+        return max((_STOP_S if each is None else each + _MARGIN_S for each in limits), default=_STOP_S)
 
     async def _see_end(self, node_id: int) -> None:
         process = self._fleet.brokers[node_id]
