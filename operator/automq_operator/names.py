@@ -121,6 +121,11 @@ def labels(cluster: str) -> dict[str, str]:
     }
 
 
+def first_node_id(node_id: int) -> int:
+    """Where the range begins that this one is in."""
+    return node_id // NODE_IDS_PER_ZONE * NODE_IDS_PER_ZONE
+
+
 def cluster_of(obj: Mapping[str, Any]) -> str:
     """The cluster that an object with these labels belongs to."""
     return str(obj["metadata"].get("labels", {}).get("app.kubernetes.io/instance", ""))

@@ -312,3 +312,17 @@ def test_zones_keep_their_node_ids_when_the_status_is_lost() -> None:
     world.settle(world.operator())
     assert {each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim")} == before
     assert set(world.brokers) == {0, 1000}
+
+
+def test_a_cluster_that_has_left_its_first_zone_can_be_applied_again() -> None:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 2})
+    reconciler = world.operator()
+    world.settle(reconciler)
+    world.change(zones=["b"])
+    world.run(reconciler, 20)
+    world.api.remove(world.resource)
+    world.run(reconciler, 10)
+    world.create(zones=["b"], brokers={"replicas": 2})
+    world.settle(world.operator())
+    assert [(each["id"], each["zone"]) for each in world.status["brokers"]] == [(0, ""), (1000, "b"), (1001, "b")]

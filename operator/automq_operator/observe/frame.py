@@ -9,7 +9,6 @@ from pydantic import TypeAdapter, ValidationError
 from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
-from automq_operator.names import NODE_IDS_PER_ZONE
 from automq_operator.observe.certificates import trusted_by_clients
 from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
@@ -75,9 +74,7 @@ def bases_of(look: Look, spec: AutoMQClusterSpec) -> dict[str, int]:
     known = {each["name"]: each["base"] for each in look.resource.get("status", {}).get("zones") or ()}
     if not known:
         numbers = ((_zone(each), each["metadata"]["name"].rpartition("-")[2]) for each in look.claims)
-        known = {
-            zone: int(number) // NODE_IDS_PER_ZONE * NODE_IDS_PER_ZONE for zone, number in numbers if number.isdigit()
-        }
+        known = {zone: names.first_node_id(int(number)) for zone, number in numbers if number.isdigit()}
         known |= {_zone(each): each["spec"]["ordinals"]["start"] for each in look.stateful_sets}
     return zones.bases(spec.zones, known)
 

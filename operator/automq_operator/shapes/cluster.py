@@ -113,7 +113,7 @@ class Cluster:
         return [node_id for zone in self.zones for node_id in zone.node_ids()]
 
     def zone_of(self, node_id: int) -> str:
-        """The zone whose range holds this node id."""
+        """The zone whose range holds this node id; "" if none does."""
         return self._range_of(node_id).name
 
     def stateful_set(self, zone: str) -> str:
@@ -125,8 +125,10 @@ class Cluster:
         return self._range_of(node_id).base
 
     def _range_of(self, node_id: int) -> Zone:
-        ranges = (each for each in (*self.zones, *self.former) if each.base <= node_id)
-        return max(ranges, key=lambda each: each.base)
+        """The metadata outlive the resource, so they may know brokers of zones that this one never had."""
+        base = names.first_node_id(node_id)
+        ranges = (each for each in (*self.zones, *self.former) if each.base == base)
+        return next(ranges, Zone(name="", base=base, replicas=0))
 
     def pod(self, node_id: int) -> str:
         """Name of a broker's pod."""
