@@ -55,6 +55,7 @@ class Node:
     cordoned_by: str = ""
     clean: bool = False
     rescue: UUID | None = None
+    rack: str = ""
     process: str = ""
     """Pod and container that it registered from."""
 
@@ -313,6 +314,7 @@ class KubeWorld:
             self.epoch += 1
             broker.status, broker.epoch, broker.rescue = admin.BrokerStatus.RECOVERING, self.epoch, None
             broker.process, broker.clean = process, False
+            broker.rack = pod["metadata"]["labels"].get(names.ZONE_LABEL, "")
         elif (
             broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED)
             and pod["spec"]["nodeName"] not in self.controllers.frozen
@@ -501,7 +503,7 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         node_id=node_id,
         status=broker.status,
         broker_epoch=broker.epoch,
-        rack="",
+        rack=broker.rack,
         endpoints=(),
         volume_uuid=uuid5(_VOLUMES, str(node_id)),
         volume_handle="",

@@ -3,10 +3,11 @@
 from collections.abc import Callable
 
 import pytest
+from automq_broker.contract.admin import BrokerStatus
 from automq_operator import kube, names
 from automq_operator.kube import UnavailableError
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from twins.kube_world import KubeWorld
+from twins.kube_world import KubeWorld, Node
 
 
 def running(**spec: object) -> tuple[KubeWorld, Reconciler]:
@@ -215,3 +216,30 @@ def test_pods_are_held_only_while_a_cluster_ends_with_its_volumes_and_none_for_e
     world.pass_time()
     world.pass_time()
     assert [key for key in world.api.objects if key[1] == "shop"] == []
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+@pytest.mark.parametrize("zones", [["a", "b"], ["a"], ["b"]], ids=["both zones", "the first", "the second"])
+def test_a_cluster_that_is_applied_again_smaller_recovers_the_logs_of_those_that_are_left_out(
+    wal: str, zones: list[str]
+) -> None:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 6}, wal={"type": wal})
+    world.settle(reconciler := world.operator())
+    world.controllers.exit_codes = dict.fromkeys(("n1", "n2", "n3", "n4"), 1)
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    world.controllers.exit_codes = {}
+    world.create(zones=zones, brokers={"replicas": 2}, wal={"type": wal})
+    world.run(world.operator(), 50)
+    states = sorted((each.status, bool(each.open)) for each in world.brokers.values())
+    assert states == [("ACTIVE", True)] * 2 + [("STOPPED", False)] * 4
+    assert (len(world.api.of("Pod")), len(claims(world))) == (2, 2 if wal == "EBS" else 0)
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+def test_no_place_is_made_for_a_silent_broker_that_never_had_one(wal: str) -> None:
+    world, reconciler = running(wal={"type": wal})
+    world.brokers[40] = Node(BrokerStatus.FENCED, epoch=1, open=4)
+    world.run(reconciler, 5)
+    assert len(world.api.of("Pod")) == 3

@@ -76,7 +76,12 @@ def bases_of(look: Look, spec: AutoMQClusterSpec) -> dict[str, int]:
         numbers = ((_zone(each), each["metadata"]["name"].rpartition("-")[2]) for each in look.claims)
         known = {zone: names.first_node_id(int(number)) for zone, number in numbers if number.isdigit()}
         known |= {_zone(each): each["spec"]["ordinals"]["start"] for each in look.stateful_sets}
-    return zones.bases(spec.zones, known)
+    found = zones.bases(spec.zones, known)
+    for node_id, rack in look.unflushed.items():
+        # Of a range whose logs lie in the bucket only the metadata may still know. Such logs are recovered anywhere.
+        if (base := names.first_node_id(node_id)) not in found.values():
+            found.setdefault("" if rack in found else rack, base)
+    return found
 
 
 def wanted_count(spec: AutoMQClusterSpec, memory: Memory) -> int:
@@ -105,9 +110,11 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
     found, former = [], []
     for zone, base in first.items():
         count = sum(each == zone for each in wanted.values())
-        is_used = zone in (spec.zones or [""]) or alive.get(zone, 0)
-        if is_used:
-            replicas = 0 if is_ending(resource) else max(count, alive.get(zone, 0))
+        needed = max(
+            [alive.get(zone, 0), *(each - base + 1 for each in look.unflushed if names.first_node_id(each) == base)]
+        )
+        if zone in (spec.zones or [""]) or needed:
+            replicas = 0 if is_ending(resource) else max(count, needed)
             found.append(Zone(name=zone, base=base, replicas=replicas))
         else:
             former.append(Zone(name=zone, base=base, replicas=0))

@@ -50,6 +50,8 @@ class Look:
     """Since when brokers' buckets fail at an address that the resource names no more, by their pods' uids."""
     astray: Mapping[int, str] = field(default_factory=dict)
     """Ids of other clusters than the one that is meant, by the node ids of brokers that were heard to serve them."""
+    unflushed: Mapping[int, str] = field(default_factory=dict)
+    """Racks of brokers that need a place again since their logs hold records (observe.unflushed), by node id."""
     authority: Object | None = None
     """Secret of the authority of the cluster's own, and below that of the certificate it signed."""
     certificate: Object | None = None

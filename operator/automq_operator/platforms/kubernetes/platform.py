@@ -24,6 +24,7 @@ from automq_operator.observe.machines import Provider, Verdicts
 from automq_operator.observe.objects import stale_objects, wanted_objects
 from automq_operator.observe.rates import MBPS, Rates
 from automq_operator.observe.stranded import Stranded, at_other_address
+from automq_operator.observe.unflushed import unflushed
 from automq_operator.observe.waiting import Waiting
 from automq_operator.observe.world import replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
@@ -132,12 +133,15 @@ class KubernetesPlatform:
         memory = frame.memory_of(seen.resource)
         seen = await self._with_proofs(seen, memory)
         memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
-        has_monitors = await self._shared.has_kind(kube.POD_MONITOR)
-        cluster = frame.cluster_of(seen, replace(self._installation, has_pod_monitors=has_monitors), memory)
+        installation = replace(self._installation, has_pod_monitors=await self._shared.has_kind(kube.POD_MONITOR))
+        cluster = frame.cluster_of(seen, installation, memory)
         brokers, answering = brokers_of(seen.pods, seen.secret, self._connect, seen.nodes)
         answers = await self._ask(seen, brokers, answering, memory)
         self._metadata = chosen(seen, cluster, answers)
         seen = replace(seen, astray={each: answers[each].cluster.cluster_id for each in astray(seen, cluster, answers)})
+        if left_out := unflushed(seen, cluster, self._metadata):
+            seen = replace(seen, unflushed=left_out)
+            cluster = frame.cluster_of(seen, installation, memory)
         if self._metadata is None:
             # The token may be another one than it was.
             self._shared.expire_secret(self._namespace, self._name)
