@@ -261,6 +261,8 @@ class KubeTwin:
         """Mark it as going; what nobody holds goes at once, pods by force or when their kubelet says so."""
         before = dict(obj["metadata"])
         obj["metadata"].setdefault("deletionTimestamp", self.stamp())
+        if "generation" in before and "deletionTimestamp" not in before:
+            obj["metadata"]["generation"] += 1
         if obj["kind"] == "Pod" and is_forced:
             obj["metadata"]["deletionGracePeriodSeconds"] = 0
         if obj["metadata"] != before:

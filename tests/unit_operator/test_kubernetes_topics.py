@@ -214,3 +214,34 @@ def test_what_people_write_is_done_at_once_and_what_the_operator_writes_wakes_no
             assert reconcilers.ended.is_set() is False
 
     run_virtual(go())
+
+
+@pytest.mark.parametrize("trouble", ["paused", "no broker answers"])
+def test_a_resource_that_never_had_the_say_takes_no_topic_along_whatever_it_was_told_last(
+    kafka: Topics, trouble: str
+) -> None:
+    kafka.apply("payments")
+    kafka.world.api.now += 5
+    kafka.apply("copied", topicName="payments", deletionPolicy="Delete")
+    kafka.reconcile()
+    kafka.world.change(paused=trouble == "paused")
+    kafka.world.controllers.frozen = {"n1", "n2", "n3", "n4"}
+    kafka.delete("payments")
+    kafka.delete("copied")
+    kafka.reconcile()
+    kafka.world.change(paused=False)
+    kafka.world.controllers.frozen = set()
+    for _ in range(3):
+        kafka.reconcile()
+    assert (kafka.resource("copied"), kafka.topic("payments")) == (None, (1, {}))
+
+
+def test_a_typo_in_the_older_resource_does_not_give_the_say_to_the_younger(kafka: Topics) -> None:
+    kafka.apply("payments", config={"retention.ms": -1})
+    kafka.world.api.now += 5
+    kafka.apply("copied", topicName="payments", partitions=9, config={"retention.ms": 1000})
+    kafka.reconcile()
+    kafka.apply("payments", config={"retention.ms": -1, "segment": {"ms": 1000}})
+    kafka.reconcile()
+    assert (kafka.told("payments")[1], kafka.told("copied")[1]) == ("SpecNotUnderstood", "Conflict")
+    assert kafka.topic("payments") == (1, {"retention.ms": "-1"})

@@ -4,7 +4,7 @@ A resource answers for what it names and for nothing else: configs that others s
 A topic that is gone is not made anew by itself, since an empty one in its place hides that the records are gone.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
@@ -96,16 +96,16 @@ TopicStep = MakeTopic | ChangeTopic | DropTopic
 
 
 def plan_topics(
-    claims: Sequence[Claim], topics: Mapping[str, Topic], seed: bytes, spared: Container[str] = ()
+    claims: Sequence[Claim], topics: Mapping[str, Topic], seed: bytes, unread: Sequence[Claim] = ()
 ) -> dict[str, TopicStep]:
-    """What is to be done, by the uid of the resource that wants it. The topics of `spared` are not deleted."""
-    first = first_of(claims)
+    """What is to be done, by the uid of the resource that wants it. Those in `unread` keep their say, and want nothing."""
+    first = first_of([*claims, *unread])
     steps: dict[str, TopicStep] = {}
     for claim in claims:
         topic = topics.get(claim.topic)
         step: TopicStep | None = None
         if claim.is_going:
-            step = _drop(claim, topic) if claim.topic not in first and claim.topic not in spared else None
+            step = _drop(claim, topic) if claim.topic not in first else None
         elif first[claim.topic] is claim:
             step = _make(claim, seed) if topic is None else _change(claim, topic)
         if step is not None:

@@ -2,6 +2,7 @@
 
 import base64
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -44,12 +45,13 @@ class TopicReconciler(ClaimReconciler):
         cluster_id = str(owner["status"]["clusterId"])
         claims, wrong = _read_all(resources, cluster_id)
         by_uid = {each["metadata"]["uid"]: each for each in resources}
+        # SAFETY: a resource that is not understood still says that its topic is wanted, and that it is its own.
+        unread = [_bare_claim(by_uid[uid]) for uid in wrong]
+        first = first_of([*claims, *unread])
         # ORDER: a topic is made once its resource waits for it, so that no end of the resource is missed.
-        await each_of((each for each in claims if not each.is_going), partial(self._hold, by_uid))
+        await each_of((each for each in claims if not each.is_going), partial(self._hold, by_uid, first))
         topics = await self._all_topics(brokers, answering, cluster_id)
-        # SAFETY: a resource that is not understood still says that its topic is wanted.
-        spared = {_topic_of(by_uid[uid]) for uid in wrong if "deletionTimestamp" not in by_uid[uid]["metadata"]}
-        steps = plan_topics(claims, topics, self.random(16), spared)
+        steps = plan_topics(claims, topics, self.random(16), unread)
         drops = [uid for uid, step in steps.items() if isinstance(step, DropTopic)]
         if drops and await self._is_all_ending(by_uid[drops[0]]):
             await self.let_go(resources)
@@ -61,8 +63,7 @@ class TopicReconciler(ClaimReconciler):
         if steps:
             refused = await acts.apply(brokers, answering, steps.values())
             topics = await self._all_topics(brokers, answering, cluster_id)
-        left = plan_topics(claims, topics, b"", spared)
-        first = first_of(claims)
+        left = plan_topics(claims, topics, b"", unread)
 
         async def tell(claim: Claim) -> None:
             resource, step = by_uid[claim.uid], steps.get(claim.uid)
@@ -97,8 +98,10 @@ class TopicReconciler(ClaimReconciler):
             return True
         return "deletionTimestamp" in owner["metadata"] or await ends_with_its_namespace(self.api, resource)
 
-    async def _hold(self, by_uid: Mapping[str, Object], claim: Claim) -> None:
-        await self.claims.hold(by_uid[claim.uid], names.TOPIC_FINALIZER, is_held=claim.is_deleting)
+    async def _hold(self, by_uid: Mapping[str, Object], first: Mapping[str, Claim], claim: Claim) -> None:
+        """SAFETY: only the one that has the say. Its condition tells that too, but only until the cluster is in trouble."""
+        is_held = claim.is_deleting and first[claim.topic] is claim
+        await self.claims.hold(by_uid[claim.uid], names.TOPIC_FINALIZER, is_held=is_held)
 
     def _status(self, resource: Object, claim: Claim, topic: Topic | None, verdict: Verdict, cluster_id: str) -> Object:
         configs = topic.configs if topic is not None else {}
@@ -131,35 +134,39 @@ def _read_all(resources: Sequence[Object], cluster_id: str) -> tuple[list[Claim]
 
 def _claim(resource: Object, cluster_id: str) -> Claim:
     """Raises ValueError."""
-    metadata, status = resource["metadata"], resource.get("status") or {}
+    claim, status = _bare_claim(resource), resource.get("status") or {}
     spec = AutoMQTopicSpec.model_validate(resource.get("spec") or {})
     check_size(admin.TopicChange(topic_id=UUID(int=0), set=spec.config))
-    topic = _topic_of(resource)
-    if len(topic) > _TOPIC_NAME_MAX:
+    if len(claim.topic) > _TOPIC_NAME_MAX:
         raise ValueError(f"a topic's name has at most {_TOPIC_NAME_MAX} characters: give it one in topicName")
     is_same_cluster = status.get("clusterId") == cluster_id and status.get("topicId")
-    is_going = "deletionTimestamp" in metadata
-    return Claim(
-        name=metadata["name"],
-        uid=metadata["uid"],
-        topic=topic,
-        made_at=metadata.get("creationTimestamp", ""),
+    return replace(
+        claim,
         partitions=spec.partitions,
         configs=spec.config,
-        is_deleting=spec.deletion_policy == "Delete" and not (is_going and _was_overruled(status)),
-        is_going=is_going,
+        is_deleting=spec.deletion_policy == "Delete" and not (claim.is_going and _was_overruled(resource)),
         was=_as_uuid(status["topicId"]) if is_same_cluster else None,
         configured=tuple(status.get("config") or ()),
     )
 
 
-def _was_overruled(status: Object) -> bool:
+def _bare_claim(resource: Object) -> Claim:
+    """What can be read of any resource."""
+    metadata = resource["metadata"]
+    return Claim(
+        name=metadata["name"],
+        uid=metadata["uid"],
+        topic=str((resource.get("spec") or {}).get("topicName") or metadata["name"]),
+        made_at=metadata.get("creationTimestamp", ""),
+        is_going="deletionTimestamp" in metadata,
+    )
+
+
+def _was_overruled(resource: Object) -> bool:
     """SAFETY: the topic is another resource's. That one may have been deleted a moment ago, and wanted it to stay."""
-    return any(each.get("reason") == CONFLICT for each in status.get("conditions") or ())
-
-
-def _topic_of(resource: Object) -> str:
-    return str((resource.get("spec") or {}).get("topicName") or resource["metadata"]["name"])
+    if names.TOPIC_FINALIZER not in (resource["metadata"].get("finalizers") or ()):
+        return True
+    return any(each.get("reason") == CONFLICT for each in (resource.get("status") or {}).get("conditions") or ())
 
 
 def _news(
