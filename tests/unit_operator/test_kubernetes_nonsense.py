@@ -126,3 +126,17 @@ def test_an_error_that_nobody_foresaw_ends_one_turn_of_one_cluster(
     monkeypatch.setattr(KubeWorld, "operator", operator)
     told = beside_a_healthy_one(lambda _: None, lambda _: spoiled.clear())
     assert (told["status"], told["reason"], told["message"]) == ("True", reason, message)
+
+
+@pytest.mark.parametrize(
+    "source", [{"configMap": {"defaultMode": 288}}, {"projected": {"sources": [{"configMap": {"optional": True}}]}}]
+)
+def test_a_volume_that_names_no_config_map_can_be_corrected(source: dict[str, object]) -> None:
+    """The API server may store a StatefulSet's template without looking at its volumes."""
+    world = KubeWorld.of()
+    world.create()
+    world.settle(reconciler := world.operator())
+    world.change(brokers={"template": {"volumes": [{"name": "extra", **source}]}})
+    world.run(reconciler, 2)
+    world.change(brokers={})
+    world.settle(reconciler)

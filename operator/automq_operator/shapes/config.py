@@ -147,7 +147,8 @@ def mounted(pod: Manifest) -> list[str]:
     """Names of the ConfigMaps that a pod with this spec reads."""
     volumes = pod.get("volumes") or ()
     sources = [*volumes, *(each for volume in volumes for each in (volume.get("projected") or {}).get("sources") or ())]
-    return [str(each["configMap"]["name"]) for each in sources if each.get("configMap")]
+    # People's own volumes are among them, and a StatefulSet is stored with some that no pod could have.
+    return [str(name) for each in sources if (name := (each.get("configMap") or {}).get("name"))]
 
 
 def advertised(cluster: Cluster, listener: Listener, node_id: int) -> tuple[str, int] | None:
