@@ -227,3 +227,24 @@ def test_a_user_gets_its_secret_as_soon_as_the_one_that_was_in_the_way_is_gone()
     del kafka.world.api.objects["Secret", "shop", "app"]
     kafka.reconcile()
     assert kafka.told("app")[1] == "AsWanted"
+
+
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["same operator", "next operator"])
+def test_a_user_stays_with_its_resource_when_an_older_one_about_it_is_put_right(is_restarted: bool) -> None:
+    kafka = Users()
+    kafka.apply("old", cluster="odrers", username="app")
+    kafka.world.api.now += 5
+    kafka.apply("app", allow=READS)
+    kafka.reconcile()
+    relabel(kafka, "old", {names.CLUSTER_LABEL: "orders"})
+    kafka.apply("app")
+    if is_restarted:
+        kafka.claim_reconciler = kafka.make()
+    kafka.reconcile()
+    assert kafka.told("app")[1] == "AsWanted"
+    assert kafka.told("old")[1:] == ("Conflict", "AutoMQUser app is about user app already, and had it first")
+    assert kafka.logs_in("app", kafka.secret("app")["password"])
+    assert not kafka.may("app", Operation.READ, "orders-eu")
+    kafka.delete("app")
+    kafka.reconcile()
+    assert kafka.logs_in("app", kafka.secret("old")["password"])

@@ -65,19 +65,19 @@ class UserReconciler(ClaimReconciler):
         self._secrets = UserSecrets(self.api, self.namespace, self.now, self.random)
         self._proofs: dict[str, tuple[bytes, list[admin.Credential]]] = {}
         """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
-        self._owners: tuple[str, ...] | None = None
-        """Uids of the resources that have a user in the cluster, by its last answer; None before the first."""
+        self._owners: dict[str, str] | None = None
+        """The users that resources have in the cluster, by uid, as of its last answer; None before the first."""
 
     def has_leftovers(self) -> bool:
         """See ClaimReconciler: a resource can leave by its label, or without its finalizer, and only the cluster knows."""
-        return self._owners != ()
+        return self._owners != {}
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: the cluster is told of all users, and changes only what differs."""
         by_uid = {each["metadata"]["uid"]: each for each in resources}
         users, wrong = _read_all(resources)
         cluster = spec_of(owner)
-        first = first_of(users)
+        first = await self._first(users, brokers, answering)
         live = [each for each in users if first.get(each.about) is each]
         verdicts: dict[str, Verdict] = {}
         wanted: list[admin.WantedUser] = []
@@ -103,7 +103,7 @@ class UserReconciler(ClaimReconciler):
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
         asked = [*wanted, *_rights_of_others(live, wanted, by_uid)]
         conflicts, owners = await acts.apply(brokers, answering, asked, (*going, *self._strangers(by_uid)))
-        self._owners = tuple(filter(_UID.fullmatch, owners))
+        self._note(owners)
         for uid, why in conflicts.items():
             verdicts[uid] = Verdict(False, "Conflict", why)
 
@@ -111,11 +111,7 @@ class UserReconciler(ClaimReconciler):
             if user.is_going:
                 await self.claims.hold(by_uid[user.uid], self.finalizer, is_held=False)
                 return
-            other = first[user.about]
-            taken = Verdict(
-                False, "Conflict", f"AutoMQUser {other.name} is about user {user.about} already, and is older"
-            )
-            await self._tell_all(by_uid[user.uid], user, verdicts.get(user.uid, taken))
+            await self._tell_all(by_uid[user.uid], user, verdicts.get(user.uid, _taken(user, first[user.about])))
 
         before = {uid: _conditions(each) for uid, each in by_uid.items()}
         await each_of(users, tell)
@@ -127,6 +123,16 @@ class UserReconciler(ClaimReconciler):
             if told not in before[uid]
         )
         return SOON_S if self._strangers(by_uid) or len(wanted) < len(live) else CALM_S
+
+    async def _first(self, users: Sequence[User], brokers: Brokers, answering: Sequence[int]) -> dict[str, User]:
+        """Who has the say about each name: the one whose user it is, since brokers hear no other; else the oldest."""
+        staying, oldest = [each for each in users if not each.is_going], first_of(users)
+        if self._owners is None and len(oldest) < len(staying):
+            self._note((await acts.apply(brokers, answering, (), ()))[1])
+        return oldest | {each.about: each for each in staying if (self._owners or {}).get(each.uid) == each.about}
+
+    def _note(self, owners: Mapping[str, str]) -> None:
+        self._owners = {uid: name for uid, name in owners.items() if _UID.fullmatch(uid)}
 
     def _strangers(self, uids: Container[str]) -> list[str]:
         """Owners of users in the cluster whose resources are not there any more."""
@@ -300,6 +306,11 @@ def _secret_in_use(resource: Object) -> str:
 
 def _conditions(resource: Object) -> list[Object]:
     return list((resource.get("status") or {}).get("conditions") or ())
+
+
+def _taken(user: User, other: User) -> Verdict:
+    why = "is older" if other.made_at <= user.made_at else "had it first"
+    return Verdict(False, "Conflict", f"AutoMQUser {other.name} is about user {user.about} already, and {why}")
 
 
 def _refused(error: Exception) -> Verdict:
