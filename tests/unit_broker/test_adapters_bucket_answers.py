@@ -1,6 +1,8 @@
 """adapters/s3_answers.py: what a store says, and what no store said: empty pages, error pages, answers with holes."""
 
 import asyncio
+import os
+import ssl
 from functools import partial
 from random import Random
 from urllib.parse import parse_qs
@@ -14,6 +16,7 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import Identity
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import BucketDenied, BucketUnavailable, KeysKept, NotFound
+from twins.certificates import Authority
 from twins.faulty_s3 import Words, faulty_s3
 from twins.virtual_time import LoopClock
 
@@ -132,6 +135,31 @@ def test_an_answer_that_is_not_the_stores_is_trouble_and_no_fact(s3, bucket, wor
         if name not in is_taken:
             with pytest.raises(BucketUnavailable):
                 asyncio.run(call())
+
+
+@pytest.mark.parametrize("status", [b"200 OK", b"503 Slow Down"])
+def test_a_tls_record_that_is_damaged_in_the_middle_of_a_body_is_an_outage(s3, tmp_path, status):
+    authority = Authority(tmp_path, "authority")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(authority.issue("s3"))
+
+    async def answer(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b'HTTP/1.1 %s\r\nETag: "e"\r\nContent-Length: 100\r\n\r\nx' % status)
+        await writer.drain()
+        os.write(writer.get_extra_info("socket").fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
+        writer.transport.abort()
+
+    async def scenario():
+        async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as server:
+            endpoint = f"https://localhost:{server.sockets[0].getsockname()[1]}"
+            bucket = open_s3_bucket(parse_bucket_uri(s3.uri(endpoint=endpoint, caFile=str(authority.file))))
+            for call in (bucket.get, bucket.get_with_etag):
+                with pytest.raises(BucketUnavailable):
+                    await call("k")
+            await bucket.close()
+
+    asyncio.run(scenario())
 
 
 def test_a_404_without_a_word_is_believed_when_the_listing_agrees(s3, bucket):

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from botocore import exceptions as boto
 from obstore import exceptions as obs
+from urllib3.exceptions import HTTPError
 
 from automq_broker.kernel.errors import AutomqError, Corrupt
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound, PreconditionFailed
@@ -99,6 +100,8 @@ def translated(subject: str) -> Iterator[None]:
         if isinstance(error, _NO_CREDENTIALS):
             raise BucketDenied(reason) from None
         raise BucketUnavailable(reason) from None
+    except HTTPError as error:  # boto3 lets some through while it reads a body, such as a damaged TLS record
+        raise BucketUnavailable(f"{subject}: the answer broke off: {type(error).__name__}") from None
     except (obs.BaseError, FileNotFoundError) as error:
         raise family(_answer_of_obstore(error), subject) from None
 
