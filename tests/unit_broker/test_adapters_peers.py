@@ -128,6 +128,25 @@ def test_a_question_that_is_held_does_not_hold_up_others():
     asyncio.run(scenario())
 
 
+def test_calls_to_more_brokers_than_connections_are_kept_cut_none_and_leave_none_behind(monkeypatch):
+    monkeypatch.setattr("automq_broker.adapters.peers._LANES_MAX", 2)
+
+    async def scenario():
+        async with contextlib.AsyncExitStack() as stack:
+            brokers = [await stack.enter_async_context(listening()) for _ in range(4)]
+            controller, peers, service, _ = brokers[0]
+            held = asyncio.ensure_future(peers.call(controller, TailMetadataRequest(after_seq=5), 30))
+            for _ in range(3):
+                await asyncio.gather(*(peers.call(endpoint, commands(1), 5) for endpoint, *_ in brokers))
+            service.gate.set()
+            assert (await held).seq == 5
+            async with asyncio.timeout(5):
+                while sum(server.connection_count for *_, server in brokers) > 2:
+                    await asyncio.sleep(0.01)
+
+    asyncio.run(scenario())
+
+
 def test_a_caller_with_another_secret_is_told_so_and_stays_nobody():
     async def scenario():
         async with listening(called=lambda: [Secret(b"another secret, long enough")]) as (endpoint, peers, _, server):

@@ -9,6 +9,7 @@ import contextlib
 import secrets
 import ssl
 from collections.abc import Callable, Sequence
+from itertools import islice
 from random import Random
 from typing import Any, cast
 
@@ -25,6 +26,7 @@ _CLIENT_ID = "broker"
 _FRAME_BYTES_MAX = 100 << 20
 _IN_FLIGHT_MAX = 16
 _LANES_MAX = 64
+"""Kept between calls. Markers of one transaction may go to more brokers at once."""
 _CONNECT_TIMEOUT_S = 3.0
 _PAUSE_FIRST_S = 0.1
 _PAUSE_MAX_S = 1.0
@@ -54,12 +56,16 @@ class WirePeers:
         """See Peers.call."""
         key = _KEYS[type(request).__name__]
         lane = self._lane(endpoint, key)
+        lane.calls += 1
         try:
             async with asyncio.timeout(timeout_s), lane.slots:
                 connection = await lane.connected()
                 return await connection.ask(key, request)
         except TimeoutError:
             raise PeerUnavailable(f"{endpoint} did not answer within {timeout_s:.1f} s") from None
+        finally:
+            lane.calls -= 1
+            self._close_surplus()
 
     async def close(self) -> None:
         """See Peers.close."""
@@ -73,9 +79,13 @@ class WirePeers:
             raise PeerUnavailable("this broker ends")
         lane = self._lanes.pop((endpoint, key), None) or _Lane(endpoint, self._open, self._rng)
         self._lanes[endpoint, key] = lane
-        while len(self._lanes) > _LANES_MAX:
-            self._lanes.pop(next(iter(self._lanes))).close()
         return lane
+
+    def _close_surplus(self) -> None:
+        """The longest unused go. One with a call would lose its answer, or connect afterwards and never be closed."""
+        idle = (name for name, lane in self._lanes.items() if not lane.calls)
+        for name in list(islice(idle, max(0, len(self._lanes) - _LANES_MAX))):
+            self._lanes.pop(name).close()
 
     async def _open(self, endpoint: str) -> "_Connection":
         """A connection on which both sides have proven a secret. A connection takes one proof, so each try has its own."""
@@ -130,6 +140,8 @@ class _Lane:
 
     def __init__(self, endpoint: str, open_: Callable[[str], Any], rng: Random) -> None:
         self.slots = asyncio.Semaphore(_IN_FLIGHT_MAX)
+        self.calls = 0
+        """Under way, or waiting for a slot."""
         self._endpoint = endpoint
         self._open = open_
         self._rng = rng
