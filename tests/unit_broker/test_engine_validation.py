@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import random
+import tracemalloc
 import uuid
 from collections.abc import Sequence
 
@@ -190,6 +191,33 @@ def test_a_batch_that_claims_the_brokers_time_keeps_its_records_own_on_a_create_
             ((header, rows),) = await stored(partition)
             assert not header.is_log_append_time
             assert [row.timestamp for row in rows] == [NOW]
+
+    run_virtual(scenario())
+
+
+def test_batches_that_grow_by_recompressing_wait_for_a_full_log_within_a_budget() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            partition = await topic(life, compression_type="uncompressed")
+            life.bucket.faults.outage = True
+            sent = [
+                batch(bytes(500_000), compression=4, producer_id=7, producer_epoch=0, base_sequence=n)
+                for n in range(200)
+            ]
+            tracemalloc.start()
+            try:
+                appends = [partition.append(each) for each in sent]
+                await asyncio.sleep(10)
+                held_bytes, _ = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert held_bytes < 48 << 20
+            async with asyncio.timeout(21):
+                answers = await outcomes(appends)
+            taken = partition.log.high_watermark
+            assert answers == [*range(taken), *[-ErrorCode.REQUEST_TIMED_OUT] * (200 - taken)]
+            life.bucket.faults.outage = False
+            assert await outcomes([partition.append(each) for each in sent[taken:80]]) == list(range(taken, 80))
 
     run_virtual(scenario())
 

@@ -90,6 +90,9 @@ class EngineConfig:
     producer_waiting_bytes_max: int = 16 * MIB
     """Batches that wait for producer state in the bucket; a quarter of what all requests may hold."""
 
+    grown_bytes_max: int = 32 * MIB
+    """What recompressing adds to batches that are not answered yet; half of what all requests may hold."""
+
     upload_batches_max: int = 100_000
     """Batches of one upload round (some 400 bytes of memory each); what is left goes with the next one."""
 

@@ -3,18 +3,20 @@
 Most topics need none of it and their batches travel as bytes (ARCHITECTURE, law 6). Where a topic does, the work runs in the
 pool of workers, several batches at a time, and each partition's batches go on in the order in which they came.
 Memory: a batch unfolds within the limits of EngineConfig, in a worker; what waits here is what clients have in flight.
+Another codec may make many times as much of it: that has a budget until the batch is answered.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from automq_broker.engine.append import Done, checked_header
+from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.partition import Partition
+from automq_broker.engine.partition import Appended, Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import StreamId
 from automq_broker.log.admission import LogSettings, check_header
@@ -31,6 +33,9 @@ INLINE_RECORDS = 32
 
 INLINE_BYTES = 64 << 10
 
+_REWRITES_AT_ONCE = 32
+"""How much a batch grows is known afterwards. Until then it counts as this part of the budget."""
+
 
 @dataclass(slots=True)
 class _Waiting:
@@ -39,6 +44,28 @@ class _Waiting:
     work: "asyncio.Future[Buffer | ClientFault]"
     enter: Callable[[Buffer], None]
     done: Done
+
+
+@dataclass(slots=True)
+class _Growth:
+    """What one batch has of the budget. `answer` stands in for its `done`, and gives that back."""
+
+    gate: ByteGate
+    done: Done
+    size_bytes: int = 0
+
+    async def reserve(self) -> None:
+        share = self.gate.limit_bytes // _REWRITES_AT_ONCE
+        await self.gate.enter(share)
+        self.size_bytes = share
+
+    def set_to(self, size_bytes: int) -> None:
+        self.gate.leave(self.size_bytes - size_bytes)
+        self.size_bytes = size_bytes
+
+    def answer(self, outcome: Appended | BaseException) -> None:
+        self.set_to(0)
+        self.done(outcome)
 
 
 class Validator:
@@ -59,6 +86,7 @@ class Validator:
         self._onward = onward
         self._start_task = start_task
         self._lanes: dict[StreamId, deque[_Waiting]] = {}
+        self._grown = ByteGate(config.grown_bytes_max)
 
     def is_busy(self, partition: Partition) -> bool:
         """Batches of this partition are being looked at: what comes now must stay behind them."""
@@ -84,8 +112,12 @@ class Validator:
             self._start_task(f"batches of {partition.topic}-{partition.index}", self._go(partition, lane))
         loop = asyncio.get_running_loop()
         kept = bytes(batch)  # the receive buffer goes back to its pool
-        work = loop.create_task(self._look(kept, *arguments), name="look at a batch")
-        lane.append(_Waiting(work, partial(self._pass_on, partition, done, loop.time() + timeout_s), done))
+        deadline, look_at = loop.time() + timeout_s, partial(self._look, kept, *arguments)
+        if settings.must_recompress(header):
+            growth = _Growth(self._grown, done)
+            done, look_at = growth.answer, partial(self._rewrite, partition, header, growth, deadline, look_at)
+        work = loop.create_task(look_at(), name="look at a batch")
+        lane.append(_Waiting(work, partial(self._pass_on, partition, done, deadline), done))
 
     def follow(self, partition: Partition, batch: Buffer, enter: Callable[[Buffer], None], done: Done) -> None:
         """Have a batch that is not validated enter behind those that are being validated; at once if there are none."""
@@ -99,6 +131,25 @@ class Validator:
 
     async def _look(self, *arguments: Any) -> Buffer | ClientFault:
         return await self._workers.run(_outcome, *arguments)
+
+    async def _rewrite(
+        self,
+        partition: Partition,
+        header: records.BatchHeader,
+        growth: _Growth,
+        deadline: float,
+        look_at: Callable[[], Awaitable[Buffer | ClientFault]],
+    ) -> Buffer | ClientFault:
+        """ORDER: the budget goes to batches in the order of their coming, so none waits for one behind it in its lane."""
+        try:
+            async with asyncio.timeout_at(deadline):
+                await growth.reserve()
+        except TimeoutError:
+            partition.log.producers.resends.skip(header, self._clock.now_ms())
+            return ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too many recompressed batches wait for the log")
+        outcome = await look_at()
+        growth.set_to(0 if isinstance(outcome, ClientFault) else max(0, len(outcome) - header.size_bytes))
+        return outcome
 
     def _pass_on(self, partition: Partition, done: Done, deadline: float, batch: Buffer) -> None:
         self._onward(partition, batch, done, max(0.0, deadline - asyncio.get_running_loop().time()))
