@@ -135,6 +135,32 @@ def test_partitions_that_need_no_bucket_are_read_on_while_it_is_away() -> None:
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize(("indexes_kept", "gets_at_once"), [(20, 16), (1000, 1)])
+def test_a_backlog_in_more_objects_than_one_fetch_can_wait_for_comes_piece_by_piece(
+    indexes_kept: int, gets_at_once: int
+) -> None:
+    """The cache holds 20 indexes of a broker with 10 000 busy partitions: a read that begins anew finds none of them."""
+
+    async def scenario() -> None:
+        world, objects = World(), 60
+        async with world.life() as life:
+            partition, *_ = await start(life)
+            for _ in range(objects):
+                await partition.append(BATCH)
+                await life.running.engine.uploader.upload_round()
+        config = replace(ENGINE_CONFIG, index_cache_entries=indexes_kept, catch_up_concurrency=gets_at_once)
+        async with world.life(config=config) as life:
+            await start(life)
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            offset = 0
+            while offset < objects:
+                row, *_ = await fetched(life, 1 << 30, first_offset=offset)
+                assert row.records
+                offset += sum(map(len, row.records)) // len(BATCH)
+
+    run_virtual(scenario())
+
+
 def test_objects_that_the_store_withholds_keep_nobody_from_the_others() -> None:
     async def scenario() -> None:
         world = World()

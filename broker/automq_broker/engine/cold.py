@@ -46,7 +46,8 @@ _FAILED_S = 0.05
 again every few seconds."""
 
 _REST_S = 1.0
-"""What was read is delivered without what takes so much longer: the store may withhold the next object for ever."""
+"""What was read is delivered without what takes so much longer: the store may withhold the next object for ever.
+It counts for all the rest together: a backlog may lie in more objects than a fetch waits for, or the cache has indexes of."""
 
 _REPEATED_S = 60.0
 """A failing GET outlives its readers, but not by more than this: those of withheld objects would add up and fill the lane."""
@@ -118,19 +119,21 @@ class ColdReader:
             self._prefetch(stream_id, Offset(end), wanted - size, reader)
         waits = self._request(places, (stream_id, reader))
         pieces = []
+        ends_at: float | None = None
         for (row, entry), wait in zip(places, waits, strict=True):
             try:
                 if wait.done():
                     pieces.append(Piece(entry, wait.result()))
                 else:
                     # Shielded: others may wait for the same block when this reader's connection goes.
-                    async with asyncio.timeout(_REST_S if pieces else None):
+                    async with asyncio.timeout_at(ends_at):
                         pieces.append(Piece(entry, await asyncio.shield(wait)))
                     self._cache.taken(row.object_id, entry.position, (stream_id, reader))
             except (_Lapsed, *_TROUBLES):
                 if not pieces:
                     raise
                 break
+            ends_at = ends_at or _end_of_rest()
         return pieces
 
     def start_offset(self, stream_id: StreamId) -> Offset:
@@ -188,13 +191,14 @@ class ColdReader:
         """Where the blocks lie that hold the offsets from `offset` on; ends at the last committed range."""
         places: list[Place] = []
         size = 0
+        ends_at: float | None = None
         while size < max_bytes or not places:
             spans = self._metadata.state.ranges_from(stream_id, offset, 1)
             if not spans or (places and spans[0].start != offset):
                 break
             row = self._metadata.state.objects[spans[0].object_id]
             try:
-                async with asyncio.timeout(_REST_S if places else None):
+                async with asyncio.timeout_at(ends_at):
                     entries = await self.entries(row, stream_id)
             except _TROUBLES:
                 if not places:
@@ -207,7 +211,7 @@ class ColdReader:
                     break
                 places.append((row, entry))
                 size += entry.length
-            offset = spans[0].end
+            offset, ends_at = spans[0].end, ends_at or _end_of_rest()
         return places
 
     def _is_at_hand(self, row: ObjectRow, entry: objects.IndexEntry) -> bool:
@@ -336,6 +340,10 @@ class ColdReader:
         finally:
             for entry in run:
                 self._loading.pop((row.object_id, entry.position), None)
+
+
+def _end_of_rest() -> float:
+    return asyncio.get_running_loop().time() + _REST_S
 
 
 def _settle(future: asyncio.Future[Buffer], outcome: Buffer | BaseException) -> None:
