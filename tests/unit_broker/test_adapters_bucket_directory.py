@@ -40,6 +40,7 @@ async def main():
         done += 1
         if done == 12:
             (bucket.root / ".lock").unlink(missing_ok=True)
+            (bucket.root / ".lock-meta").unlink(missing_ok=True)
 
 asyncio.run(main())
 """
@@ -430,4 +431,40 @@ def test_a_write_whose_temporary_file_is_taken_away_is_to_be_tried_again(tmp_pat
         finally:
             await bucket.close()
 
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("frozen_in", "is_new"),
+    [("wal/3/7/0", True), ("data/00/3", True), ("wal/3/claim", False), ("producers/3/7", False)],
+)
+def test_a_writer_that_freezes_while_it_changes_a_name_holds_up_no_other_broker(
+    tmp_path, monkeypatch, frozen_in, is_new
+):
+    is_frozen, thaw = threading.Event(), threading.Event()
+
+    def freezing(change):
+        def changed(source, target):
+            if target == tmp_path / frozen_in:
+                is_frozen.set()
+                thaw.wait()
+            change(source, target)
+
+        return changed
+
+    async def scenario():
+        frozen, other = DirectoryBucket(tmp_path), DirectoryBucket(tmp_path)
+        etags = {key: await other.put(key, [b"first"]) for key in ("meta/head", "wal/1/claim")}
+        stuck = asyncio.ensure_future(frozen.put(frozen_in, [b"x"], if_absent=is_new))
+        await asyncio.to_thread(is_frozen.wait)
+        writes = [other.put_if_match(key, b"second", etag) for key, etag in etags.items()]
+        writes += [other.put(key, [b"y"], if_absent=True) for key in ("wal/1/5/0", "data/00/1")]
+        writes += [other.put("producers/1/5", [b"y"]), other.delete_many(["data/00/2"])]
+        done, waiting = await asyncio.wait(map(asyncio.ensure_future, writes), timeout=5)
+        thaw.set()
+        await asyncio.gather(stuck, *done, *waiting)
+        assert not waiting
+
+    monkeypatch.setattr(os, "link", freezing(os.link))
+    monkeypatch.setattr(os, "replace", freezing(os.replace))
     asyncio.run(scenario())

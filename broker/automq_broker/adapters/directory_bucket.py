@@ -2,9 +2,13 @@
 
 A key is a path below the root. Nothing is ever changed in place: bytes go to a temporary file, are made durable, and
 appear under their key by one rename or link, so a reader sees the old object or the new one and a crash leaves a
-temporary file at worst. Every change of a name happens under an exclusive flock that all processes share: that makes
-`put_if_match` (read, compare, rename) atomic, also against a second process. The kernel drops the lock with its holder;
-whether the lock file exists means nothing, and a lock on a deleted lock file is noticed and taken anew.
+temporary file at worst. A name is replaced or deleted under an exclusive flock of its area: that makes `put_if_match`
+(read, compare, rename) atomic, also against a second process. The kernel drops a lock with its holder; whether a lock
+file exists means nothing, and a lock on a deleted lock file is noticed and taken anew.
+
+A process that is frozen keeps its locks. So each broker's own keys are an area apart, and a new name, which a link
+makes atomically, waits for no area. A controller that freezes within its swap of the head is not succeeded until it goes
+on or ends.
 
 A name counts once its directory was synced (see `directory_names`). Where that failed everybody sees the object all the same,
 so a caller that tries again, or reads back what became of a write, first writes it anew: `_settle`.
@@ -19,7 +23,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from hashlib import blake2b
 from itertools import groupby
@@ -40,7 +44,7 @@ from automq_broker.adapters.directory_files import (
 )
 from automq_broker.adapters.directory_names import DurableNames
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.objects.keys import DATA_PREFIX
+from automq_broker.objects.keys import DATA_PREFIX, PRODUCERS_PREFIX, WAL_PREFIX
 from automq_broker.ports import BucketUnavailable, Buffer, NotFound, ObjectStat, PreconditionFailed
 
 T = TypeVar("T")
@@ -50,6 +54,7 @@ _Page = list[ObjectStat]
 _HASHED_BYTES_MAX = 256 * 1024
 _THREADS = 8
 _LOCK_FILE = ".lock"
+_OF_ONE_NODE = (WAL_PREFIX, PRODUCERS_PREFIX)
 _TEMPORARY = ".tmp"
 _ABANDONED_S = 600.0
 _LANDMARKS = ("meta", "wal")
@@ -178,7 +183,7 @@ class DirectoryBucket:
             if key.startswith(DATA_PREFIX):
                 check_reserve(path.parent)  # behind the write, so that those of other threads and processes count
             try:
-                with self._locked():
+                with self._locked() if if_absent else self._alone_at(target):
                     (os.link if if_absent else os.replace)(path, target)
             except FileExistsError:
                 self._settle(target)  # it may be our own earlier attempt, which the caller will take for a success
@@ -198,7 +203,7 @@ class DirectoryBucket:
     def _replace(self, key: str, data: bytes, etag: str) -> str:
         target = self._path(key)
         with self._temporary([data]) as (path, new_etag), self._names.durable(target) as sync:
-            with self._locked():
+            with self._alone_at(target):
                 try:
                     found = self._stat(key).etag
                 except FileNotFoundError:
@@ -228,7 +233,7 @@ class DirectoryBucket:
 
     def _delete_in(self, parent: Path, paths: Sequence[Path]) -> None:
         with self._names.durable(*paths) as sync:
-            with self._locked():
+            with self._alone_at(paths[0]):
                 deleted = [path for path in paths if self._unlink(path)]
             if deleted:
                 sync()
@@ -248,7 +253,7 @@ class DirectoryBucket:
         """Write an object anew whose name everybody sees, and which may be missing on the disk."""
         if path not in self._names.in_doubt:
             return
-        with self._names.durable(path) as sync, self._locked():
+        with self._names.durable(path) as sync, self._alone_at(path):
             if path.is_file():
                 with self._temporary([path.read_bytes()]) as (copy, _):
                     os.replace(copy, path)
@@ -270,19 +275,36 @@ class DirectoryBucket:
         finally:
             path.unlink(missing_ok=True)
 
+    def _locked(self) -> AbstractContextManager[None]:
+        """Shut out writers of earlier releases, which know no areas and take this one lock exclusively."""
+        return _flocked(self.root / _LOCK_FILE, fcntl.LOCK_SH)
+
     @contextmanager
-    def _locked(self) -> Iterator[None]:
-        """Hold the exclusive lock of all writers of this directory, in this process and in others."""
-        while True:
-            descriptor = os.open(self.root / _LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
-                if not _is_still(descriptor, self.root / _LOCK_FILE):
-                    continue  # someone deleted the file: the next writer would lock another inode
-                yield
-                return
-            finally:
-                os.close(descriptor)
+    def _alone_at(self, path: Path) -> Iterator[None]:
+        """Shut out all who replace or delete a name in the area of `path`, in this process and in others."""
+        area = _area(path.relative_to(self.root))
+        with _flocked(self.root / f"{_LOCK_FILE}-{area}", fcntl.LOCK_EX), self._locked():
+            yield
+
+
+def _area(key: Path) -> str:
+    """The top folder, or a node's folder in it; the same for all keys of one folder."""
+    depth = 2 if key.as_posix().startswith(_OF_ONE_NODE) else 1
+    return "-".join(key.parent.parts[:depth])
+
+
+@contextmanager
+def _flocked(path: Path, how: int) -> Iterator[None]:
+    while True:
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        try:
+            fcntl.flock(descriptor, how)
+            if not _is_still(descriptor, path):
+                continue  # someone deleted the file: the next writer would lock another inode
+            yield
+            return
+        finally:
+            os.close(descriptor)
 
 
 def _is_still(descriptor: int, path: Path) -> bool:
