@@ -85,8 +85,8 @@ from automq_broker.adapters.loop import on_stop_signals, run_loop
 async def main():
     signal.signal(signal.SIGHUP, signal.{before})
     on_stop_signals(lambda: print("stops"))
-    for _ in range(2):
-        os.kill(os.getpid(), signal.SIGHUP)
+    for which in (signal.SIGHUP, signal.{then}):
+        os.kill(os.getpid(), which)
         await asyncio.sleep(0.2)
 
 run_loop(main())
@@ -95,6 +95,12 @@ run_loop(main())
 
 @pytest.mark.parametrize(("before", "told"), [("SIG_DFL", "stops\n"), ("SIG_IGN", "")], ids=["in a terminal", "nohup"])
 def test_a_closed_terminal_stops_in_order_however_many_hangups_it_sends(before: str, told: str) -> None:
-    program = _HUNG_UP.format(before=before)
+    program = _HUNG_UP.format(before=before, then="SIGHUP")
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
     assert (done.returncode, done.stdout) == (0, told)
+
+
+def test_the_first_sigterm_behind_a_hangup_does_not_cut_the_flush_short() -> None:
+    program = _HUNG_UP.format(before="SIG_DFL", then="SIGTERM")
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
+    assert (done.returncode, done.stdout) == (0, "stops\n")

@@ -63,7 +63,7 @@ def on_stop_signals(
 ) -> None:
     """Call `stop` on the first SIGTERM, SIGINT or SIGHUP; a second SIGTERM or SIGINT ends the process at once.
 
-    A hangup forces nothing, since one closed terminal sends several. Under nohup it stays ignored.
+    Hangups do not count: a closed terminal sends several, and a logout a SIGTERM as well. Under nohup they stay ignored.
     `unfinished` says in words what a forced exit would leave undone; it is shown with the notice of the first signal.
     A process that lives `limit_s` after the first signal is ended with code 1, whatever its loop or a thread waits for.
     """
@@ -71,13 +71,14 @@ def on_stop_signals(
     received: list[signal.Signals] = []
 
     def handle(which: signal.Signals) -> None:
-        if received and which is signal.SIGHUP:
-            return
+        is_first = not received
         received.append(which)
-        if len(received) > 1:
+        if len(received) - received.count(signal.SIGHUP) > 1:
             log.warning("forced exit", extra={"signal": which.name, "unfinished": unfinished()})
             sys.stderr.flush()
             os._exit(_FORCED_EXIT_CODE)
+        if not is_first:
+            return
         log.info(
             "stopping", extra={"signal": which.name, "unfinished": unfinished(), "hint": "again to force the exit"}
         )
