@@ -9,6 +9,7 @@ from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.contract import metrics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.ids import Offset
 from automq_broker.log import checkpoint
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
@@ -127,6 +128,24 @@ def test_a_config_that_keeps_records_ends_a_running_pass(change: dict[str, str])
         await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
         assert await look == 0
         assert len(await read(partition)) == 2
+
+    play(scenario)
+
+
+def test_a_pass_that_delete_records_overtakes_has_not_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        await store(life, partition, b"1", b"2", b"3")
+        partition.log.producers.transactions.aborted_from = 3  # as after a restart: only the bucket tells of aborts
+        engine = life.running.engine
+        among = engine.reader.aborted.among
+
+        async def overtaken(*asked):
+            await engine.trimmer.advance_start(partition, Offset(2))
+            return await among(*asked)
+
+        monkeypatch.setattr(engine.reader.aborted, "among", overtaken)
+        assert await engine.cleaner.look() == 0
+        assert not engine.cleaner.progress[partition.stream_id].is_failing
 
     play(scenario)
 

@@ -32,7 +32,7 @@ from automq_broker.objects.cleaning import Cleaning, Piece, Rules, Trail
 from automq_broker.objects.cleaning_plan import CleaningPolicy, Dirt
 from automq_broker.objects.compaction import PlannedRead
 from automq_broker.objects.objects import Batch, IndexEntry
-from automq_broker.ports import Clock, Helper, Metadata, Workers
+from automq_broker.ports import Clock, Helper, Metadata, NotFound, Workers
 
 _PRESSED_S = 1.0
 _THROTTLE_STEP_S = 1.0
@@ -213,8 +213,13 @@ class CleanerPass:
 
     async def _aborted_among(self, partition: Partition, piece: Piece) -> list[Aborted]:
         first, last = piece.entries[0].first_offset, piece.entries[-1].last_offset
-        async with asyncio.timeout(PATIENCE_S):
-            return await self._aborted.among(partition, first, Offset(last + 1))
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                return await self._aborted.among(partition, first, Offset(last + 1))
+        except NotFound as gone:
+            if self._range_at(partition, first).start > first:  # retention or DeleteRecords overtook the pass
+                raise NotMine(str(gone)) from gone
+            raise
 
     async def _pieces(self, span: RangeRow, start: Offset) -> AsyncGenerator[Piece, None]:
         """The range's blocks from `start` on, some megabytes at a time.
