@@ -4,10 +4,11 @@ import asyncio
 import copy
 from contextlib import suppress
 
+import pytest
 from automq_operator import names
 from automq_operator.kube import ConflictError, UnavailableError
 from automq_operator.observe import pods
-from twins.kube_world import KubeWorld
+from twins.kube_world import S3, KubeWorld
 
 
 def running(**spec: object) -> tuple[KubeWorld, object]:
@@ -235,6 +236,18 @@ def test_the_second_cluster_on_a_bucket_and_prefix_is_refused_and_makes_nothing(
     assert not [each for each in world.api.of("StatefulSet") if each["metadata"]["name"].startswith("copy")]
     world.run(reconciler, 3)
     assert world.condition("Ready")["status"] == "True", "the first one is not disturbed"
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "is_refused"),
+    [("http://store.shop/", True), ("http://Store.shop:80", True), ("http://store.shop:9000", False)],
+)
+def test_a_store_is_known_however_its_endpoint_is_spelled(endpoint: str, is_refused: bool) -> None:
+    world, _ = running(storage={"s3": S3 | {"endpoint": "http://store.shop"}})
+    world.api.now += 5
+    world.create("copy", storage={"s3": S3 | {"endpoint": endpoint}})
+    world.run(world.operator("copy"), 5)
+    assert any(each["metadata"]["name"].startswith("copy") for each in world.api.of("StatefulSet")) != is_refused
 
 
 def test_of_two_clusters_of_one_second_the_one_that_has_brokers_keeps_the_bucket() -> None:

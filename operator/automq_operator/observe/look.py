@@ -311,7 +311,15 @@ def _places(resource: Object) -> set[tuple[str, str, str]]:
     """Where its data lie, and its logs if they lie in another bucket."""
     spec = resource["spec"]
     found = [spec.get("storage", {}).get("s3", {}), (spec.get("wal") or {}).get("s3")]
-    return {(each.get("endpoint", ""), each.get("bucket", ""), each.get("prefix", "")) for each in found if each}
+    return {
+        (_store(each.get("endpoint", "")), each.get("bucket", ""), each.get("prefix", "")) for each in found if each
+    }
+
+
+def _store(endpoint: str) -> str:
+    """One spelling of it. SAFETY: a short name is one store in all namespaces, since their Services may lead to the same."""
+    scheme, _, address = endpoint.lower().rstrip("/").partition("://")
+    return address.removesuffix(":443" if scheme == "https" else ":80")
 
 
 __all__ = ["Look", "Polled", "Shared", "Views", "ends_with_its_namespace", "look"]
