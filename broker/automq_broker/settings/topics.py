@@ -65,7 +65,7 @@ class TopicSettings(Group):
         "producer",
         choices=_CODECS,
         update=_CLUSTER,
-        meaning="producer stores batches as they were sent; a codec's name is accepted and means the same for now.",
+        meaning="producer stores batches as they were sent; with a codec's name, those in another codec are rewritten.",
         why="producer: no byte of a batch is touched.",
     )
     log_cleanup_policy: tuple[str, ...] = names(
