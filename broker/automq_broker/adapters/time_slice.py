@@ -29,8 +29,11 @@ def ask_for_short_slices() -> None:
     call = _SCHED_SETATTR.get(platform.machine())
     if sys.platform != "linux" or call is None or sys.maxsize < 2**32:
         return
-    nice = os.getpriority(os.PRIO_PROCESS, 0)
-    if nice < 0 or os.sched_getscheduler(0) != os.SCHED_OTHER:
+    try:
+        nice, policy = os.getpriority(os.PRIO_PROCESS, 0), os.sched_getscheduler(0)
+    except OSError:
+        return  # musl tells no policy, and a sandbox need not
+    if nice < 0 or policy != os.SCHED_OTHER:
         return  # an administrator's choice, which what this thread starts would no longer inherit
     attributes = _ATTRIBUTES.pack(_ATTRIBUTES.size, os.SCHED_OTHER, _RESET_ON_FORK, nice, 0, SLICE_NS, 0, 0)
     ctypes.CDLL(None).syscall(ctypes.c_long(call), ctypes.c_long(0), attributes, ctypes.c_long(0))
