@@ -7,6 +7,7 @@ import asyncio
 import errno
 import os
 import sys
+from concurrent.futures import wait
 from itertools import count
 from random import Random
 from uuid import UUID
@@ -253,5 +254,29 @@ def test_folders_of_a_process_that_died_before_it_synced_them_are_synced_by_the_
         assert after_power_cut(disk) == {"wal/0/8/x/1": b"bulk"}
         with pytest.raises(NotFound):
             await bucket.get("wal/0/7/1")
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("step", ["mkdir", "rmdir"])
+def test_a_new_object_and_a_delete_that_is_repeated_for_a_failed_fsync_both_succeed(disk, step):
+    """The delete writes the entry anew as a folder: that is no object, and the name may be taken by then."""
+
+    async def scenario():
+        bucket, other, loop = await filled(disk), opened(disk), asyncio.get_running_loop()
+        fail_fsync(disk, 1)
+        with pytest.raises(BucketUnavailable):
+            await bucket.delete_many(["data/aa/1"])
+        puts = []
+
+        def put_meanwhile(what, path):
+            if (what, path) == (step, "automq/bucket/data/aa/1"):
+                puts.append(asyncio.run_coroutine_threadsafe(other.put("data/aa/1", [b"new"], if_absent=True), loop))
+                wait(puts, timeout=1)
+
+        disk.before = put_meanwhile
+        await bucket.delete_many(["data/aa/1"])
+        await asyncio.wrap_future(*puts)
+        assert after_power_cut(disk)["data/aa/1"] == b"new"
 
     asyncio.run(scenario())

@@ -23,7 +23,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from hashlib import blake2b
 from itertools import groupby
@@ -183,14 +183,28 @@ class DirectoryBucket:
             if key.startswith(DATA_PREFIX):
                 check_reserve(path.parent)  # behind the write, so that those of other threads and processes count
             try:
-                with self._locked() if if_absent else self._alone_at(target):
-                    (os.link if if_absent else os.replace)(path, target)
+                (self._link if if_absent else self._rename)(path, target)
             except FileExistsError:
                 self._settle(target)  # it may be our own earlier attempt, which the caller will take for a success
                 sync()  # that attempt may still be under way, between its link and its fsync
                 raise PreconditionFailed(f"{key} exists") from None
             sync()
         return etag
+
+    def _link(self, path: Path, target: Path) -> None:
+        """Raises FileExistsError. What is in the way may be no object, but the passing folder of `_unlink`."""
+        try:
+            with self._locked():
+                os.link(path, target)
+        except FileExistsError:
+            if target.is_file():
+                raise
+            with self._alone_at(target):
+                os.link(path, target)
+
+    def _rename(self, path: Path, target: Path) -> None:
+        with self._alone_at(target):
+            os.replace(path, target)
 
     def _check_in_place(self) -> None:
         """SAFETY: where a mount has dropped, or the directory was moved from, all objects seem lost and new ones will be."""
@@ -245,8 +259,9 @@ class DirectoryBucket:
         except FileNotFoundError:
             if path not in self._names.in_doubt:
                 return False
-            path.mkdir()  # the entry is written anew, in a form that no reader takes for an object
-            path.rmdir()
+            with suppress(FileExistsError):  # a link waits for no area, and has written the entry anew by itself
+                path.mkdir()  # the entry is written anew, in a form that no reader takes for an object
+                path.rmdir()
         return True
 
     def _settle(self, path: Path) -> None:
