@@ -468,3 +468,48 @@ def test_a_writer_that_freezes_while_it_changes_a_name_holds_up_no_other_broker(
     monkeypatch.setattr(os, "link", freezing(os.link))
     monkeypatch.setattr(os, "replace", freezing(os.replace))
     asyncio.run(scenario())
+
+
+async def read_in_doubt(bucket, key):
+    bucket._names.in_doubt.add(bucket.root / key)
+    await bucket.get_with_etag(key)
+
+
+REPLACING = {
+    "put": lambda bucket, key: bucket.put(key, [b"other"]),
+    "delete": lambda bucket, key: bucket.delete_many([key]),
+    "written anew": read_in_doubt,
+}
+CHANGING = {**REPLACING, "new": lambda bucket, key: bucket.put(f"{key}-new", [b"new"], if_absent=True)}
+
+
+async def waits_for_lock(change, file, how):
+    held = os.open(file, os.O_RDWR)
+    try:
+        fcntl.flock(held, how)
+        changing = asyncio.ensure_future(change)
+        _, waiting = await asyncio.wait([changing], timeout=0.3)
+    finally:
+        os.close(held)
+    await changing
+    return bool(waiting)
+
+
+@pytest.mark.parametrize("change", REPLACING)
+def test_nothing_replaces_or_deletes_a_name_between_the_comparison_and_the_rename_of_a_swap(tmp_path, change):
+    async def scenario():
+        bucket = DirectoryBucket(tmp_path)
+        await bucket.put("wal/3/claim", [b"first"])
+        assert await waits_for_lock(REPLACING[change](bucket, "wal/3/claim"), tmp_path / ".lock-wal-3", fcntl.LOCK_SH)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("change", CHANGING)
+def test_no_name_changes_while_a_broker_of_the_release_before_holds_its_one_lock(tmp_path, change):
+    async def scenario():
+        bucket = DirectoryBucket(tmp_path)
+        await bucket.put("meta/head", [b"first"])
+        assert await waits_for_lock(CHANGING[change](bucket, "meta/head"), tmp_path / ".lock", fcntl.LOCK_EX)
+
+    asyncio.run(scenario())
