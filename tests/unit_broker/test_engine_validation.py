@@ -21,6 +21,7 @@ from twins.virtual_time import run_virtual
 
 NOW = 1_700_000_000_000
 LIMITS = {"limit_bytes": 64 << 20}
+SMALL_BUDGET = dataclasses.replace(ENGINE_CONFIG, grown_bytes_max=1 << 20)
 
 
 async def topic(life: Life, **configs: str) -> Partition:
@@ -218,6 +219,45 @@ def test_batches_that_grow_by_recompressing_wait_for_a_full_log_within_a_budget(
             assert answers == [*range(taken), *[-ErrorCode.REQUEST_TIMED_OUT] * (200 - taken)]
             life.bucket.faults.outage = False
             assert await outcomes([partition.append(each) for each in sent[taken:80]]) == list(range(taken, 80))
+
+    run_virtual(scenario())
+
+
+async def fill_log_and_budget(life: Life, partition: Partition) -> list["asyncio.Future[Appended]"]:
+    """With batches that give up after 30 s, unless the bucket is back before."""
+    life.bucket.faults.outage = True
+    appends = [partition.append(batch(bytes(500_000), compression=4)) for _ in range(40)]
+    await asyncio.sleep(1)
+    assert life.running.engine.admission.waiting
+    return appends
+
+
+def test_no_batch_of_a_new_producer_passes_one_that_gave_up_waiting_for_the_budget() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL_BUDGET) as life:
+            partition = await topic(life, compression_type="uncompressed")
+            others = await fill_log_and_budget(life, partition)
+            sent = [batch(b"v", compression=4, producer_id=7, producer_epoch=0, base_sequence=n) for n in range(2)]
+            first = asyncio.get_running_loop().create_future()
+            life.running.engine.append(partition, sent[0], first.set_result, timeout_s=1)
+            second = partition.append(sent[1])
+            await asyncio.sleep(2)
+            life.bucket.faults.outage = False
+            assert await outcomes([*others, second]) == [*range(40), -ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+            assert (await first).code == ErrorCode.REQUEST_TIMED_OUT
+            assert await outcomes([partition.append(each) for each in sent]) == [40, 41]
+
+    run_virtual(scenario())
+
+
+def test_recompressed_batches_that_the_log_refuses_give_their_budget_back() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL_BUDGET) as life:
+            partition = await topic(life, compression_type="uncompressed")
+            await partition.append(batch(b"v", producer_id=7, producer_epoch=1, base_sequence=0))
+            fenced = batch(bytes(500_000), compression=4, producer_id=7, producer_epoch=0, base_sequence=0)
+            for _ in range(5):
+                assert await outcomes([partition.append(fenced)]) == [-ErrorCode.INVALID_PRODUCER_EPOCH]
 
     run_virtual(scenario())
 
