@@ -267,6 +267,39 @@ def test_what_a_broker_left_behind_that_has_stopped_is_compacted_by_another(
     run_virtual(in_cluster(scenario))
 
 
+@pytest.mark.parametrize("back_after_s", [0.5, 2.5, 4.5, 60])
+def test_a_broker_that_returns_while_the_controller_compacts_its_objects_loses_and_doubles_nothing(
+    monkeypatch: pytest.MonkeyPatch, back_after_s: float
+) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        limits = dataclasses.replace(FAR, own_bytes=6 << 10)
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, compaction_interval_s=1e9)
+        first, second = await cluster.start(1, config=config), await cluster.start(2, config=config)
+        streams = await cluster.make_topic("t", 3, owner=1)
+        await first.serves(streams)
+        for _ in range(ROUNDS):
+            for index in range(3):
+                await first.running.engine.partition("t", index).append(BATCH)
+            await first.running.engine.uploader.upload_round()
+        await first.run(engine_start.stop(first.running, keeps_partitions=True))
+        await first.die()
+        assert await second.running.engine.compactor.compact() == 0, "only the controller looks after them"
+        monkeypatch.setattr(Link, "is_active_controller", property(lambda link: link is second.link))
+        second.bucket.faults = Faults(latency_s=(1.0, 1.0))
+        controllers = second.run(second.running.engine.compactor.compact())
+        await asyncio.sleep(back_after_s)
+        first = await cluster.start(1, config=config)
+        await cluster.assign(streams, 1)
+        async with asyncio.timeout(60):
+            await first.serves(streams)
+            assert await first.running.engine.compactor.compact() + await controllers == 1
+        await first.running.engine.partition("t", 0).append(BATCH)
+        assert [len(await first.read_back("t", index)) for index in range(3)] == [ROUNDS + 1, ROUNDS, ROUNDS]
+        assert not second.supervisor.has_failed
+
+    run_virtual(in_cluster(scenario))
+
+
 def test_a_stop_that_comes_while_an_input_expires_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     """A stop cancels compaction once, and waits for its end before it uploads."""
     config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(own_bytes=1), compaction_interval_s=100)
