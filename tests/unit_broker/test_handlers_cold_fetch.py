@@ -161,6 +161,25 @@ def test_a_backlog_in_more_objects_than_one_fetch_can_wait_for_comes_piece_by_pi
     run_virtual(scenario())
 
 
+def test_a_backlog_whose_indexes_are_known_and_whose_blocks_come_slowly_comes_piece_by_piece() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            partition, *_ = await start(life)
+            for _ in range(20):
+                await partition.append(BATCH)
+                await life.running.engine.uploader.upload_round()
+        async with world.life(config=replace(ENGINE_CONFIG, catch_up_concurrency=1)) as life:
+            await start(life)
+            for stored_object in list(life.control.state.objects.values()):
+                await life.running.engine.cold.streams(stored_object)
+            life.bucket.faults = Faults(latency_s=(0.4, 0.4))
+            row, *_ = await fetched(life, 1 << 30, first_offset=0)
+            assert row.records
+
+    run_virtual(scenario())
+
+
 def test_objects_that_the_store_withholds_keep_nobody_from_the_others() -> None:
     async def scenario() -> None:
         world = World()
