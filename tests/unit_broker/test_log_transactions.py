@@ -195,6 +195,7 @@ def test_a_plain_batch_in_an_open_transaction_is_refused_and_a_control_batch_of_
     play.send(1)
     for header, code in (
         (idempotent(1, 1), ErrorCode.INVALID_TXN_STATE),
+        (idempotent(1, 0, epoch=1), ErrorCode.INVALID_TXN_STATE),
         (idempotent(1, 1, attributes=CONTROL), ErrorCode.INVALID_RECORD),
     ):
         with pytest.raises(ClientFault) as refused:
