@@ -513,3 +513,26 @@ def test_no_name_changes_while_a_broker_of_the_release_before_holds_its_one_lock
         assert await waits_for_lock(CHANGING[change](bucket, "meta/head"), tmp_path / ".lock", fcntl.LOCK_EX)
 
     asyncio.run(scenario())
+
+
+def test_swaps_that_wait_for_a_frozen_controller_leave_threads_for_reads(tmp_path, monkeypatch):
+    """An overdue swap is asked for again and again, and reads share the threads."""
+    monkeypatch.setattr("automq_broker.adapters.directory_bucket._LOCK_WAIT_S", 0.1)
+
+    async def scenario():
+        bucket = DirectoryBucket(tmp_path)
+        etag = await bucket.put("meta/head", [b"first"])
+        held = os.open(tmp_path / ".lock-meta", os.O_RDWR)
+        try:
+            fcntl.flock(held, fcntl.LOCK_EX)
+            swaps = [asyncio.ensure_future(bucket.put_if_match("meta/head", b"second", etag)) for _ in range(8)]
+            await asyncio.sleep(0)
+            assert await asyncio.wait_for(bucket.get("meta/head"), 5) == b"first"
+            for swap in swaps:
+                with pytest.raises(BucketUnavailable, match="frozen"):
+                    await swap
+        finally:
+            os.close(held)
+        await bucket.put_if_match("meta/head", b"second", etag)
+
+    asyncio.run(scenario())

@@ -54,6 +54,9 @@ _Page = list[ObjectStat]
 _HASHED_BYTES_MAX = 256 * 1024
 _THREADS = 8
 _LOCK_FILE = ".lock"
+_LOCK_WAIT_S = 5.0
+"""Then the call is an outage. Overdue calls are asked again: behind a frozen holder they would take every thread from reads."""
+_LOCK_LOOK_S = 0.001
 _OF_ONE_NODE = (WAL_PREFIX, PRODUCERS_PREFIX)
 _TEMPORARY = ".tmp"
 _ABANDONED_S = 600.0
@@ -313,13 +316,24 @@ def _flocked(path: Path, how: int) -> Iterator[None]:
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         try:
-            fcntl.flock(descriptor, how)
+            _take(descriptor, path, how)
             if not _is_still(descriptor, path):
                 continue  # someone deleted the file: the next writer would lock another inode
             yield
             return
         finally:
             os.close(descriptor)
+
+
+def _take(descriptor: int, path: Path, how: int) -> None:
+    ends_at = time.monotonic() + _LOCK_WAIT_S
+    while True:
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, how | fcntl.LOCK_NB)
+            return
+        if time.monotonic() >= ends_at:
+            raise BucketUnavailable(f"{path} stays locked: is a process that uses this directory frozen?")
+        time.sleep(_LOCK_LOOK_S)
 
 
 def _is_still(descriptor: int, path: Path) -> bool:
