@@ -43,7 +43,9 @@ def test_what_clients_push_is_shown(server: BrokerProcess) -> None:
     producer.produce("orders", b"one")
     assert producer.flush(30) == 0
     wait_until(lambda: shown("native", "connection.creation.total") > 0, 60, "librdkafka pushes", every_s=0.3)
-    with subprocess.Popen(command("ConsoleProducer", "--topic orders"), stdin=subprocess.PIPE, text=True) as java:
+    # The tool gives a request 1.5 s, and pushes no more once a push has timed out on a busy machine.
+    console = command("ConsoleProducer", "--topic orders --command-property request.timeout.ms=30000")
+    with subprocess.Popen(console, stdin=subprocess.PIPE, text=True) as java:
         for sent in (1, 2):
             print("record", file=java.stdin, flush=True)
             wait_until(
