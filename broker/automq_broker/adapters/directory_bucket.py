@@ -7,8 +7,8 @@ temporary file at worst. A name is replaced or deleted under an exclusive flock 
 file exists means nothing, and a lock on a deleted lock file is noticed and taken anew.
 
 A process that is frozen keeps its locks. So each broker's own keys are an area apart, and a new name, which a link
-makes atomically, waits for no area. A controller that freezes within its swap of the head is not succeeded until it goes
-on or ends.
+makes atomically, waits for no area. A controller that freezes while it replaces or deletes metadata is not succeeded
+until it goes on or ends.
 
 A name counts once its directory was synced (see `directory_names`). Where that failed everybody sees the object all the same,
 so a caller that tries again, or reads back what became of a write, first writes it anew: `_settle`.
