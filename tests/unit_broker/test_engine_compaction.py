@@ -212,17 +212,26 @@ def test_records_that_are_deleted_while_they_are_compacted_cost_one_output_not_t
     run_virtual(scenario())
 
 
+ON_DEMAND = dataclasses.replace(
+    ENGINE_CONFIG, compaction=dataclasses.replace(FAR, own_bytes=6 << 10), compaction_interval_s=1e9
+)
+
+
+async def two_brokers_after_uploads(cluster: Cluster):
+    """The first serves three partitions, and has stored them in shared objects."""
+    first, second = await cluster.start(1, config=ON_DEMAND), await cluster.start(2, config=ON_DEMAND)
+    streams = await cluster.make_topic("t", 3, owner=1)
+    await first.serves(streams)
+    for _ in range(ROUNDS):
+        for index in range(3):
+            await first.running.engine.partition("t", index).append(BATCH)
+        await first.running.engine.uploader.upload_round()
+    return first, second, streams
+
+
 def test_a_partition_that_moved_to_another_broker_keeps_no_object_from_being_compacted() -> None:
     async def scenario(cluster: Cluster) -> None:
-        limits = dataclasses.replace(FAR, own_bytes=6 << 10)
-        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, compaction_interval_s=1e9)
-        first, second = await cluster.start(1, config=config), await cluster.start(2, config=config)
-        streams = await cluster.make_topic("t", 3, owner=1)
-        await first.serves(streams)
-        for _ in range(ROUNDS):
-            for index in range(3):
-                await first.running.engine.partition("t", index).append(BATCH)
-            await first.running.engine.uploader.upload_round()
+        first, second, streams = await two_brokers_after_uploads(cluster)
         await cluster.assign(streams[:1], 2)
         await second.serves(streams[:1])
         await second.running.engine.partition("t", 0).append(BATCH)
@@ -241,15 +250,7 @@ def test_what_a_broker_left_behind_that_has_stopped_is_compacted_by_another(
     monkeypatch.setattr(Link, "is_active_controller", True)  # as the only one that is left
 
     async def scenario(cluster: Cluster) -> None:
-        limits = dataclasses.replace(FAR, own_bytes=6 << 10)
-        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, compaction_interval_s=1e9)
-        first, second = await cluster.start(1, config=config), await cluster.start(2, config=config)
-        streams = await cluster.make_topic("t", 3, owner=1)
-        await first.serves(streams)
-        for _ in range(ROUNDS):
-            for index in range(3):
-                await first.running.engine.partition("t", index).append(BATCH)
-            await first.running.engine.uploader.upload_round()
+        first, second, streams = await two_brokers_after_uploads(cluster)
         await cluster.assign(streams, 2)
         await second.serves(streams)
         assert await second.running.engine.compactor.compact() == 0, "the other one may still do it"
@@ -272,15 +273,7 @@ def test_a_broker_that_returns_while_the_controller_compacts_its_objects_loses_a
     monkeypatch: pytest.MonkeyPatch, back_after_s: float
 ) -> None:
     async def scenario(cluster: Cluster) -> None:
-        limits = dataclasses.replace(FAR, own_bytes=6 << 10)
-        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, compaction_interval_s=1e9)
-        first, second = await cluster.start(1, config=config), await cluster.start(2, config=config)
-        streams = await cluster.make_topic("t", 3, owner=1)
-        await first.serves(streams)
-        for _ in range(ROUNDS):
-            for index in range(3):
-                await first.running.engine.partition("t", index).append(BATCH)
-            await first.running.engine.uploader.upload_round()
+        first, second, streams = await two_brokers_after_uploads(cluster)
         await first.run(engine_start.stop(first.running, keeps_partitions=True))
         await first.die()
         assert await second.running.engine.compactor.compact() == 0, "only the controller looks after them"
@@ -288,7 +281,7 @@ def test_a_broker_that_returns_while_the_controller_compacts_its_objects_loses_a
         second.bucket.faults = Faults(latency_s=(1.0, 1.0))
         controllers = second.run(second.running.engine.compactor.compact())
         await asyncio.sleep(back_after_s)
-        first = await cluster.start(1, config=config)
+        first = await cluster.start(1, config=ON_DEMAND)
         await cluster.assign(streams, 1)
         async with asyncio.timeout(60):
             await first.serves(streams)

@@ -1,4 +1,4 @@
-"""Threads on the way of an ack ask Linux for short time slices, so that they get a busy CPU when they wake.
+"""Threads on the way of an ack ask Linux for short time slices, so that they get a busy CPU sooner when they wake.
 
 Since 6.12 the scheduler lets a thread with a shorter slice go before one that is running; otherwise it may wait for the next
 tick, up to 4 ms, at each of an ack's wake-ups. Its share of the CPU stays the same, and asking takes no privilege.
