@@ -11,7 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from automq_broker.adapters import giving_way
+from automq_broker.adapters import directory_locks, giving_way
 from automq_broker.adapters.bucket_threads import BucketThreads
 from automq_broker.adapters.directory_bucket import DirectoryBucket
 from automq_broker.adapters.directory_errors import translated
@@ -159,7 +159,7 @@ def test_offers_make_a_write_twice_as_long_at_most(monkeypatch, offer_s, offers)
 
 
 def test_a_writer_whose_lock_file_was_deleted_while_it_waited_still_shuts_out_others(tmp_path, monkeypatch):
-    bucket, flock = DirectoryBucket(tmp_path), fcntl.flock
+    flock = fcntl.flock
 
     def deleted_meanwhile(fd, how):
         monkeypatch.setattr(fcntl, "flock", flock)
@@ -167,7 +167,7 @@ def test_a_writer_whose_lock_file_was_deleted_while_it_waited_still_shuts_out_ot
         flock(fd, how)
 
     monkeypatch.setattr(fcntl, "flock", deleted_meanwhile)
-    with bucket._locked(), open(tmp_path / ".lock", "a") as other, pytest.raises(BlockingIOError):
+    with directory_locks.may_link(tmp_path), open(tmp_path / ".lock", "a") as other, pytest.raises(BlockingIOError):
         flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
@@ -414,16 +414,16 @@ def test_a_put_that_has_begun_does_not_make_the_directory_anew(tmp_path, monkeyp
 def test_a_write_whose_temporary_file_is_taken_away_is_to_be_tried_again(tmp_path, monkeypatch):
     async def scenario():
         bucket = DirectoryBucket(tmp_path)
-        locked = bucket._locked
+        flocked = directory_locks._flocked
 
-        def tidied_up_just_before():
+        def tidied_up_just_before(lock, how):
             for path in (tmp_path / ".tmp").iterdir():
                 path.unlink()
-            return locked()
+            return flocked(lock, how)
 
         try:
             etag = await bucket.put("meta/head", [b"first"])
-            monkeypatch.setattr(bucket, "_locked", tidied_up_just_before)
+            monkeypatch.setattr(directory_locks, "_flocked", tidied_up_just_before)
             with pytest.raises(BucketUnavailable):
                 await bucket.put("data/1", [b"records"], if_absent=True)
             with pytest.raises(BucketUnavailable):
@@ -517,7 +517,7 @@ def test_no_name_changes_while_a_broker_of_the_release_before_holds_its_one_lock
 
 def test_swaps_that_wait_for_a_frozen_controller_leave_threads_for_reads(tmp_path, monkeypatch):
     """An overdue swap is asked for again and again, and reads share the threads."""
-    monkeypatch.setattr("automq_broker.adapters.directory_bucket._LOCK_WAIT_S", 0.1)
+    monkeypatch.setattr(directory_locks, "_LOCK_WAIT_S", 0.1)
 
     async def scenario():
         bucket = DirectoryBucket(tmp_path)

@@ -2,13 +2,8 @@
 
 A key is a path below the root. Nothing is ever changed in place: bytes go to a temporary file, are made durable, and
 appear under their key by one rename or link, so a reader sees the old object or the new one and a crash leaves a
-temporary file at worst. A name is replaced or deleted under an exclusive flock of its area: that makes `put_if_match`
-(read, compare, rename) atomic, also against a second process. The kernel drops a lock with its holder; whether a lock
-file exists means nothing, and a lock on a deleted lock file is noticed and taken anew.
-
-A process that is frozen keeps its locks. So each broker's own keys are an area apart, and a new name, which a link
-makes atomically, waits for no area. A controller that freezes while it replaces or deletes metadata is not succeeded
-until it goes on or ends.
+temporary file at worst. A name is replaced or deleted under an exclusive flock of its area (`directory_locks`): that
+makes `put_if_match` (read, compare, rename) atomic, also against a second process.
 
 A name counts once its directory was synced (see `directory_names`). Where that failed everybody sees the object all the same,
 so a caller that tries again, or reads back what became of a write, first writes it anew: `_settle`.
@@ -23,7 +18,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import blake2b
 from itertools import groupby
@@ -42,9 +37,10 @@ from automq_broker.adapters.directory_files import (
     walk,
     write_all,
 )
+from automq_broker.adapters.directory_locks import alone_at, may_link
 from automq_broker.adapters.directory_names import DurableNames
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.objects.keys import DATA_PREFIX, PRODUCERS_PREFIX, WAL_PREFIX
+from automq_broker.objects.keys import DATA_PREFIX
 from automq_broker.ports import BucketUnavailable, Buffer, NotFound, ObjectStat, PreconditionFailed
 
 T = TypeVar("T")
@@ -53,11 +49,6 @@ _Page = list[ObjectStat]
 
 _HASHED_BYTES_MAX = 256 * 1024
 _THREADS = 8
-_LOCK_FILE = ".lock"
-_LOCK_WAIT_S = 5.0
-"""Then the call is an outage. Overdue calls are asked again: behind a frozen holder they would take every thread from reads."""
-_LOCK_LOOK_S = 0.001
-_OF_ONE_NODE = (WAL_PREFIX, PRODUCERS_PREFIX)
 _TEMPORARY = ".tmp"
 _ABANDONED_S = 600.0
 _LANDMARKS = ("meta", "wal")
@@ -197,16 +188,16 @@ class DirectoryBucket:
     def _link(self, path: Path, target: Path) -> None:
         """Raises FileExistsError. What is in the way may be no object, but the passing folder of `_unlink`."""
         try:
-            with self._locked():
+            with may_link(self.root):
                 os.link(path, target)
         except FileExistsError:
             if target.is_file():
                 raise
-            with self._alone_at(target):
+            with alone_at(self.root, target):
                 os.link(path, target)
 
     def _rename(self, path: Path, target: Path) -> None:
-        with self._alone_at(target):
+        with alone_at(self.root, target):
             os.replace(path, target)
 
     def _check_in_place(self) -> None:
@@ -220,7 +211,7 @@ class DirectoryBucket:
     def _replace(self, key: str, data: bytes, etag: str) -> str:
         target = self._path(key)
         with self._temporary([data]) as (path, new_etag), self._names.durable(target) as sync:
-            with self._alone_at(target):
+            with alone_at(self.root, target):
                 try:
                     found = self._stat(key).etag
                 except FileNotFoundError:
@@ -250,7 +241,7 @@ class DirectoryBucket:
 
     def _delete_in(self, parent: Path, paths: Sequence[Path]) -> None:
         with self._names.durable(*paths) as sync:
-            with self._alone_at(paths[0]):
+            with alone_at(self.root, paths[0]):
                 deleted = [path for path in paths if self._unlink(path)]
             if deleted:
                 sync()
@@ -271,7 +262,7 @@ class DirectoryBucket:
         """Write an object anew whose name everybody sees, and which may be missing on the disk."""
         if path not in self._names.in_doubt:
             return
-        with self._names.durable(path) as sync, self._alone_at(path):
+        with self._names.durable(path) as sync, alone_at(self.root, path):
             if path.is_file():
                 with self._temporary([path.read_bytes()]) as (copy, _):
                     os.replace(copy, path)
@@ -292,55 +283,6 @@ class DirectoryBucket:
                 yield path, _etag(os.fstat(file.fileno()), lambda: b"".join(segments))
         finally:
             path.unlink(missing_ok=True)
-
-    def _locked(self) -> AbstractContextManager[None]:
-        """Shut out writers of earlier releases, which know no areas and take this one lock exclusively."""
-        return _flocked(self.root / _LOCK_FILE, fcntl.LOCK_SH)
-
-    @contextmanager
-    def _alone_at(self, path: Path) -> Iterator[None]:
-        """Shut out all who replace or delete a name in the area of `path`, in this process and in others."""
-        area = _area(path.relative_to(self.root))
-        with _flocked(self.root / f"{_LOCK_FILE}-{area}", fcntl.LOCK_EX), self._locked():
-            yield
-
-
-def _area(key: Path) -> str:
-    """The top folder, or a node's folder in it; the same for all keys of one folder."""
-    depth = 2 if key.as_posix().startswith(_OF_ONE_NODE) else 1
-    return "-".join(key.parent.parts[:depth])
-
-
-@contextmanager
-def _flocked(path: Path, how: int) -> Iterator[None]:
-    while True:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        try:
-            _take(descriptor, path, how)
-            if not _is_still(descriptor, path):
-                continue  # someone deleted the file: the next writer would lock another inode
-            yield
-            return
-        finally:
-            os.close(descriptor)
-
-
-def _take(descriptor: int, path: Path, how: int) -> None:
-    ends_at = time.monotonic() + _LOCK_WAIT_S
-    while True:
-        with suppress(BlockingIOError):
-            fcntl.flock(descriptor, how | fcntl.LOCK_NB)
-            return
-        if time.monotonic() >= ends_at:
-            raise BucketUnavailable(f"{path} stays locked: is a process that uses this directory frozen?")
-        time.sleep(_LOCK_LOOK_S)
-
-
-def _is_still(descriptor: int, path: Path) -> bool:
-    try:
-        return os.path.samestat(os.fstat(descriptor), os.stat(path))
-    except FileNotFoundError:
-        return False
 
 
 def _etag(status: os.stat_result, content: Callable[[], bytes]) -> str:
