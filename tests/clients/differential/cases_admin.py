@@ -192,10 +192,13 @@ def users_with_passwords_come_and_go(world: World, version: int) -> Steps:
     yield Ask(
         message=AlterUserScramCredentialsRequest(upsertions=[user("z-1"), user("z-2", 2, 8192), *wrong]), view=changed
     )
+    # Kafka's broker learns of a change a moment after its controller has answered.
+    world.until(shown("z-2").message, 0, lambda answer: answer.results[0].credential_infos)
     yield shown("z-1", "z-2", "few")
     yield Ask(message=AlterUserScramCredentialsRequest(deletions=gone), view=changed)
     last = [ScramCredentialDeletion(name="z-2", mechanism=2)]
     yield Ask(message=AlterUserScramCredentialsRequest(deletions=last), view=changed)
+    world.until(shown("z-2").message, 0, lambda answer: not answer.results[0].credential_infos)
     yield shown("z-1", "z-2")
 
 
