@@ -119,6 +119,9 @@ class WalDevice(Protocol):
         one meanwhile: read it and claim again.
         """
 
+    def report_now(self) -> None:
+        """Call `done` of writes that have ended already, which would else wait for a later turn. Not from a `done`."""
+
     async def read(self, position: int, length: int) -> memoryview:
         """Read from the device itself, not from a page cache where that can be avoided; raises Corrupt on EIO."""
 

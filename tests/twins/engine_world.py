@@ -215,6 +215,7 @@ class Life:
         self.rng = random.Random(number)
         self.supervisor = Supervisor()
         self.room_made: list[int] = []
+        self.send_answers: Callable[[], None] = lambda: None
         self.control: MetadataNode
         self.running: Running
 
@@ -250,6 +251,7 @@ class Life:
                 allocate=lambda size: memoryview(bytearray(max(size, 64 << 10))),
                 make_room=self.room_made.append,
                 helpers=Helpers(),
+                send_answers=lambda: self.send_answers(),  # noqa: PLW0108 - a test may set it later
             ),
             metadata=self.control,
             supervisor=self.supervisor,

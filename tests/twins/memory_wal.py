@@ -106,6 +106,9 @@ class MemoryWal:
         if not self._is_manual:
             self._pump()
 
+    def report_now(self) -> None:
+        """No write ends within the turn in which it began."""
+
     async def read(self, position: int, length: int) -> memoryview:
         self.reads_total += 1
         self.read_bytes_total += length

@@ -23,6 +23,8 @@ CAPACITY_BYTES = 4 << 20
 SMALL = 4096
 LARGE = 256 * 1024
 TRIES = 20_000
+BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=b"v")])
+LARGE_BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=bytes(130 * 1024))])
 
 
 class FastIo(WalIo):
@@ -214,32 +216,72 @@ def test_after_a_write_failed_on_the_loop_no_later_one_is_tried(disk):
     asyncio.run(main())
 
 
+async def engine_that_writes_on_the_loop(disk: FastIo, device: DirectWal):
+    """(the process, its one partition, how many batches were acknowledged)."""
+    fate = Fate()
+    bucket = MortalBucket(MemoryStore(), seed=1)
+    bucket.fate = fate
+    life = Life(1, device, bucket, fate, ENGINE_CONFIG)
+    await life.start()
+    opened = asyncio.get_running_loop().create_future()
+    life.running.engine.open_partitions.on_opened(opened.set_result)
+    await life.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1))
+    partition = await opened
+    for acked in range(1, TRIES):
+        await partition.append(BATCH)
+        if disk.written[-1][1]:
+            return life, partition, acked
+        if acked % 300 == 0:
+            await life.running.engine.uploader.upload_round()
+    pytest.fail("nothing was acked by writes on the loop")
+
+
+def test_the_answer_to_a_write_on_the_loop_leaves_before_the_loop_takes_the_next_request(disk):
+    async def main():
+        device = device_on(disk)
+        life, partition, _ = await engine_that_writes_on_the_loop(disk, device)
+        seen = []
+        life.send_answers = lambda: seen.append("sent")
+        life.running.engine.append(partition, BATCH, lambda _: seen.append("acked"), timeout_s=1)
+        asyncio.get_running_loop().call_soon(seen.append, "next request")
+        await asyncio.sleep(0)
+        assert seen == ["acked", "sent", "next request"]
+        await life.vanish()
+        await device.close()
+
+    asyncio.run(main())
+
+
+def test_an_answer_that_cannot_be_sent_keeps_no_later_batch_from_the_disk(disk):
+    async def main():
+        device = device_on(disk)
+        life, partition, _ = await engine_that_writes_on_the_loop(disk, device)
+        loop, raised = asyncio.get_running_loop(), []
+        loop.set_exception_handler(lambda _, context: raised.append(type(context["exception"])))
+        life.send_answers = lambda: 1 / 0
+        disk.may_go.clear()
+        acked = [loop.create_future() for _ in range(5)]
+        for each in acked:  # more groups than may be in flight: the last ones are kicked by a write's end alone
+            life.running.engine.append(partition, LARGE_BATCH, each.set_result, timeout_s=1)
+            await asyncio.sleep(0)
+        disk.may_go.set()
+        await asyncio.wait_for(asyncio.gather(*acked), 10)
+        assert set(raised) == {ZeroDivisionError}
+        await life.vanish()
+        await device.close()
+
+    asyncio.run(main())
+
+
 def test_a_failing_write_on_the_loop_stops_acks_and_ends_the_process(disk):
     async def main():
-        device, fate = device_on(disk), Fate()
-        bucket = MortalBucket(MemoryStore(), seed=1)
-        bucket.fate = fate
-        life = Life(1, device, bucket, fate, ENGINE_CONFIG)
-        await life.start()
-        opened = asyncio.get_running_loop().create_future()
-        life.running.engine.open_partitions.on_opened(opened.set_result)
-        await life.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1))
-        partition = await opened
-        batch = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=b"v")])
-        acked = 0
-        for _ in range(TRIES):
-            await partition.append(batch)
-            acked += 1
-            if disk.written[-1][1]:
-                break
-            if acked % 300 == 0:
-                await life.running.engine.uploader.upload_round()
-        assert disk.written[-1][1], "acked by writes on the loop"
+        device = device_on(disk)
+        life, partition, acked = await engine_that_writes_on_the_loop(disk, device)
         disk.is_broken = True
-        unheard = asyncio.ensure_future(partition.append(batch))
+        unheard = asyncio.ensure_future(partition.append(BATCH))
         assert isinstance(await life.supervisor.wait_failed(), WalWriteFailed)
         assert disk.written[-1][1], "it failed on the loop"
-        later = asyncio.ensure_future(partition.append(batch))
+        later = asyncio.ensure_future(partition.append(BATCH))
         for _ in range(100):
             await asyncio.sleep(0)
         assert not unheard.done()

@@ -563,3 +563,20 @@ def test_an_answer_that_no_other_can_join_does_not_wait_for_the_end_of_the_turn(
         connection.connection_lost(None)
 
     asyncio.run(scenario())
+
+
+def test_acks_leave_as_one_piece_when_the_log_says_so_without_a_turn_of_the_loop() -> None:
+    async def scenario() -> None:
+        acks = [Later() for _ in range(3)]
+        unasked = iter(acks)
+        connection, transport = _after_heartbeats(3, lambda *_: next(unasked))
+        for ack in acks[:2]:
+            ack.resolve(HeartbeatResponse())
+        assert transport.pieces == []
+        connection._shared.send_answers()
+        assert [piece.count(b"\x00\x00\x00\x06\x00\x00\x00") for piece in transport.pieces] == [2]
+        await asyncio.sleep(0)
+        assert len(transport.pieces) == 1
+        connection.connection_lost(None)
+
+    asyncio.run(scenario())

@@ -108,6 +108,9 @@ class BulkWal:
         else:
             self._write_block(position, data, done)
 
+    def report_now(self) -> None:
+        """See WalDevice.report_now; beside a PUT, a turn of the loop is not worth saving."""
+
     def _write_block(self, position: int, data: memoryview, done: Done) -> None:
         header = decode_block_header(data)
         if header is None:

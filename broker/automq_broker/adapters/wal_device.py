@@ -110,6 +110,11 @@ class DirectWal:
         else:
             self._queue.put((position, data, done))
 
+    def report_now(self) -> None:
+        """As the port says."""
+        if self._finished:
+            self._deliver()
+
     def _is_quick(self, end: int, size: int) -> bool:
         """Whether a write may be done on the loop: small, on a fast device without limits, and zeroed to its end."""
         return (

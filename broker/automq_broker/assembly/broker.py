@@ -321,6 +321,7 @@ class Broker:
             allocate=self._slabs.take,
             make_room=partial(make_room, self._slabs),
             helpers=HelperProcesses(),
+            send_answers=self.server.send_answers,
         )
 
 

@@ -44,6 +44,7 @@ RECORD_OVERHEAD_BYTES = 4096 + 128
 class Appender:
     """The only writer of the WAL. `on_durable` gets partitions and sizes of each group; `fail(error)` ends the process.
 
+    `send_answers` is called behind the acks of each write, when appending is safe again.
     `when_ours(tell)` calls `tell` once it is certain that the log was still this process's when it was asked.
     """
 
@@ -58,6 +59,7 @@ class Appender:
         clock: Clock,
         broker_epoch: BrokerEpoch,
         on_durable: Callable[[list[tuple[Partition, int]]], None],
+        send_answers: Callable[[], None],
         when_ours: Callable[[Callable[[], None]], None],
         fail: Callable[[BaseException], None],
     ) -> None:
@@ -69,6 +71,7 @@ class Appender:
         self._clock = clock
         self._broker_epoch = broker_epoch
         self._on_durable = on_durable
+        self._send_answers = send_answers
         self._when_ours = when_ours
         self._fail = fail
         self._loop = asyncio.get_running_loop()
@@ -252,10 +255,15 @@ class Appender:
         """At the end of this turn of the loop, so that one burst of requests becomes one group."""
         if not self._kick_scheduled:
             self._kick_scheduled = True
-            self._loop.call_soon(self._kick)
+            self._loop.call_soon(self._end_turn)
+
+    def _end_turn(self) -> None:
+        """COST: a write that is over at once is acknowledged at once; a later turn would read and write the next first."""
+        self._kick_scheduled = False
+        self._kick()
+        self._device.report_now()
 
     def _kick(self) -> None:
-        self._kick_scheduled = False
         if self._is_failed or not (self._forming or self._writer.has_pending) or not self._has_room_in_flight():
             return
         if self._config.group_interval_s and self._is_too_early():
@@ -296,7 +304,11 @@ class Appender:
 
     def _hand_over(self, writes: list[Write]) -> None:
         for write in writes:
-            self._device.write(write.position, write.data, partial(self.written, write))
+            self._device.write(write.position, write.data, partial(self._block_written, write))
+
+    def _block_written(self, write: Write, error: BaseException | None) -> None:
+        self.written(write, error)
+        self._send_answers()  # ORDER: last, since it may raise, and may append requests that waited for these answers
 
     def written(self, write: Write, error: BaseException | None) -> None:
         """The device's word on one write, superblocks included; it frees acks or ends the process."""

@@ -71,6 +71,8 @@ class Outside:
     helpers: Helpers
     make_room: Callable[[int], None]
     """So many bytes are about to be read into memory that does not come from `allocate`."""
+    send_answers: Callable[[], None] = lambda: None
+    """Acks were just given; where there are clients, their answers need not wait for the next turn of the loop."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -219,6 +221,7 @@ class Parts:
             clock=self.outside.clock,
             broker_epoch=self.broker_epoch,
             on_durable=wake,
+            send_answers=self.outside.send_answers,
             when_ours=lambda tell: self.ring_keeper.when_ours(tell),  # noqa: PLW0108 - it needs what needs this
             fail=self.supervisor.fail,
         )

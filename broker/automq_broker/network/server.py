@@ -87,6 +87,10 @@ class Server:
             ip_overrides=limits.ip_overrides,
         )
 
+    def send_answers(self) -> None:
+        """Send the answers that `Later`s were resolved with in this turn of the loop; they would else leave in the next."""
+        self._shared.send_answers()
+
     # --- starting and stopping ----------------------------------------------------------------------------------
 
     def bind(self) -> list[Bound]:

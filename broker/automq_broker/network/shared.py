@@ -87,14 +87,17 @@ class Shared:
         slot.release()
 
     def answer_soon(self, slot: "Slot", answer: Any) -> None:
-        """Encode and send the answer once this turn of the loop is over: a durable group has many, and one that fails
-        must cost neither the group nor the others anything."""
+        """Encode and send the answer at `send_answers`, or once this turn of the loop is over: a durable group has many,
+        and one that fails must cost neither the group nor the others anything."""
         self._ready.append((slot, answer))
         if len(self._ready) == 1:
-            asyncio.get_running_loop().call_soon(self._answer_ready)
+            asyncio.get_running_loop().call_soon(self.send_answers)
 
-    def _answer_ready(self) -> None:
+    def send_answers(self) -> None:
+        """Send those of `answer_soon` now. Connections that waited for them go on with their next requests."""
         ready = self._ready
+        if not ready:
+            return
         try:
             while ready:
                 slot, answer = ready.popleft()
@@ -105,7 +108,7 @@ class Shared:
                     connection.complete(slot, answer)
         finally:
             if ready:
-                asyncio.get_running_loop().call_soon(self._answer_ready)
+                asyncio.get_running_loop().call_soon(self.send_answers)
             self._flush()
             self.turns.answered()
 
