@@ -11,7 +11,7 @@ import pytest
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.record_faults import RecordFaults
-from automq_broker.metadata.commands import CreateTopic, SetConfigs
+from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -258,6 +258,48 @@ def test_recompressed_batches_that_the_log_refuses_give_their_budget_back() -> N
             fenced = batch(bytes(500_000), compression=4, producer_id=7, producer_epoch=0, base_sequence=0)
             for _ in range(5):
                 assert await outcomes([partition.append(fenced)]) == [-ErrorCode.INVALID_PRODUCER_EPOCH]
+
+    run_virtual(scenario())
+
+
+async def other_topic(life: Life, codec: str) -> Partition:
+    configs = {"compression.type": codec}
+    await life.control.submit(CreateTopic(name="u", topic_id=uuid.UUID(int=2), partitions=1, configs=configs))
+    await asyncio.sleep(1)
+    return life.running.engine.partition("u", 0)
+
+
+def test_batches_that_wait_for_the_budget_hear_at_once_that_their_partition_has_left() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL_BUDGET) as life:
+            leaving = await topic(life, compression_type="uncompressed")
+            staying = await other_topic(life, "uncompressed")
+            others = await fill_log_and_budget(life, staying)
+            appends = [leaving.append(batch(bytes(500_000), compression=4)) for _ in range(40)]
+            await asyncio.sleep(1)
+            life.running.engine.open_partitions.stop_serving(leaving)
+            async with asyncio.timeout(0.1):
+                assert await outcomes(appends) == [-ErrorCode.NOT_LEADER_OR_FOLLOWER] * 40
+            life.bucket.faults.outage = False
+            assert await outcomes(others) == list(range(40))
+
+    run_virtual(scenario())
+
+
+def test_topics_that_are_deleted_under_load_give_the_budget_back() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL_BUDGET) as life:
+            staying = await topic(life, compression_type="uncompressed")
+            sent = batch(bytes(100_000), compression=4)
+            for turn in range(20):
+                leaving = await other_topic(life, "uncompressed")
+                appends = [leaving.append(sent) for _ in range(100)]
+                await asyncio.sleep(turn / 500)
+                await life.control.submit(DeleteTopic(topic_id=leaving.topic_id, now_ms=NOW))
+                answers = await outcomes(appends)
+                taken = sum(answer >= 0 for answer in answers)
+                assert answers == [*range(taken), *[-ErrorCode.NOT_LEADER_OR_FOLLOWER] * (100 - taken)]
+            assert await outcomes([staying.append(sent)]) == [0]
 
     run_virtual(scenario())
 

@@ -19,6 +19,7 @@ from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producers import ProducerLoader
 from automq_broker.engine.upload import Uploader
+from automq_broker.engine.validation import Validator
 from automq_broker.kernel.errors import Bug, NotMine
 from automq_broker.kernel.ids import StreamId
 from automq_broker.metadata.commands import CommitRefused
@@ -46,12 +47,14 @@ class Closer:
         appender: Appender,
         admission: Admission,
         producers: ProducerLoader,
+        validator: Validator,
         uploader: Uploader,
     ) -> None:
         self._open_partitions = open_partitions
         self._appender = appender
         self._admission = admission
         self._producers = producers
+        self._validator = validator
         self._uploader = uploader
         self.closed_total = 0
         self.waves_total = 0
@@ -102,9 +105,10 @@ class Closer:
                 return
 
     def _refuse_waiting(self, partition: Partition) -> None:
-        """Appends that wait for room or for producers' state look for the next owner, or hear that the topic is gone."""
+        """Appends that wait for room, producers' state or a rewrite look for the next owner, or hear that the topic is gone."""
         self._admission.closed(partition.stream_id)
         self._producers.closed(partition)
+        self._validator.closed(partition)
 
     async def _close(self, upload: Upload, going: Sequence[Partition]) -> None:
         """Upload the rest and close; a commit that went another way than this node saw is met by one more round."""

@@ -388,6 +388,7 @@ class Parts:
             appender=self.appender,
             admission=self.admission,
             producers=self.producers,
+            validator=self.validator,
             uploader=self.uploader,
         )
 

@@ -129,6 +129,14 @@ class Validator:
         seen.set_result(bytes(batch))
         lane.append(_Waiting(seen, enter, done))
 
+    def closed(self, partition: Partition) -> None:
+        """The partition is not served here any more: its batches are refused now, whatever they wait for."""
+        lane = self._lanes.pop(partition.stream_id, None)
+        while lane:
+            waiting = lane.popleft()
+            waiting.work.cancel()
+            waiting.done(ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER))
+
     async def _look(self, *arguments: Any) -> Buffer | ClientFault:
         return await self._workers.run(_outcome, *arguments)
 
@@ -156,9 +164,12 @@ class Validator:
 
     async def _go(self, partition: Partition, lane: deque[_Waiting]) -> None:
         while lane:
-            waiting = lane[0]
+            if not lane[0].work.done():
+                await asyncio.wait([lane[0].work])  # unlike a plain await, this outlasts `closed`
+                continue
+            waiting = lane.popleft()
             try:
-                batch = await waiting.work
+                batch = waiting.work.result()
                 if isinstance(batch, ClientFault):
                     raise batch
                 if not partition.is_open:
@@ -166,8 +177,8 @@ class Validator:
                 waiting.enter(batch)
             except ClientFault as fault:
                 waiting.done(fault)
-            lane.popleft()
-        del self._lanes[partition.stream_id]
+        if self._lanes.get(partition.stream_id) is lane:
+            del self._lanes[partition.stream_id]
 
 
 def _is_small(header: records.BatchHeader, settings: LogSettings) -> bool:
