@@ -286,6 +286,45 @@ def test_batches_that_wait_for_the_budget_hear_at_once_that_their_partition_has_
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("codec", [0, 3])
+def test_a_backlog_of_batches_that_grow_holds_up_no_other_topic(codec: int) -> None:
+    """With the log in the bucket, where a batch keeps its budget for a quarter of a second."""
+
+    async def scenario() -> None:
+        config = dataclasses.replace(SMALL_BUDGET, group_interval_s=0.25)
+        async with World(has_disk=False).life(config=config) as life:
+            growing = await topic(life, compression_type="uncompressed")
+            other = await other_topic(life, "gzip")
+            backlog = [growing.append(batch(bytes(20_000), compression=4)) for _ in range(500)]
+            await asyncio.sleep(0.1)
+            async with asyncio.timeout(0.6):
+                appends = [other.append(batch(b"v", compression=codec)) for _ in range(100)]
+                assert await outcomes(appends) == list(range(100))
+            assert await outcomes(backlog) == list(range(500))
+
+    run_virtual(scenario())
+
+
+def test_batches_that_may_grow_large_count_as_large_while_they_are_rewritten() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            partition = await topic(life, compression_type="uncompressed")
+            partition.log.configure(dataclasses.replace(partition.log.settings, max_message_bytes=4 << 20))
+            life.bucket.faults.outage = True
+            sent = batch(bytes(2 << 20), compression=4)
+            tracemalloc.start()
+            try:
+                appends = [partition.append(sent) for _ in range(40)]
+                await asyncio.sleep(10)
+                held_bytes, _ = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert held_bytes < 48 << 20
+            await outcomes(appends)
+
+    run_virtual(scenario())
+
+
 def test_topics_that_are_deleted_under_load_give_the_budget_back() -> None:
     async def scenario() -> None:
         async with World().life(config=SMALL_BUDGET) as life:

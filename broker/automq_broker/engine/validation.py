@@ -7,11 +7,13 @@ Another codec may make many times as much of it: that has a budget until the bat
 """
 
 import asyncio
+import uuid
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from automq_broker.engine.append import Done, checked_header
 from automq_broker.engine.byte_gate import ByteGate
@@ -33,8 +35,12 @@ INLINE_RECORDS = 32
 
 INLINE_BYTES = 64 << 10
 
-_REWRITES_AT_ONCE = 32
-"""How much a batch grows is known afterwards. Until then it counts as this part of the budget."""
+_REWRITES_MIN, _REWRITES_MAX = 8, 32
+"""How much a batch grows is known afterwards. Until then it counts as its topic's largest, but so that the budget has room
+for this many."""
+
+_TOPICS_PART = 0.75
+"""Of the budget, for one topic. Its backlog waits in front of that, and other topics do not queue behind it."""
 
 
 @dataclass(slots=True)
@@ -48,20 +54,21 @@ class _Waiting:
 
 @dataclass(slots=True)
 class _Growth:
-    """What one batch has of the budget. `answer` stands in for its `done`, and gives that back."""
+    """What one batch has of its topic's budget and of the broker's. `answer` stands in for its `done`, and gives that back."""
 
-    gate: ByteGate
+    gates: tuple[ByteGate, ByteGate]
     done: Done
-    size_bytes: int = 0
+    held: dict[ByteGate, int] = field(default_factory=dict)
 
-    async def reserve(self) -> None:
-        share = self.gate.limit_bytes // _REWRITES_AT_ONCE
-        await self.gate.enter(share)
-        self.size_bytes = share
+    async def reserve(self, size_bytes: int) -> None:
+        for gate in self.gates:
+            await gate.enter(size_bytes)
+            self.held[gate] = size_bytes
 
     def set_to(self, size_bytes: int) -> None:
-        self.gate.leave(self.size_bytes - size_bytes)
-        self.size_bytes = size_bytes
+        for gate, held_bytes in self.held.items():
+            gate.leave(held_bytes - size_bytes)
+            self.held[gate] = size_bytes
 
     def answer(self, outcome: Appended | BaseException) -> None:
         self.set_to(0)
@@ -87,6 +94,8 @@ class Validator:
         self._start_task = start_task
         self._lanes: dict[StreamId, deque[_Waiting]] = {}
         self._grown = ByteGate(config.grown_bytes_max)
+        self._grown_of: WeakValueDictionary[uuid.UUID, ByteGate] = WeakValueDictionary()
+        """By topic, while it has batches here."""
 
     def is_busy(self, partition: Partition) -> bool:
         """Batches of this partition are being looked at: what comes now must stay behind them."""
@@ -114,7 +123,7 @@ class Validator:
         kept = bytes(batch)  # the receive buffer goes back to its pool
         deadline, look_at = loop.time() + timeout_s, partial(self._look, kept, *arguments)
         if settings.must_recompress(header):
-            growth = _Growth(self._grown, done)
+            growth = _Growth((self._gate_of(partition), self._grown), done)
             done, look_at = growth.answer, partial(self._rewrite, partition, header, growth, deadline, look_at)
         work = loop.create_task(look_at(), name="look at a batch")
         lane.append(_Waiting(work, partial(self._pass_on, partition, done, deadline), done))
@@ -137,6 +146,12 @@ class Validator:
             waiting.work.cancel()
             waiting.done(ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER))
 
+    def _gate_of(self, partition: Partition) -> ByteGate:
+        gate = self._grown_of.get(partition.topic_id)
+        if gate is None:
+            gate = self._grown_of[partition.topic_id] = ByteGate(int(self._grown.limit_bytes * _TOPICS_PART))
+        return gate
+
     async def _look(self, *arguments: Any) -> Buffer | ClientFault:
         return await self._workers.run(_outcome, *arguments)
 
@@ -148,10 +163,11 @@ class Validator:
         deadline: float,
         look_at: Callable[[], Awaitable[Buffer | ClientFault]],
     ) -> Buffer | ClientFault:
-        """ORDER: the budget goes to batches in the order of their coming, so none waits for one behind it in its lane."""
+        """ORDER: the budget goes to a topic's batches in the order of coming, so none waits for one behind it in its lane."""
+        budget, largest = self._grown.limit_bytes, partition.log.settings.max_message_bytes
         try:
             async with asyncio.timeout_at(deadline):
-                await growth.reserve()
+                await growth.reserve(min(max(largest, budget // _REWRITES_MAX), budget // _REWRITES_MIN))
         except TimeoutError:
             partition.log.producers.resends.skip(header, self._clock.now_ms())
             return ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too many recompressed batches wait for the log")
