@@ -8,12 +8,16 @@ import uuid
 import pytest
 from automq_broker.admin.broker_samples import stable_offset_samples
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.read import ReadAnswer
+from automq_broker.engine.read_replica import read_as_replica
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.objects import keys
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.ports import NotFound
 from automq_broker.wire import records
@@ -168,6 +172,70 @@ def test_a_takeover_carries_open_and_aborted_transactions_on() -> None:
         assert await committed(survivor.running.engine, partition, 0, 1 << 20) == [b"plain", b"open"]
 
     run_virtual(in_cluster(scenario))
+
+
+async def stored_in_many_objects(world: World, transactions: int) -> None:
+    """Two objects for each transaction, with a record and with its marker; every other one is aborted."""
+    async with world.life() as life:
+        partition, _ = await started(life)
+        for number in range(transactions):
+            for each in transactional(1, 0, number, b"%d" % number), marker(1, 0, is_commit=number % 2 == 0):
+                await partition.append(each)
+                await life.running.engine.uploader.upload_round()
+
+
+async def first_answer(life: Life, partition: Partition, *, is_replica: bool) -> ReadAnswer | None:
+    reader, isolation = life.running.engine.reader, Isolation.READ_COMMITTED
+    if is_replica:
+        return await read_as_replica(reader, life.control.state, partition.stream_id, Offset(0), 1 << 20, "", isolation)
+    return await reader.read(partition, Offset(0), 1 << 20, isolation=isolation)
+
+
+def test_a_backlog_with_more_checkpoints_than_a_fetch_can_wait_for_comes_piece_by_piece() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored_in_many_objects(world, 30)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+            life.bucket.faults = Faults(latency_s=(0.2, 0.2))
+            async with asyncio.timeout(READS_S):
+                answer = await first_answer(life, partition, is_replica=False)
+            assert answer is not None
+            assert answer.size_bytes
+            assert answer.has_more
+            assert await committed(life.running.engine, partition, 0, 1 << 20) == [b"%d" % n for n in range(0, 30, 2)]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_replica", [False, True])
+@pytest.mark.parametrize("trouble", ["damaged", "withheld"])
+def test_what_is_decided_before_an_unreadable_checkpoint_is_delivered(trouble: str, is_replica: bool) -> None:
+    """It is that of the third transaction's marker, whose record must therefore wait."""
+
+    async def scenario() -> None:
+        world = World()
+        await stored_in_many_objects(world, 5)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+            (span,) = life.control.state.ranges_from(partition.stream_id, Offset(5), 1)
+            key = keys.data_key(span.object_id)
+            if trouble == "withheld":
+                life.bucket.faults = Faults(withheld=frozenset({key}))
+            else:
+                data = bytearray(world.store.data(key))
+                data[span.checkpoint_position + 20] ^= 1
+                world.store.plant(key, bytes(data))
+            async with asyncio.timeout(READS_S):
+                answer = await first_answer(life, partition, is_replica=is_replica)
+            assert answer is not None
+            sent = memoryview(b"".join(answer.segments))
+            assert [header.base_offset for _, header in records.iter_headers(sent)] == [0, 1, 2, 3]
+            assert (answer.size_bytes, answer.aborted) == (len(sent), [(1, 2, 3)])
+
+    run_virtual(scenario())
 
 
 def test_records_that_are_deleted_during_a_fetch_do_not_pass_for_committed() -> None:

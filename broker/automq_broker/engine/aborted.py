@@ -10,6 +10,7 @@ from collections import OrderedDict
 
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
+from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.checkpoint import EMPTY_BYTES, decode_aborted
 from automq_broker.log.transactions import Aborted
@@ -21,6 +22,9 @@ from automq_broker.ports import Metadata, NotFound
 
 _KEPT_MAX = 100_000
 """Ranges and aborted transactions remembered: some 20 MB."""
+
+_REST_S = 0.5
+"""Records that are decided are delivered without those whose checkpoints take so much longer, all together."""
 
 Told = tuple[Offset, list[Aborted]]
 """How far the log was stable at a range's end, and what was aborted in it."""
@@ -55,18 +59,42 @@ class AbortedTransactions:
         found: list[Aborted] = []
         position = offset
         while position < known_from:
-            spans = self._metadata.state.ranges_from(stream_id, position, 1)
-            if not spans or spans[0].start > position:
-                # SAFETY: the records are read already, and without their checkpoint aborted ones would pass for committed.
-                raise NotFound(f"offset {position} of stream {stream_id} was deleted meanwhile")
-            stable_end, aborted = await self._told(spans[0])
+            span = self._span_at(stream_id, position)
+            stable_end, aborted = await self._told(span)
             found += [
                 each for each in aborted if position <= each.marker_offset < known_from and each.first_offset < end
             ]
             if stable_end >= end:
                 break
-            position = spans[0].end
+            position = span.end
         return found
+
+    async def decided_end(self, stream_id: StreamId, offset: Offset, end: Offset, known_from: int) -> Offset:
+        """How far `in_bucket` can tell without a wait: up to `end`, unless later checkpoints are slow or unreadable.
+
+        Always beyond `offset`; raises as a read from the bucket does where that cannot be had.
+        """
+        decided = position = offset
+        ends_at: float | None = None
+        while position < known_from and decided < end:
+            try:
+                span = self._span_at(stream_id, position)
+                async with asyncio.timeout_at(ends_at):
+                    decided, position = max(decided, await self.stable_end_at(span)), span.end
+            except (NotFound, Corrupt, Refused, TimeoutError):
+                if decided == offset:
+                    raise
+                return decided
+            if decided > offset:
+                ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
+        return end
+
+    def _span_at(self, stream_id: StreamId, offset: Offset) -> RangeRow:
+        spans = self._metadata.state.ranges_from(stream_id, offset, 1)
+        if not spans or spans[0].start > offset:
+            # SAFETY: the records are read already, and without their checkpoint aborted ones would pass for committed.
+            raise NotFound(f"offset {offset} of stream {stream_id} was deleted meanwhile")
+        return spans[0]
 
     async def stable_end_at(self, span: RangeRow) -> Offset:
         """The last stable offset of a log that ends with this range."""

@@ -167,6 +167,9 @@ class Reader:
                     segments, size, end = await self._from_ring(partition, offset, limit, max_bytes)
                 else:
                     segments, size, end = await self.from_bucket(partition.stream_id, offset, limit, max_bytes, reader)
+                    if isolation is Isolation.READ_COMMITTED:
+                        known_from = partition.log.producers.transactions.aborted_from
+                        segments, size, end = await self.decided(partition.stream_id, segments, offset, end, known_from)
                 if isolation is Isolation.READ_COMMITTED:
                     aborted = await self.aborted.among(partition, offset, end)
             except (NotFound, Corrupt, Refused, Retry) as error:  # Retry: trimmed from the ring meanwhile
@@ -221,6 +224,20 @@ class Reader:
             segments, size = segments + more, size + more_size
         return segments, size, end
 
+    async def decided(
+        self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int
+    ) -> tuple[list[memoryview], int, Offset]:
+        """Of what `from_bucket` has read, as much as can be told of now which transactions were aborted in it.
+
+        A backlog may have more checkpoints than a fetch waits for, and a bad one takes no record from before it.
+        """
+        decided_end = await self.aborted.decided_end(stream_id, offset, end, known_from)
+        if decided_end < end:
+            front, after = _below(segments, decided_end, end)
+            if _has_records(front):
+                segments, end = front, after
+        return segments, sum(map(len, segments)), end
+
     async def _from_blocks(
         self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str
     ) -> tuple[list[memoryview], int, Offset]:
@@ -247,6 +264,15 @@ class Reader:
 
 def _has_records(segments: Sequence[memoryview]) -> bool:
     return any(header.records_count for segment in segments for _, header in records.iter_headers(segment))
+
+
+def _below(segments: list[memoryview], limit: Offset, end: Offset) -> tuple[list[memoryview], Offset]:
+    """Of batches that reach up to `end`, those that begin below `limit`; and the next offset."""
+    for number, segment in enumerate(segments):
+        for position, header in records.iter_headers(segment):
+            if header.base_offset >= limit:
+                return segments[:number] + ([segment[:position]] if position else []), Offset(header.base_offset)
+    return segments, end
 
 
 def _cut(

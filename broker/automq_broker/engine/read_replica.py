@@ -32,7 +32,10 @@ async def read_as_replica(
         if offset >= limit:
             return None
         segments, size, end = await reader.from_bucket(stream_id, offset, limit, max_bytes, name)
-        aborted = await reader.aborted.in_bucket(stream_id, offset, end, head.committed_end) if is_committed else []
+        aborted = []
+        if is_committed:
+            segments, size, end = await reader.decided(stream_id, segments, offset, end, head.committed_end)
+            aborted = await reader.aborted.in_bucket(stream_id, offset, end, head.committed_end)
     except (NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused, Retry):
         return None
     return ReadAnswer(
