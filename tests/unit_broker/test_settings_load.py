@@ -3,11 +3,12 @@
 from pathlib import Path
 
 import pytest
-from automq_broker.assembly.config import balancer_config, engine_config
+from automq_broker.assembly.config import balancer_config, cleaning_config, engine_config
 from automq_broker.assembly.inter_broker import cluster_config
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.kernel.errors import Refused
+from automq_broker.objects.key_map import KeyMap
 from automq_broker.settings import from_assignments, load_settings, variable_name
 from automq_broker.settings.fields import Update
 from automq_broker.settings.ignored import foreign_keys, why_ignored, why_refused
@@ -303,3 +304,9 @@ def test_producer_state_follows_the_other_budgets_unless_it_is_given() -> None:
 
 def test_a_controller_renews_twice_a_minute_however_long_its_session() -> None:
     assert cluster_config(_load("broker.session.timeout.ms=2147483647")).control.renew_interval_s == 30.0
+
+
+@pytest.mark.parametrize("typed", ["128", "0", "-1"])
+def test_a_key_buffer_typed_in_mebibytes_still_lets_compaction_catch_up(typed):
+    settings = _load(f"log.cleaner.dedupe.buffer.size={typed}")
+    assert KeyMap(0, cleaning_config(settings).map_bytes_max).capacity > 50_000

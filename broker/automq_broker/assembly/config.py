@@ -71,7 +71,7 @@ def cleaning_config(settings: Settings) -> CleaningConfig:
     return CleaningConfig(
         is_enabled=given.is_enabled,
         interval_s=max(given.backoff_ms, 100) / 1000,
-        map_bytes_max=given.dedupe_buffer_size,
+        map_bytes_max=max(given.dedupe_buffer_size, MIB),  # with a few keys a pass, compaction never catches up
         bytes_per_s=given.io_max_bytes_per_second if given.io_max_bytes_per_second > 0 else float("inf"),
     )
 

@@ -31,7 +31,7 @@ class CleanerSettings(Group):
         unit="bytes",
         update=_CLUSTER,
         meaning="Most memory for the keys of one pass, 19 bytes each, taken only while it runs. More keys take more passes.",
-        why="Kafka's default: seven million keys.",
+        why="Kafka's default: seven million keys. Less than 1 MiB counts as 1 MiB.",
     )
     io_max_bytes_per_second: float = decimal(
         "log.cleaner.io.max.bytes.per.second",
