@@ -202,3 +202,11 @@ def test_a_stock_properties_file_of_kafka_starts_and_says_what_it_ignores(tmp_pa
     ):
         assert re.search(rf"ignored setting key={re.escape(key)} reason=", log), log
     broker.stop()
+
+
+def test_a_retention_of_zero_is_warned_of_since_it_is_typed_for_no_limit(tmp_path: Path) -> None:
+    broker = BrokerProcess(tmp_path, settings={"log.retention.hours": "0"})
+    broker.start()
+    assert broker.process is not None
+    assert "a retention of 0 deletes every record" in broker.process.log()
+    broker.stop()

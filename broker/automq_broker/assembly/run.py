@@ -34,6 +34,8 @@ def run(settings: Settings) -> int:
     settings = measured(settings)
     for ignored in settings.ignored:
         log.warning("ignored setting", extra={"key": ignored.key, "reason": ignored.reason, "origin": ignored.origin})
+    if settings.topics.retention_ms == 0:  # Kafka refuses it; here a released setting goes on working
+        log.warning("a retention of 0 deletes every record", extra={"hint": "log.retention.ms=-1 keeps them for ever"})
     raise_open_files_limit()
     use_one_arena()
     ask_for_short_slices()
