@@ -1,4 +1,4 @@
-"""`automq up` with fewer brokers than the run before, which did not stop in good order."""
+"""`automq up` with fewer brokers than the run before."""
 
 from pathlib import Path
 
@@ -45,5 +45,27 @@ def test_a_broker_that_is_left_out_and_still_runs_is_drained_and_stopped(tmp_pat
         assert up.alive() == []
         assert up.log().count("stop broker 2") == 1
         assert "fence broker 2" not in up.log()
+    finally:
+        up.end_leftovers()
+
+
+def test_partitions_that_a_broker_kept_at_an_orderly_stop_do_not_wait_for_it_when_it_is_left_out(
+    tmp_path: Path,
+) -> None:
+    """The controller would wait a minute for its return."""
+    up = UpProcess(tmp_path)
+    up.brokers = 2
+    topics = ("a", "b")
+    try:
+        up.start()
+        up.wait_told("2 of 2 brokers serve", 60)
+        for topic in topics:  # one for each broker
+            make_topic(up.bootstrap, topic)
+            assert produce(up.bootstrap, topic, [b"1"]) == [b"1"]
+        assert up.stop() == 0
+        up.brokers = 1
+        up.start()
+        assert [read_back(up.bootstrap, topic, 1, timeout_s=20) for topic in topics] == [[b"1"]] * 2
+        up.wait_told("let broker 2 have partitions again", 20)
     finally:
         up.end_leftovers()

@@ -49,6 +49,17 @@ def test_a_broker_that_is_no_longer_wanted_is_emptied_before_it_is_stopped() -> 
     assert turn(twin).steps == ()
 
 
+def test_what_a_broker_that_is_left_out_kept_at_its_stop_is_given_away_once_all_others_serve() -> None:
+    twin = ClusterTwin.of(3)
+    for node_id in (2, 3):
+        twin.kill(node_id)
+        twin.brokers[node_id] = replace(twin.brokers[node_id], status=Status.STOPPED, partitions_open=0)
+    twin.slots, twin.places = twin.slots[:2], set()
+    assert [(type(step), node_of(step)) for step in turn(twin).steps] == [(StartBroker, 2)]
+    assert turn(twin, replace(POLICY, paused=frozenset({3}))).steps == ()
+    assert [(type(step), node_of(step)) for step in run(twin)] == [(DrainBroker, 3), (UncordonBroker, 3)]
+
+
 def test_after_a_scale_in_brokers_are_renewed_and_the_one_that_left_gets_partitions_when_it_comes_back() -> None:
     twin = ClusterTwin.of(3)
     all_three, twin.slots = twin.slots, twin.slots[:2]
@@ -123,7 +134,7 @@ def leftover(**changes: object) -> World:
     """Broker 3 is gone for good, and the bucket holds all of its log."""
     twin = ClusterTwin.of(3)
     twin.slots = twin.slots[:2]
-    gone = replace(twin.brokers.pop(3), status=Status.STOPPED, is_clean=True, partitions_open=0)
+    gone = replace(twin.brokers.pop(3), status=Status.STOPPED, is_clean=True, partitions_open=0, partitions_assigned=0)
     del twin.instances[3]
     volume = replace(Volume(name="v3", node_id=3, uid="c3"), **changes)
     world = twin.world()

@@ -41,6 +41,7 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
             continue
         drains.add(broker.node_id)
         steps.extend(_empty_then_stop(world, broker, reason))
+    steps.extend(_give_away_kept(world, paused))
     steps.extend(_vacate(world, paused))
     stays = {broker.node_id for broker in world.brokers if not _why_it_leaves(world, broker)[0]}
     for node_id in sorted((drains & stays) - paused):
@@ -78,6 +79,24 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
     if not world.is_wanted(broker.node_id):
         return "it is no longer wanted", False
     return "", False
+
+
+def _give_away_kept(world: World, paused: frozenset[int]) -> list[Step]:
+    """A broker that stopped with all others kept its partitions, and the controller waits a minute for its return.
+
+    Only once all that are wanted serve, or the first of them would get everything.
+    """
+    serving = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
+    if any(slot.node_id not in serving for slot in world.slots):
+        return []
+    return [
+        DrainBroker(node_id=each.node_id, reason="it is no longer wanted, and kept its partitions when it stopped")
+        for each in world.brokers
+        if each.status is Status.STOPPED
+        and each.partitions_assigned > each.partitions_open
+        and each.node_id not in paused
+        and is_anybody_else_there(world, each.node_id)
+    ]
 
 
 def _last_places(world: World) -> list[int]:
