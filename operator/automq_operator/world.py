@@ -152,6 +152,11 @@ class Broker:
     """Its log holds nothing that the bucket does not."""
     takeover: UUID | None = None
 
+    @property
+    def has_unserved_partitions(self) -> bool:
+        """Whether clients wait for it: for its log, or for what it kept when it stopped."""
+        return self.status is not Status.ACTIVE and bool(self.partitions_open or self.partitions_assigned)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Volume:

@@ -1,9 +1,10 @@
 """Brokers that died without partitions and were scaled away: no takeover is needed for them, and no start is coming.
 
 Left alone, they are missed for ever: feature levels wait for them, and their volumes are never known to be empty.
+Of those that left with partitions open and cannot be brought back, it is said what they wait for.
 """
 
-from automq_operator.decide.values import Plan
+from automq_operator.decide.values import Deferral, Plan
 from automq_operator.memory import RecoveryKey
 from automq_operator.steps import RetireBroker
 from automq_operator.world import Broker, Status, World
@@ -19,7 +20,27 @@ def plan_departed(world: World, paused: frozenset[int]) -> Plan:
         for each in world.brokers
         if each.node_id not in paused and _has_departed(world, each)
     )
-    return Plan(steps=steps)
+    waits = tuple(_wait_for_person(each.node_id, paused) for each in world.brokers if _is_out_of_reach(world, each))
+    return Plan(steps=steps, deferrals=waits)
+
+
+def _is_out_of_reach(world: World, broker: Broker) -> bool:
+    """Its log is needed, and neither it nor an adopter is coming. The word of another cluster counts for nothing."""
+    if broker.status is Status.ACTIVE or not broker.partitions_open or world.mismatch:
+        return False
+    known = [each.node_id for each in (*world.slots, *world.places)] + [each.node_id for each in world.instances]
+    return broker.node_id not in known and all(each.key.node_id != broker.node_id for each in world.adopters)
+
+
+def _wait_for_person(node_id: int, paused: frozenset[int]) -> Deferral:
+    subject = f"broker {node_id}"
+    if node_id in paused:
+        return Deferral(subject=subject, gate="paused", reason="it is paused; else its log would be recovered")
+    reason = (
+        "its log is out of the operator's reach: bring its volume back, or start it where it ran; "
+        f"a log that is lost for good is given up by `automq cluster accept-wal-loss {node_id}`"
+    )
+    return Deferral(subject=subject, gate="log out of reach", reason=reason)
 
 
 def _has_departed(world: World, broker: Broker) -> bool:

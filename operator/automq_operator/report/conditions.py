@@ -110,6 +110,7 @@ _GATES: Final = {
     "no proof": ("FencingPending", "NoProof"),
     "zone without survivor": ("WALUnavailable", "NoSurvivor"),
     "adopter without a machine": ("WALUnavailable", "Unschedulable"),
+    "log out of reach": ("WALUnavailable", "OutOfReach"),
     "volumes kept": ("WALRetained", "NotKnownToBeClean"),
     "old brokers": ("ConfigNotApplied", "BrokersTooOld"),
 }

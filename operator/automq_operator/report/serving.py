@@ -23,8 +23,10 @@ _WAITS: Final = {
 
 
 def not_serving(world: World, now: float) -> list[int]:
-    """Brokers that are wanted and that clients do not reach."""
-    return [slot.node_id for slot in world.slots if not _serves(world, slot.node_id, now)]
+    """Brokers that are wanted and that clients do not reach, then those that are not wanted and that clients wait for."""
+    down = [slot.node_id for slot in world.slots if not _serves(world, slot.node_id, now)]
+    unserved = [each.node_id for each in world.brokers if each.has_unserved_partitions]
+    return down + [node_id for node_id in unserved if not world.is_wanted(node_id)]
 
 
 def _serves(world: World, node_id: int, now: float) -> bool:
@@ -53,7 +55,16 @@ def why_not(world: World, planned: Plan, down: list[int], now: float) -> tuple[s
     for each in world.instances:
         if each.node_id in down and each.stranded_since is not None:
             return "BucketMoved", f"broker {each.node_id}: its bucket fails, and it has not got the new address yet"
+    for node_id in down:
+        if not world.is_wanted(node_id):
+            return "PartitionsUnserved", f"broker {node_id}: {_why_unserved(planned, node_id)}"
     return "", ""
+
+
+def _why_unserved(planned: Plan, node_id: int) -> str:
+    waits = (each.reason for each in planned.deferrals if each.subject == f"broker {node_id}")
+    why = next(waits, "they move to other brokers once its log is recovered")
+    return f"it is no longer wanted, and its partitions are not served: {why}"
 
 
 def _stays_unready(instance: Instance | None, now: float) -> bool:

@@ -1,0 +1,79 @@
+"""Brokers that are no longer wanted while their logs hold records: they are recovered, or the status says what that waits for."""
+
+import pytest
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_end import running, until_gone
+from unit_operator.test_kubernetes_no_machine import EVERYWHERE
+
+ZONE_B = ("n2", "n4")
+
+
+def in_two_zones() -> tuple[KubeWorld, Reconciler]:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 2})
+    world.settle(reconciler := world.operator())
+    return world, reconciler
+
+
+def delete_unflushed(world: KubeWorld, reconciler: Reconciler) -> None:
+    world.controllers.exit_codes = dict.fromkeys(EVERYWHERE, 1)
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    world.controllers.exit_codes = {}
+
+
+def ready(world: KubeWorld) -> tuple[str, str]:
+    return world.condition("Ready")["status"], world.condition("Ready")["reason"]
+
+
+@pytest.mark.parametrize("is_applied_again", [False, True], ids=["scaled in", "applied again"])
+def test_a_cluster_is_not_ready_while_the_log_of_one_that_is_left_out_waits_for_its_zone(
+    is_applied_again: bool,
+) -> None:
+    world, reconciler = in_two_zones()
+    if is_applied_again:
+        delete_unflushed(world, reconciler)
+        reconciler = world.operator()
+    for name in ZONE_B:
+        world.controllers.kill_node(name)
+    world.pass_time()
+    (world.create if is_applied_again else world.change)(zones=["a"], brokers={"replicas": 1})
+    world.run(reconciler, 30)
+    assert ready(world) == ("False", "Unschedulable" if is_applied_again else "FencingPending")
+    assert world.condition("Ready")["message"].startswith("broker 1000: ")
+    assert world.condition("Degraded")["status"] == "True"
+    for name in ZONE_B:
+        world.controllers.boot_node(name)
+    world.run(reconciler, 30)
+    assert (ready(world), world.pod(1000)) == (("True", "AllServe"), None)
+
+
+def test_one_that_is_left_out_and_whose_volume_is_gone_names_the_way_out() -> None:
+    world, reconciler = running()
+    delete_unflushed(world, reconciler)
+    world.controllers.delete_claim("wal-orders-broker-2")
+    world.pass_time()
+    world.create(brokers={"replicas": 2})
+    world.run(world.operator(), 20)
+    assert ready(world) == ("False", "PartitionsUnserved")
+    assert world.condition("WALUnavailable")["reason"] == "OutOfReach"
+    assert "automq cluster accept-wal-loss 2" in world.condition("Ready")["message"]
+
+
+def test_one_that_is_left_out_and_paused_is_told_as_paused() -> None:
+    world, reconciler = running()
+    delete_unflushed(world, reconciler)
+    world.create(brokers={"replicas": 2, "paused": [2]})
+    world.run(world.operator(), 20)
+    assert ready(world) == ("False", "PartitionsUnserved")
+    assert "it is paused" in world.condition("Ready")["message"]
+
+
+def test_an_orderly_scale_in_leaves_a_cluster_ready_all_the_time() -> None:
+    world, reconciler = running()
+    world.change(brokers={"replicas": 1})
+    for _ in range(20):
+        world.run(reconciler, 1)
+        assert ready(world) == ("True", "AllServe")
+    assert len(world.api.of("Pod")) == 1
