@@ -58,6 +58,8 @@ class Node:
     rack: str = ""
     process: str = ""
     """Pod and container that it registered from."""
+    host: str = "elsewhere.example"
+    """Where other brokers reach it."""
 
 
 @dataclass(slots=True)
@@ -315,6 +317,7 @@ class KubeWorld:
             broker.status, broker.epoch, broker.rescue = admin.BrokerStatus.RECOVERING, self.epoch, None
             broker.process, broker.clean = process, False
             broker.rack = pod["metadata"]["labels"].get(names.ZONE_LABEL, "")
+            broker.host = self.file_of(pod).partition("advertised.listeners=INTERNAL://")[2].partition(":")[0]
         elif (
             broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED)
             and pod["spec"]["nodeName"] not in self.controllers.frozen
@@ -504,7 +507,7 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         status=broker.status,
         broker_epoch=broker.epoch,
         rack=broker.rack,
-        endpoints=(),
+        endpoints=(admin.Endpoint(listener="INTERNAL", host=broker.host, port=1, security_protocol="PLAINTEXT"),),
         volume_uuid=uuid5(_VOLUMES, str(node_id)),
         volume_handle="",
         is_clean=broker.clean,

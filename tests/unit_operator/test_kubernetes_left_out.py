@@ -1,6 +1,7 @@
 """Brokers that are no longer wanted while their logs hold records: they are recovered, or the status says what that waits for."""
 
 import pytest
+from automq_broker.contract.admin import BrokerStatus
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_end import running, until_gone
@@ -77,3 +78,13 @@ def test_an_orderly_scale_in_leaves_a_cluster_ready_all_the_time() -> None:
         world.run(reconciler, 1)
         assert ready(world) == ("True", "AllServe")
     assert len(world.api.of("Pod")) == 1
+
+
+def test_a_log_in_the_bucket_is_recovered_though_a_broker_below_it_was_forgotten() -> None:
+    world, reconciler = running(brokers={"replicas": 4}, wal={"type": "S3"})
+    delete_unflushed(world, reconciler)
+    del world.brokers[2]
+    world.create(brokers={"replicas": 2}, wal={"type": "S3"})
+    world.run(world.operator(), 50)
+    assert (world.brokers[3].status, world.brokers[3].open) == (BrokerStatus.STOPPED, 0)
+    assert len(world.api.of("Pod")) == 2

@@ -23,17 +23,28 @@ def unflushed(look: Look, cluster: Cluster, metadata: Metadata | None) -> dict[i
         if each.partitions_open
         and each.status is not admin.BrokerStatus.ACTIVE
         and each.node_id not in left_alone
-        and _is_log_at_hand(look, cluster, metadata, each.node_id)
+        and _is_log_at_hand(look, cluster, metadata, each)
     }
 
 
-def _is_log_at_hand(look: Look, cluster: Cluster, metadata: Metadata, node_id: int) -> bool:
-    """A StatefulSet numbers without gaps: one behind a gap ran elsewhere, and a place for it would start all in between."""
+def _is_log_at_hand(look: Look, cluster: Cluster, metadata: Metadata, broker: admin.Broker) -> bool:
+    node_id = broker.node_id
     if not cluster.has_volumes:
-        return {each.node_id for each in metadata.brokers}.issuperset(range(names.first_node_id(node_id), node_id))
+        return _ran_here(cluster, metadata, broker)
     name = names.claim(cluster.name, cluster.zone_of(node_id), node_id)
     claims = (each for each in look.claims if each["metadata"]["name"] == name)
     return any(each["spec"].get("volumeName") and "deletionTimestamp" not in each["metadata"] for each in claims)
+
+
+def _ran_here(cluster: Cluster, metadata: Metadata, broker: admin.Broker) -> bool:
+    """A place for one that ran elsewhere would start all below it, for a StatefulSet numbers without gaps.
+
+    Its address tells, also where lower ones were forgotten. One from another namespace has all lower ones beside it.
+    """
+    if any(each.host.endswith(f".{cluster.domain}") for each in broker.endpoints):
+        return True
+    below = range(names.first_node_id(broker.node_id), broker.node_id)
+    return {each.node_id for each in metadata.brokers}.issuperset(below)
 
 
 __all__ = ["unflushed"]

@@ -134,9 +134,14 @@ class Cluster:
         """Name of a broker's pod."""
         return names.pod(self.name, self.zone_of(node_id), node_id)
 
+    @property
+    def domain(self) -> str:
+        """What the names of all brokers inside the Kubernetes cluster end with."""
+        return f"{names.headless_service(self.name)}.{self.namespace}.svc"
+
     def host(self, node_id: int) -> str:
         """Name of a broker inside the Kubernetes cluster."""
-        return f"{self.pod(node_id)}.{names.headless_service(self.name)}.{self.namespace}.svc"
+        return f"{self.pod(node_id)}.{self.domain}"
 
     def metadata(self, name: str, labels: dict[str, str] | None = None) -> Manifest:
         """Metadata of an object that goes with the resource."""
