@@ -59,3 +59,16 @@ def test_a_namespace_that_allows_less_costs_no_time(refusal: KubeError) -> None:
 def test_one_that_could_preempt_other_pods_asks_for_the_least() -> None:
     made, _, _ = takeover("EBS", set(), has_class=False)
     assert [cpu(each) for each in made] == ["100m"]
+
+
+def test_adopters_of_a_takeover_that_the_operator_has_forgotten_are_counted_too() -> None:
+    world, reconciler = running()
+    world.controllers.tight = EVERYWHERE
+    lose_node_of(world, 0)
+    world.run(reconciler, 1)
+    assert (world.brokers[0].status, world.adopters()) == ("RESCUING", [])
+    world.status["memory"] = {}
+    world.api.put(world.resource)
+    world.run(world.operator(), 20)
+    assert world.brokers[0].status != "RESCUING"
+    assert world.harmed == []

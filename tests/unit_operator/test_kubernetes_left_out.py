@@ -6,6 +6,7 @@ from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_end import running, until_gone
 from unit_operator.test_kubernetes_no_machine import EVERYWHERE
+from unit_operator.test_kubernetes_unready import lose_node_of
 
 ZONE_B = ("n2", "n4")
 
@@ -88,3 +89,24 @@ def test_a_log_in_the_bucket_is_recovered_though_a_broker_below_it_was_forgotten
     world.run(world.operator(), 50)
     assert (world.brokers[3].status, world.brokers[3].open) == (BrokerStatus.STOPPED, 0)
     assert len(world.api.of("Pod")) == 2
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+def test_the_adopter_of_one_that_is_scaled_away_as_it_dies_asks_for_less_on_full_nodes(wal: str) -> None:
+    world, reconciler = running(wal={"type": wal})
+    world.controllers.tight = EVERYWHERE
+    lose_node_of(world, 2)
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 40)
+    assert (world.brokers[2].status, world.brokers[2].open) == (BrokerStatus.STOPPED, 0)
+    assert (ready(world), world.condition("Degraded")["status"]) == (("True", "AllServe"), "False")
+    assert world.harmed == []
+
+
+def test_where_no_machine_takes_the_adopter_of_one_that_is_scaled_away_the_status_says_so() -> None:
+    world, reconciler = running()
+    world.controllers.full = EVERYWHERE
+    lose_node_of(world, 2)
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 40)
+    assert world.condition("WALUnavailable").get("reason") == "Unschedulable"

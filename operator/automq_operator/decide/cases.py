@@ -110,9 +110,12 @@ def _speaks_for(adopter: Adopter, broker: Broker | None) -> bool:
 
 
 def _recovery_of(world: World, node_id: int, broker: Broker | None) -> Recovery | None:
-    """The recovery under way of this node, unless the metadata shows a takeover that is not its own."""
+    """The recovery under way of this node, unless the metadata shows a takeover that is not its own.
+
+    One that was begun after its grant has another key than the takeover, and is known by the granted epoch.
+    """
     found = next((each for each in world.recoveries_under_way() if each.key.node_id == node_id), None)
-    if found is None or broker is None:
+    if found is None or broker is None or found.granted_epoch == broker.broker_epoch:
         return found
     if broker.status is Status.RESCUING and broker.takeover not in (None, found.key.takeover):
         return None

@@ -29,7 +29,7 @@ def progress_of(case: Case, stage: Stage | None, outcome: Outcome, now: float) -
     recovery = case.recovery
     if stage is None:
         return recovery
-    if recovery is None and (stage in (Stage.DONE, Stage.REPLACEMENT, Stage.ADOPTER_DONE) or not case.is_wanted):
+    if recovery is None and (stage in (Stage.DONE, Stage.REPLACEMENT, Stage.ADOPTER_DONE) or not _is_followed(case)):
         return None
     key = case.key if stage in _ABOUT_A_DEATH or recovery is None else recovery.key
     assert key is not None
@@ -44,6 +44,11 @@ def progress_of(case: Case, stage: Stage | None, outcome: Outcome, now: float) -
         attempts=max(before.attempts, case.adopter.attempt if case.adopter else 0),
         free_since=(before.free_since or now) if is_without_machine(case) else None,
     )
+
+
+def _is_followed(case: Case) -> bool:
+    """The end of one that is not wanted is no failure. Its adopters are counted all the same, or each would be the first."""
+    return case.is_wanted or (case.is_being_taken_over and case.may_start)
 
 
 _ABOUT_A_DEATH: Final = frozenset(
