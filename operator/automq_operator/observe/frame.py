@@ -16,7 +16,7 @@ from automq_operator.observe.pods import instance, is_outdated, node_id_of
 from automq_operator.shapes import brokers, config, zones
 from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Zone
 from automq_operator.shapes.manifests import Existing
-from automq_operator.shapes.pods import revision
+from automq_operator.shapes.pods import GRACE_S, grace_s, revision
 from automq_operator.spec import AutoMQClusterSpec
 from automq_operator.spec.patterns import IN_WORDS
 
@@ -130,11 +130,17 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
         addresses=_addresses(look.objects, spec, metadata["name"]),
         authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
     )
-    current, earlier = _configured(cluster, look), _configured(replace(cluster, counts_cleaner=False), look)
-    # A new operator restarts no broker: new memory budgets wait for a rollout that has another cause.
-    is_kept = config.common(earlier) != config.common(current) and _revisions(look) == {revision(earlier)}
-    cluster = earlier if is_kept else current
+    cluster = _as_it_runs(cluster, look)
     return replace(cluster, cluster_id=told_id(look, cluster))
+
+
+def _as_it_runs(cluster: Cluster, look: Look) -> Cluster:
+    """A new operator restarts no broker: new memory budgets and a longer grace wait for a rollout that has another cause."""
+    current = _configured(cluster, look)
+    budgeted = _configured(replace(cluster, counts_cleaner=False, has_fixed_grace=True), look)
+    earlier = [budgeted] if config.common(budgeted) != config.common(current) else []
+    earlier += [replace(current, has_fixed_grace=True)] if grace_s(current) != GRACE_S else []
+    return next((each for each in earlier if _revisions(look) == {revision(each)}), current)
 
 
 def _published(look: Look, cluster: str) -> str:

@@ -59,6 +59,8 @@ class Cluster:
     """What all brokers' files share, as `config.kept` chose it; "": what the spec says."""
     counts_cleaner: bool = True
     """False while pods keep the memory budgets of an operator that left no room for the log cleaner."""
+    has_fixed_grace: bool = False
+    """True while pods keep the time for a stop of an operator that gave all brokers the same."""
     config_parts: int = 1
     """Over how many ConfigMaps the brokers' files are spread."""
     authorities: str = ""

@@ -2,14 +2,27 @@
 
 import hashlib
 import json
+import math
 from typing import Any, Final
 
-from automq_operator import names
+from automq_operator import names, stop_limit
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
 
 GRACE_S: Final = 60
-"""terminationGracePeriodSeconds of every broker: a stop takes 15 s at most, and what is computed would roll brokers."""
+"""terminationGracePeriodSeconds of brokers at least; a stop takes 15 s by default. Another number would roll all brokers."""
+_MARGIN_S: Final = 5
+"""A broker ends itself when its time is up, and the kubelet is to see that end."""
+
+
+def grace_s(cluster: Cluster) -> int:
+    """How long the kubelet waits for a broker's stop. A variable whose value lies in another object is not known here."""
+    brokers = cluster.spec.brokers
+    variables = {str(each.get("name")): str(each.get("value", "")) for each in brokers.template.env}
+    limit_s = stop_limit.seconds(brokers.config.get(stop_limit.SETTING, ""), variables)
+    if limit_s is None or cluster.has_fixed_grace:
+        return GRACE_S
+    return max(GRACE_S, math.ceil(limit_s) + _MARGIN_S)
 
 
 def broker_template(cluster: Cluster, zone: str) -> Manifest:
@@ -39,7 +52,7 @@ def _template(cluster: Cluster) -> Manifest:
         },
         "spec": {
             **pod_defaults(cluster),
-            "terminationGracePeriodSeconds": GRACE_S,
+            "terminationGracePeriodSeconds": grace_s(cluster),
             "affinity": given.affinity if given.affinity is not None else _apart(cluster),
             **(
                 {"topologySpreadConstraints": given.topology_spread_constraints}
@@ -199,6 +212,7 @@ __all__ = [
     "broker_template",
     "container_defaults",
     "environment",
+    "grace_s",
     "mounts",
     "pod_defaults",
     "revision",

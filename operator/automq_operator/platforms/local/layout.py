@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 
+from automq_operator import stop_limit
 from automq_operator.platforms.local.processes import find
 
 DEFAULT_PORT: Final = 9092
@@ -78,11 +79,7 @@ class Layout:
 
         It inherits this process's variables, which win over its file.
         """
-        given = os.environ.get("AUTOMQ_SHUTDOWN_TIMEOUT_MS") or self.setting_of(node_id, "automq.shutdown.timeout.ms")
-        try:
-            return int(given) / 1000
-        except (ValueError, OverflowError):
-            return None
+        return stop_limit.seconds(self.setting_of(node_id, stop_limit.SETTING), os.environ)
 
     @property
     def token_file(self) -> Path:
