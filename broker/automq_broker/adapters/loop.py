@@ -11,6 +11,8 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from automq_broker.contract import stop_signals
+
 T = TypeVar("T")
 log = logging.getLogger("automq.loop")
 
@@ -63,7 +65,6 @@ def on_stop_signals(
 ) -> None:
     """Call `stop` on the first SIGTERM, SIGINT or SIGHUP; a second SIGTERM or SIGINT ends the process at once.
 
-    Hangups do not count: a closed terminal sends several, and a logout a SIGTERM as well. Under nohup they stay ignored.
     `unfinished` says in words what a forced exit would leave undone; it is shown with the notice of the first signal.
     A process that lives `limit_s` after the first signal is ended with code 1, whatever its loop or a thread waits for.
     """
@@ -73,7 +74,7 @@ def on_stop_signals(
     def handle(which: signal.Signals) -> None:
         is_first = not received
         received.append(which)
-        if len(received) - received.count(signal.SIGHUP) > 1:
+        if stop_signals.is_forced(received):
             log.warning("forced exit", extra={"signal": which.name, "unfinished": unfinished()})
             sys.stderr.flush()
             os._exit(_FORCED_EXIT_CODE)
@@ -86,10 +87,8 @@ def on_stop_signals(
             end_after(limit_s, "the orderly stop took too long")
         stop()
 
-    for which in (signal.SIGTERM, signal.SIGINT):
+    for which in stop_signals.heard():
         loop.add_signal_handler(which, handle, which)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        loop.add_signal_handler(signal.SIGHUP, handle, signal.SIGHUP)
 
 
 def end_after(limit_s: float, reason: str) -> None:

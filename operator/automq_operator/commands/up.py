@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+from automq_broker.contract import stop_signals
 from automq_broker.contract.local import UP_LOCK_FILE
 
 from automq_operator import loop
@@ -195,21 +196,18 @@ def _reporter(heading: str, platform: LocalPlatform) -> Iterator[PlainReport | S
 
 
 def _on_signals(stop: asyncio.Event) -> asyncio.Event:
-    """SIGINT, SIGTERM and SIGHUP set `stop`; a second SIGINT or SIGTERM sets the event that is returned.
+    """The first signal sets `stop`; those that would force a broker's end set the event that is returned."""
+    forced = asyncio.Event()
+    received: list[signal.Signals] = []
 
-    A hangup forces nothing, since one closed terminal sends several. Under nohup it stays ignored.
-    """
-    asked, forced = asyncio.Event(), asyncio.Event()
-
-    def handle() -> None:
-        (forced if asked.is_set() else asked).set()
+    def handle(which: signal.Signals) -> None:
+        received.append(which)
         stop.set()
+        if stop_signals.is_forced(received):
+            forced.set()
 
-    running = asyncio.get_running_loop()
-    for which in (signal.SIGINT, signal.SIGTERM):
-        running.add_signal_handler(which, handle)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        running.add_signal_handler(signal.SIGHUP, stop.set)
+    for which in stop_signals.heard():
+        asyncio.get_running_loop().add_signal_handler(which, handle, which)
     return forced
 
 
