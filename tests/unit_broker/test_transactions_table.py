@@ -4,12 +4,14 @@ Expected answers were measured on Kafka 4.3.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
+from automq_broker.kernel.machines import Now
 from automq_broker.transactions.transaction import EPOCH_LAST, EPOCH_MAX, NO_PRODUCER, Identity, State, Transaction
-from automq_broker.transactions.values import Answer
+from automq_broker.transactions.values import AddRequest, Answer
 from automq_broker.wire.codes import ErrorCode
-from twins.transaction_harness import BILLS, ORDERS, TIMEOUT_MS, Harness
+from twins.transaction_harness import BILLS, NAME, ORDERS, TIMEOUT_MS, Harness
 
 NONE, AGAIN = ErrorCode.NONE, ErrorCode.CONCURRENT_TRANSACTIONS
 FENCED, WRONG_STATE = ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_TXN_STATE
@@ -189,3 +191,63 @@ def test_a_producer_whose_transaction_took_too_long(level: int, new_identity: Id
 def test_timeouts_out_of_bounds_are_refused() -> None:
     for timeout_ms in (-1, 0, 900_001):
         assert Harness().init(timeout_ms=timeout_ms).error is ErrorCode.INVALID_TRANSACTION_TIMEOUT
+
+
+HOUR_MS = 3_600_000
+
+
+def begun_elsewhere(ago_ms: int, timeout_ms: int = TIMEOUT_MS) -> Harness:
+    """A coordinator that has just loaded an open transaction, whose record says that it began so long ago."""
+    value = harness_with(ONGOING).value
+    return Harness(value=replace(value, started_ms=value.started_ms - ago_ms, timeout_ms=timeout_ms))
+
+
+def is_aborted_after(harness: Harness, ms: int) -> bool:
+    harness.wait(ms - 1)
+    before = harness.state
+    harness.wait(1)
+    return (before, harness.state) == (ONGOING, ABORTED)
+
+
+def test_a_transaction_that_moves_to_a_broker_whose_clock_is_ahead_can_be_committed() -> None:
+    harness = begun_elsewhere(HOUR_MS)
+    harness.wait(2000)
+    assert harness.add(NOW, BILLS).error is NONE
+    harness.wait(2000)
+    assert harness.end(NOW).error is NONE
+
+
+@pytest.mark.parametrize(
+    ("ago_ms", "timeout_ms", "left_ms"),
+    [(HOUR_MS, 60_000, 10_000), (HOUR_MS, 3000, 3000), (20_000, 60_000, 40_000), (-HOUR_MS, 60_000, 60_000)],
+)
+def test_what_a_loaded_transaction_has_left_does_not_grow_with_its_partitions(
+    ago_ms: int, timeout_ms: int, left_ms: int
+) -> None:
+    harness = begun_elsewhere(ago_ms, timeout_ms)
+    harness.wait(1000)
+    assert harness.add(NOW, BILLS).error is NONE
+    assert is_aborted_after(harness, left_ms - 1000)
+
+
+@pytest.mark.parametrize("step_ms", [HOUR_MS, -HOUR_MS])
+def test_a_clock_that_is_set_does_not_change_when_a_transaction_times_out(step_ms: int) -> None:
+    harness = Harness()
+    who = harness.init().who
+    assert harness.add(who, ORDERS).error is NONE
+    harness.wait(1000)
+    harness.now = Now(harness.now.monotonic_ms, harness.now.wall_ms + step_ms)
+    assert harness.add(who, BILLS).error is NONE
+    assert is_aborted_after(harness, TIMEOUT_MS - 1000)
+
+
+def test_a_transaction_whose_first_record_the_log_took_late_is_timed_from_then_on() -> None:
+    """Its producer has not been answered before, and the wall clock may have been set meanwhile."""
+    harness = Harness()
+    who = harness.init().who
+    harness.is_holding = True
+    harness.carry_out(harness.coordinator.on_add(AddRequest(NAME, who, frozenset([ORDERS]), 0), [], harness.now))
+    harness.now = Now(harness.now.monotonic_ms, harness.now.wall_ms + HOUR_MS)
+    harness.is_holding = False
+    harness.release()
+    assert is_aborted_after(harness, TIMEOUT_MS)

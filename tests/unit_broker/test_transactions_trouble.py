@@ -4,6 +4,7 @@ import asyncio
 import uuid
 from typing import Any
 
+import pytest
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.handlers import delete_records
@@ -19,18 +20,19 @@ from twins.engine_world import Life, World
 from twins.group_broker import story
 from twins.handler_context import context_of
 from twins.transactions import transactional
-from twins.virtual_time import LoopClock
+from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_handlers_transacting import NAME, Producer, committed_end
 
 AT_ONCE_S = 0.05
 """Answers between two brokers keep their order: all other transactions wait for as long as one takes."""
 
 
-async def served(life: Life) -> tuple[Transactions, RequestContext]:
+async def served(life: Life, clock: LoopClock | None = None) -> tuple[Transactions, RequestContext]:
     """A broker whose topic `t` has two partitions; it may have had an earlier life."""
     await life.start()
     engine = life.running.engine
-    transactions = Transactions(life.running, LoopClock(), engine.supervisor, None, TransactionCoordinatorConfig())
+    clock = clock or LoopClock()
+    transactions = Transactions(life.running, clock, engine.supervisor, None, TransactionCoordinatorConfig())
     for partition in engine.open_partitions.by_stream.values():
         transactions.coordinators.opened(partition)
     for number, name in enumerate((TRANSACTIONS_TOPIC, "t"), 1):
@@ -86,17 +88,22 @@ async def test_a_marker_that_waits_for_the_bucket_holds_up_no_other() -> None:
         assert [each.log.last_stable_offset for each in partitions] == [2, 2], "one marker each"
 
 
-@story
-async def test_a_producer_whose_markers_are_stuck_does_not_wait_in_the_line_of_all_others() -> None:
-    world = World()
+@pytest.mark.parametrize("set_back_ms", [0, 3_600_000])
+def test_a_producer_whose_markers_are_stuck_does_not_wait_in_the_line_of_all_others(set_back_ms: int) -> None:
+    run_virtual(joins_behind_stuck_markers(set_back_ms))
+
+
+async def joins_behind_stuck_markers(set_back_ms: int) -> None:
+    world, clock = World(), LoopClock()
     await with_stored_records(world)
     async with world.life() as life:
-        transactions, context = await served(life)
+        transactions, context = await served(life, clock)
         withhold(life, 1)
         producer = Producer(context, has_own_epochs=True)
         assert await producer.init() is E.NONE
         assert await producer.add(1) == [E.NONE]
         assert await producer.end() is E.NONE
+        clock.offset_ms -= set_back_ms
         await asyncio.sleep(2)
         join = Join(
             transactional_id=NAME,

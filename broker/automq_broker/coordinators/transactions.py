@@ -215,7 +215,8 @@ class TransactionCoordinators:
         """Its markers are overdue. A join must not wait for those: the answers to all others of that broker stand behind it."""
         if present is None or not present.state.is_prepared:
             return False
-        return self._clock.now_ms() - present.updated_ms > self.config.transactions.patience_ms
+        # A decision from the future was written by another clock, or before this one was set back.
+        return abs(self._clock.now_ms() - present.updated_ms) > self.config.transactions.patience_ms
 
     def _is_known(self, partition: TopicPartition) -> bool:
         """False for a topic of which this broker has not heard yet."""

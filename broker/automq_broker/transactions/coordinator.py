@@ -35,6 +35,10 @@ from automq_broker.wire.codes import ErrorCode
 _AGAIN_MS = 1000
 """What no request waits for, and the log refused, is tried again after this."""
 
+_GRACE_MS = 10_000
+"""What a loaded transaction has left at least: it began by another broker's clock, and its producer has to find this one.
+Kafka looks for overdue transactions that often."""
+
 
 class TimerKind(Enum):
     """What a deadline is about."""
@@ -213,8 +217,10 @@ class Coordinator:
         """What follows from a durable state, whichever coordinator wrote it."""
         key = (entry.name, TimerKind.TIMEOUT)
         if value.state is State.ONGOING:
-            left_ms = value.started_ms + value.timeout_ms - now.wall_ms if self._level() else 0
-            self._timers.set(key, now.monotonic_ms + min(max(left_ms, 1), value.timeout_ms))
+            if not self._level():
+                self._timers.set(key, now.monotonic_ms + 1)
+            elif self._timers.get(key) is None:  # once for a transaction, so that no wall clock moves its end
+                self._timers.set(key, now.monotonic_ms + value.timeout_ms)
             return []
         self._timers.cancel(key)
         if not value.state.is_prepared:
@@ -321,8 +327,10 @@ class Coordinator:
         for entry in list(self._entries.values()):
             if entry.value is None:
                 effects += self._change(entry, None, _nobody_waits)
-            else:
-                effects += self._go_on(entry, entry.value, now)
+                continue
+            if entry.value.state is State.ONGOING:
+                self._timers.set((entry.name, TimerKind.TIMEOUT), now.monotonic_ms + _left_ms(entry.value, now))
+            effects += self._go_on(entry, entry.value, now)
         return effects
 
     def on_unload(self, now: Now) -> list[Effect]:
@@ -373,6 +381,10 @@ class Coordinator:
     def _ticket(self) -> int:
         self._tickets += 1
         return self._tickets
+
+
+def _left_ms(loaded: Transaction, now: Now) -> int:
+    return min(max(loaded.started_ms + loaded.timeout_ms - now.wall_ms, _GRACE_MS), loaded.timeout_ms)
 
 
 def _given_up(name: str, value: Transaction, fault: ErrorCode, _: Now) -> list[Effect]:
