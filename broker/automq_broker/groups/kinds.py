@@ -13,7 +13,7 @@ from automq_broker.groups.consumer.state import ConsumerGroup
 from automq_broker.groups.consumer.values import Beat
 from automq_broker.groups.group import Group
 from automq_broker.groups.modern import committing, sittings
-from automq_broker.groups.modern.finding import existing_or_new
+from automq_broker.groups.modern.finding import check_remembered, existing_or_new
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.modern.values import JOINS
 from automq_broker.groups.states import GroupState
@@ -99,6 +99,7 @@ def on_beat(turn: Turn, group: AnyGroup | None, beat: Beat, token: Token) -> Non
     """ConsumerGroupHeartbeat; a member that joins makes the group, or makes it one of this kind."""
     try:
         heartbeats.check(beat, turn.config.consumer.assignors)
+        check_remembered(ConsumerGroup, group, beat.member_id, beat.epoch)
         if group is None and beat.epoch != JOINS:
             raise ClientFault(ErrorCode.GROUP_ID_NOT_FOUND, f"Consumer group {beat.group_id} not found.")
         if isinstance(group, Group) and beat.epoch == JOINS:

@@ -7,6 +7,7 @@ from automq_broker.groups import rebalancing
 from automq_broker.groups.group import Group
 from automq_broker.groups.modern.group import G
 from automq_broker.groups.modern.sittings import Event, Sitting
+from automq_broker.groups.modern.values import JOINS
 from automq_broker.groups.states import GroupState
 from automq_broker.groups.turn import AnyGroup, Turn
 from automq_broker.groups.written import GroupRecord
@@ -20,6 +21,15 @@ def existing(wanted: type[G], group: AnyGroup | None, group_id: str) -> G:
         return group
     what = "not found" if group is None else f"is not a {wanted.protocol_type} group"
     raise ClientFault(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} {what}.")
+
+
+def check_remembered(wanted: type[G], group: AnyGroup | None, member_id: str, epoch: int) -> None:
+    """Raises ClientFault UNKNOWN_MEMBER_ID for a running member whose group is gone, as after an accepted loss.
+
+    That makes it join again. Kafka says GROUP_ID_NOT_FOUND, after which a client reads nothing until it is restarted.
+    """
+    if epoch > JOINS and not isinstance(group, wanted):
+        raise ClientFault(ErrorCode.UNKNOWN_MEMBER_ID, f"The group of member {member_id} is not known.")
 
 
 def existing_or_new(turn: Turn, wanted: type[G], group: AnyGroup | None, group_id: str) -> G:
@@ -45,4 +55,4 @@ def _end(classic: Group, sitting: Sitting[Any]) -> None:
     sitting.tell_log(GroupRecord(classic.group_id, None))
 
 
-__all__ = ["existing", "existing_or_new", "in_place_of"]
+__all__ = ["check_remembered", "existing", "existing_or_new", "in_place_of"]

@@ -3,7 +3,7 @@
 from functools import partial
 
 from automq_broker.groups.config import ShareGroupConfig
-from automq_broker.groups.modern.finding import existing, existing_or_new
+from automq_broker.groups.modern.finding import check_remembered, existing, existing_or_new
 from automq_broker.groups.modern.members import WAITING_INTERVAL_MS
 from automq_broker.groups.modern.sittings import Event, Sitting, asked, submit
 from automq_broker.groups.modern.values import JOINS, LEAVES, Standing, Target
@@ -31,6 +31,7 @@ _RETRY_MS = 500
 def on_heartbeat(turn: Turn, group: AnyGroup | None, beat: ShareHeartbeat, token: Token) -> None:
     """Answered once what it changed is durable. A member that joins makes the group."""
     try:
+        check_remembered(ShareGroup, group, beat.member_id, beat.epoch)
         if beat.epoch == JOINS:
             group = existing_or_new(turn, ShareGroup, group, beat.group_id)
         submit(turn, existing(ShareGroup, group, beat.group_id), asked(token, partial(_decide, beat), _refusal))

@@ -4,7 +4,7 @@ from functools import partial
 
 from automq_broker.groups.group import Group
 from automq_broker.groups.modern import members
-from automq_broker.groups.modern.finding import existing, existing_or_new, in_place_of
+from automq_broker.groups.modern.finding import check_remembered, existing, existing_or_new, in_place_of
 from automq_broker.groups.modern.partitions import all_of, plain
 from automq_broker.groups.modern.sittings import asked, submit
 from automq_broker.groups.modern.values import JOINS, Holding
@@ -34,6 +34,7 @@ def on_heartbeat(turn: Turn, group: AnyGroup | None, beat: StreamsHeartbeat, tok
     try:
         if beat.topology is not None:
             configuring.check(beat.topology)
+        check_remembered(StreamsGroup, group, beat.member_id, beat.epoch)
         if beat.epoch != JOINS:
             found = existing(StreamsGroup, group, beat.group_id)
         elif isinstance(group, Group) and not group.members:

@@ -1,0 +1,45 @@
+"""A group is gone while its members run, as after an accepted loss: they are told what makes them join again."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from automq_broker.groups import kinds
+from automq_broker.groups.consumer.values import Beat
+from automq_broker.groups.share import heartbeats as share_heartbeats
+from automq_broker.groups.share.values import ShareHeartbeat
+from automq_broker.wire.codes import ErrorCode as E
+from twins.group_log import Bench
+from unit_broker.test_streams_groups import beat as streams_beat
+from unit_broker.test_streams_groups import bench_of
+
+Speak = Callable[[Bench, str, int], Any]
+
+
+def consumer_beat(bench: Bench, member: str, epoch: int) -> Any:
+    said = {"topics": frozenset({"t"}), "rebalance_timeout_ms": 20_000, "owned": {}} if epoch == 0 else {}
+    return bench.ask("request", kinds.on_beat, "g", Beat(group_id="g", member_id=member, epoch=epoch, **said))
+
+
+def share_beat(bench: Bench, member: str, epoch: int) -> Any:
+    beat = ShareHeartbeat(group_id="g", member_id=member, epoch=epoch, topics=frozenset({"t"}))
+    return bench.ask("request", share_heartbeats.on_heartbeat, "g", beat)
+
+
+@pytest.mark.parametrize("speak", [consumer_beat, share_beat, streams_beat])
+def test_a_member_of_a_group_that_is_gone_joins_again(speak: Speak) -> None:
+    """GROUP_ID_NOT_FOUND would end Java's clients for good."""
+    bench = bench_of()
+    assert speak(bench, "a", -1).error is E.GROUP_ID_NOT_FOUND, "one that leaves has nothing to come back to"
+    assert speak(bench, "a", 3).error is E.UNKNOWN_MEMBER_ID
+    assert speak(bench, "a", 0).error is E.NONE
+
+
+@pytest.mark.parametrize(
+    ("speak", "joined"), [(consumer_beat, E.NONE), (streams_beat, E.NONE), (share_beat, E.GROUP_ID_NOT_FOUND)]
+)
+def test_where_only_offsets_are_left_the_join_decides(speak: Speak, joined: E) -> None:
+    bench = bench_of()
+    bench.commit(7)
+    assert speak(bench, "a", 3).error is E.UNKNOWN_MEMBER_ID
+    assert speak(bench, "a", 0).error is joined
