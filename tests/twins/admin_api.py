@@ -9,7 +9,7 @@ from pathlib import Path
 
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.http import AdminServer
+from automq_broker.admin.http import AdminServer, text
 from automq_broker.admin.token import Token
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.contract import admin
@@ -85,7 +85,8 @@ def serving(
         api.serve(
             metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum
         )
-    server = AdminServer(api.routes(), host=host, port=port)
+    readiness = text("starting", 503) if world is None else text("ok")
+    server = AdminServer({**api.routes(), ("GET", "/readyz"): lambda _: readiness}, host=host, port=port)
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="admin twin")
     thread.start()

@@ -246,3 +246,11 @@ def test_a_frozen_broker_gets_no_question_while_another_one_answers(shell: Shell
         while select.select([frozen], [], [], 0)[0]:
             with frozen.accept()[0] as connection:
                 assert b"/v1/" not in connection.recv(1000)
+
+
+def test_a_broker_that_keeps_starting_gets_no_question_while_another_one_serves(shell: Shell) -> None:
+    """One without its WAL starts again and again, and the command that helps it must reach the others."""
+    local = LocalCluster.model_validate_json((shell.data / CLUSTER_FILE).read_bytes())
+    with serving(None, node_id=2) as starting:
+        urls = ("--admin", starting, "--admin", local.admin[-1])
+        assert shell.cluster("status", *urls, "--token-file", local.token_file).code == OK

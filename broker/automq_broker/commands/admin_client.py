@@ -23,6 +23,7 @@ A = TypeVar("A", bound=admin.Answer)
 _TIMEOUT_S = 10.0
 _NO_HTTP = " (is that the admin port, not Kafka's, and does it want https?)"
 _PROBES_S = (1.0, 4.0)
+_READY, _AWAKE, _SILENT = range(3)
 _BODY_BYTES_MAX = 64 << 20
 
 
@@ -108,18 +109,22 @@ class AdminClient:
 
     @cached_property
     def _urls(self) -> list[str]:
-        """Silent brokers last: a frozen one costs a whole timeout, and carries out a change when it wakes."""
+        """Ready brokers first: one that starts knows nothing yet.
+
+        Silent ones last: a frozen one costs a whole timeout, and carries out a change when it wakes.
+        """
         for timeout_s in _PROBES_S if len(self._given) > 1 else ():
-            if awake := [url for url in self._given if self._answers(url, timeout_s)]:
-                return awake + [url for url in self._given if url not in awake]
+            ranks = {url: self._rank(url, timeout_s) for url in self._given}
+            if min(ranks.values()) < _SILENT:
+                return sorted(self._given, key=ranks.__getitem__)
         return list(self._given)
 
-    def _answers(self, url: str, timeout_s: float) -> bool:
+    def _rank(self, url: str, timeout_s: float) -> int:
         try:
-            AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s).page("/healthz")
+            AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s).page("/readyz")
         except Refused as error:
-            return not isinstance(error, Unreachable)
-        return True
+            return _SILENT if isinstance(error, Unreachable) else _AWAKE
+        return _READY
 
     def _send(self, method: str, path: str, body: str | None) -> tuple[int, bytes]:
         """The first broker that answers at all is believed; the next is tried only where none could be reached."""
