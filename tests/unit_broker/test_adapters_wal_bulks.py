@@ -1,6 +1,7 @@
 """A WAL without a disk: acknowledged in order, taken over by claim and seal, trimmed by whole bulks, patient with its store."""
 
 import asyncio
+import gc
 import random
 from dataclasses import replace
 
@@ -554,3 +555,22 @@ def test_denied_deletes_do_not_multiply_and_are_made_up_for():
         assert bulks_in(bucket.store) == [(1, 0), (1, 29)]
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_superblock", [False, True])
+def test_a_write_that_is_cancelled_before_it_began_leaves_no_coroutine_unawaited(is_superblock, recwarn):
+    async def scenario():
+        owner = await started(MemoryStore())
+        if is_superblock:
+            owner.write_superblock()
+        else:
+            owner.append(A)
+            await asyncio.sleep(0)
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+    run_virtual(scenario())
+    gc.collect()
+    assert [str(each.message) for each in recwarn if "BulkWal" in str(each.message)] == []

@@ -12,7 +12,8 @@ To the engine it is a ring as any other: positions, blocks, superblocks. Underne
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any
 
 from crc32c import crc32c
@@ -140,7 +141,7 @@ class BulkWal:
         self._next_number += 1
         self._whole_bulks.clear()
         self._index.add(bulk)
-        self._hand_over(handed, self._store_bulk(bulk, handed.blocks))
+        self._hand_over(handed, partial(self._store_bulk, bulk, handed.blocks))
 
     def _write_superblock(self, data: memoryview, done: Done) -> None:
         self._send_forming()
@@ -149,7 +150,7 @@ class BulkWal:
             raise Bug("a superblock that does not fit its CRC")
         handed = _Handed(superblock=superblock)
         handed.add(data, done)
-        self._hand_over(handed, self._put_claim(superblock, bytes(data)))
+        self._hand_over(handed, partial(self._put_claim, superblock, bytes(data)))
 
     async def _store_bulk(self, bulk: Bulk, blocks: list[memoryview]) -> None:
         async with self._slots:
@@ -185,13 +186,13 @@ class BulkWal:
     def _is_other_generation(self, superblock: Superblock) -> bool:
         return self._superblock is not None and self._superblock.generation != superblock.generation
 
-    def _hand_over(self, handed: _Handed, work: Coroutine[Any, Any, None]) -> None:
+    def _hand_over(self, handed: _Handed, work: Callable[[], Awaitable[None]]) -> None:
         self._queue.append(handed)
         self._start(self._carry_out(handed, work))
 
-    async def _carry_out(self, handed: _Handed, work: Coroutine[Any, Any, None]) -> None:
+    async def _carry_out(self, handed: _Handed, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            await work
+            await work()
             handed.is_durable = True
         except Retry as retry:
             handed.retry = retry
