@@ -21,6 +21,7 @@ from automq_broker.objects import keys
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.ports import NotFound
 from automq_broker.wire import records
+from automq_broker.wire.batches import empty_batch
 from automq_broker.wire.markers import read_marker
 from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, Life, World
@@ -234,6 +235,52 @@ def test_what_is_decided_before_an_unreadable_checkpoint_is_delivered(trouble: s
             sent = memoryview(b"".join(answer.segments))
             assert [header.base_offset for _, header in records.iter_headers(sent)] == [0, 1, 2, 3]
             assert (answer.size_bytes, answer.aborted) == (len(sent), [(1, 2, 3)])
+
+    run_virtual(scenario())
+
+
+async def stored_with_an_abort_in_the_next_object(world: World) -> None:
+    """A committed record and its marker, then a record in the same block of which only the second object tells."""
+    async with world.life() as life:
+        partition, _ = await started(life)
+        for each in transactional(1, 0, 0, b"kept"), marker(1, 0, is_commit=True), transactional(1, 0, 1, b"aborted"):
+            await partition.append(each)
+        await life.running.engine.uploader.upload_round()
+        await partition.append(marker(1, 0, is_commit=False))
+        await life.running.engine.uploader.upload_round()
+
+
+def test_an_answer_is_cut_within_a_block_before_a_record_whose_abort_is_not_known_yet() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored_with_an_abort_in_the_next_object(world)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+            life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+            answer = await first_answer(life, partition, is_replica=False)
+            assert answer is not None
+            sent = memoryview(b"".join(answer.segments))
+            assert [header.base_offset for _, header in records.iter_headers(sent)] == [0, 1]
+            assert await committed(life.running.engine, partition, 0, 1 << 20) == [b"kept"]
+
+    run_virtual(scenario())
+
+
+def test_an_answer_is_not_cut_down_to_batches_that_compaction_has_emptied() -> None:
+    """kafkajs never gets past such an answer."""
+
+    async def scenario() -> None:
+        world = World()
+        await stored_with_an_abort_in_the_next_object(world)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            reader = life.running.engine.reader
+            rest = await reader.read(partition, Offset(2), 1 << 20)
+            read = [memoryview(empty_batch(0, 2, 0, 0)), *rest.segments]
+            life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+            segments, _, end = await reader.decided(partition.stream_id, read, Offset(0), Offset(4), 4)
+            assert (segments, end) == (read, 4)
 
     run_virtual(scenario())
 

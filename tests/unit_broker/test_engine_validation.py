@@ -262,11 +262,11 @@ def test_recompressed_batches_that_the_log_refuses_give_their_budget_back() -> N
     run_virtual(scenario())
 
 
-async def other_topic(life: Life, codec: str) -> Partition:
-    configs = {"compression.type": codec}
-    await life.control.submit(CreateTopic(name="u", topic_id=uuid.UUID(int=2), partitions=1, configs=configs))
+async def other_topic(life: Life, codec: str, number: int = 2) -> Partition:
+    name, configs = f"t{number}", {"compression.type": codec}
+    await life.control.submit(CreateTopic(name=name, topic_id=uuid.UUID(int=number), partitions=1, configs=configs))
     await asyncio.sleep(1)
-    return life.running.engine.partition("u", 0)
+    return life.running.engine.partition(name, 0)
 
 
 def test_batches_that_wait_for_the_budget_hear_at_once_that_their_partition_has_left() -> None:
@@ -320,6 +320,26 @@ def test_batches_that_may_grow_large_count_as_large_while_they_are_rewritten() -
             finally:
                 tracemalloc.stop()
             assert held_bytes < 48 << 20
+            await outcomes(appends)
+
+    run_virtual(scenario())
+
+
+def test_many_topics_whose_batches_grow_share_one_budget() -> None:
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(ENGINE_CONFIG, grown_bytes_max=8 << 20)) as life:
+            partitions = [await topic(life, compression_type="uncompressed")]
+            partitions += [await other_topic(life, "uncompressed", number) for number in range(2, 9)]
+            life.bucket.faults.outage = True
+            sent = batch(bytes(500_000), compression=4)
+            tracemalloc.start()
+            try:
+                appends = [partition.append(sent) for partition in partitions for _ in range(20)]
+                await asyncio.sleep(10)
+                held_bytes, _ = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert held_bytes < 24 << 20
             await outcomes(appends)
 
     run_virtual(scenario())

@@ -60,6 +60,37 @@ def test_what_a_broker_that_is_left_out_kept_at_its_stop_is_given_away_once_all_
     assert [(type(step), node_of(step)) for step in run(twin)] == [(DrainBroker, 3), (UncordonBroker, 3)]
 
 
+def with_one_left_out_that_kept_its_partitions() -> ClusterTwin:
+    twin = ClusterTwin.of(2)
+    twin.kill(2)
+    twin.brokers[2] = replace(twin.brokers[2], status=Status.STOPPED, partitions_open=0)
+    twin.slots, twin.places = twin.slots[:1], set()
+    return twin
+
+
+def test_what_a_broker_kept_is_not_offered_to_cordoned_brokers() -> None:
+    """The cluster would refuse that drain at every look."""
+    twin = with_one_left_out_that_kept_its_partitions()
+    twin.cordon(1)
+    assert run(twin) == []
+    twin.uncordon(1)
+    assert [type(step) for step in run(twin)] == [DrainBroker, UncordonBroker]
+
+
+def test_what_a_broker_kept_stays_with_it_while_the_cluster_ends() -> None:
+    twin = with_one_left_out_that_kept_its_partitions()
+    ending = replace(twin.world(), slots=(), is_ending=True)
+    assert DrainBroker not in map(type, plan(ending, twin.now, POLICY).steps)
+
+
+def test_a_broker_that_is_wanted_again_just_as_what_it_kept_was_given_away_loses_its_cordon() -> None:
+    twin = with_one_left_out_that_kept_its_partitions()
+    assert [type(step) for step in turn(twin).steps] == [DrainBroker]
+    twin.slots = ClusterTwin.of(2).slots
+    run(twin)
+    assert (twin.brokers[2].status, twin.brokers[2].is_cordoned) == (Status.ACTIVE, False)
+
+
 def test_after_a_scale_in_brokers_are_renewed_and_the_one_that_left_gets_partitions_when_it_comes_back() -> None:
     twin = ClusterTwin.of(3)
     all_three, twin.slots = twin.slots, twin.slots[:2]
