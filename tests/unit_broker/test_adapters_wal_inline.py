@@ -4,6 +4,7 @@ import asyncio
 import errno
 import os
 import threading
+import time
 import uuid
 from types import SimpleNamespace
 
@@ -25,6 +26,7 @@ LARGE = 256 * 1024
 TRIES = 20_000
 BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=b"v")])
 LARGE_BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=bytes(130 * 1024))])
+PAGE_BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=bytes(SMALL))])
 
 
 class FastIo(WalIo):
@@ -39,11 +41,13 @@ class FastIo(WalIo):
         """(position, was it written by the loop's own thread)."""
         self.may_go = threading.Event()
         self.may_go.set()
+        self.has_begun = threading.Event()
         self.is_broken = False
         self.now_s = self.write_s = 0.0
 
     def write(self, position, parts):
         """See WalIo.write."""
+        self.has_begun.set()
         self.may_go.wait(10)
         self.now_s += self.write_s
         self.written.append((position, threading.current_thread() is threading.main_thread()))
@@ -260,13 +264,42 @@ def test_an_answer_that_cannot_be_sent_keeps_no_later_batch_from_the_disk(disk):
         loop.set_exception_handler(lambda _, context: raised.append(type(context["exception"])))
         life.send_answers = lambda: 1 / 0
         disk.may_go.clear()
-        acked = [loop.create_future() for _ in range(5)]
+        acked = [loop.create_future() for _ in range(12)]
         for each in acked:  # more groups than may be in flight: the last ones are kicked by a write's end alone
             life.running.engine.append(partition, LARGE_BATCH, each.set_result, timeout_s=1)
             await asyncio.sleep(0)
         disk.may_go.set()
         await asyncio.wait_for(asyncio.gather(*acked), 10)
         assert set(raised) == {ZeroDivisionError}
+        await life.vanish()
+        await device.close()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("batch", "count", "writes"),
+    [(PAGE_BATCH, 6, 1), (PAGE_BATCH, 20, 2), (BATCH, 6, 2)],
+    ids=["a few", "too many to pad each", "mostly padding"],
+)
+def test_batches_that_come_during_a_slow_write_share_the_next_one(disk, batch, count, writes):
+    async def main():
+        device = device_on(disk)
+        life, partition, _ = await engine_that_writes_on_the_loop(disk, device)
+        disk.may_go.clear()
+        disk.has_begun.clear()
+        acked = [asyncio.ensure_future(partition.append(LARGE_BATCH))]
+        await asyncio.to_thread(disk.has_begun.wait, 10)
+        for _ in range(count):
+            acked.append(asyncio.ensure_future(partition.append(batch)))
+            for _ in range(3):
+                await asyncio.sleep(0)
+        before = device.writes_total
+        disk.may_go.set()
+        while device.writes_total < before + 2:
+            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would hand over more
+        await asyncio.gather(*acked)
+        assert device.writes_total - before == 1 + writes
         await life.vanish()
         await device.close()
 

@@ -92,6 +92,7 @@ def _for_bulks(config: EngineConfig) -> EngineConfig:
         group_interval_s=0.25,
         group_bytes_enough=BULK_BYTES_MAX,
         groups_in_flight_max=BULKS_IN_FLIGHT_MAX,
+        filled_groups_in_flight_max=BULKS_IN_FLIGHT_MAX,
         in_flight_bytes_max=64 * MIB,
         wal_heartbeat_s=5.0,
         idle_block_delay_s=3600.0,

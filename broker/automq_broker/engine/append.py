@@ -19,7 +19,7 @@ from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset
 from automq_broker.log.admission import check_batch, check_field, refuse_checksum
 from automq_broker.log.partition import Duplicate, PartitionLog
 from automq_broker.ports import Buffer, Clock, WalDevice, WalWriteFailed
-from automq_broker.wal.format import RecordHeader, RecordKind
+from automq_broker.wal.format import BLOCK_ALIGNMENT, RecordHeader, RecordKind
 from automq_broker.wal.writer import WalWriter, Write
 from automq_broker.wire import records
 from automq_broker.wire.batches import MAGIC
@@ -280,11 +280,13 @@ class Appender:
         """An idle device always has: the groups that wait then end beyond the last cut, and only the next one moves them."""
         if not self._groups or not self._writer.in_flight_bytes:
             return True
-        if self._writer.in_flight_bytes >= self._config.in_flight_bytes_max:
+        config, pending_bytes, groups = self._config, self._writer.pending_bytes, len(self._groups)
+        if self._writer.in_flight_bytes >= config.in_flight_bytes_max:
             return False
         return (
-            len(self._groups) < self._config.groups_in_flight_max
-            or self._writer.pending_bytes >= self._config.group_bytes_enough
+            groups < config.groups_in_flight_max
+            or (groups < config.filled_groups_in_flight_max and pending_bytes > BLOCK_ALIGNMENT)
+            or pending_bytes >= config.group_bytes_enough
         )
 
     def _is_too_early(self) -> bool:

@@ -48,6 +48,10 @@ class EngineConfig:
     groups_in_flight_max: int = 2
     """One group on the device and one queued behind it: the writer never idles, and the next group grows meanwhile."""
 
+    filled_groups_in_flight_max: int = 8
+    """The same for groups with more records than padding. The device writes all that is queued as one, so a group that
+    may queue is durable a whole write sooner; each costs up to a page of the ring."""
+
     idle_block_delay_s: float = 0.1
     """An idle WAL proves its last acks durable with one more block after this long."""
 
