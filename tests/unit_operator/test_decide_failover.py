@@ -200,6 +200,27 @@ def test_failing_adopters_are_tried_elsewhere_and_then_the_broker_recovers_its_o
     assert kinds(steps)[-1] is StartBroker
 
 
+def test_failing_adopters_of_a_broker_that_nothing_starts_come_with_pauses_in_which_others_are_helped() -> None:
+    twin = ClusterTwin.of(4)
+    twin.slots, twin.places = twin.slots[:3], set()
+    twin.fails_adopters = 99
+    twin.kill(4)
+    plans = []
+    for _ in range(60):
+        plans.append(tick(twin))
+        twin.pass_time()
+    assert 3 <= kinds([step for each in plans for step in each.steps]).count(CreateAdopter) <= 5
+    waits = [each.reason for planned in plans for each in planned.deferrals if each.gate == "backoff"]
+    assert "accept-wal-loss 4" in waits[0]
+    while "backoff" not in gates(tick(twin)):
+        twin.pass_time()
+    twin.kill(2)
+    assert GrantRescue in kinds(list(tick(twin).steps))
+    twin.fails_adopters = 0
+    converge(twin, turns=25)
+    assert (twin.brokers[4].status, twin.brokers[4].partitions_open) == (Status.STOPPED, 0)
+
+
 def test_a_lost_adopter_is_replaced_once_its_machine_is_proven_dead() -> None:
     twin = ClusterTwin.of(4)
     twin.kill(2)

@@ -19,6 +19,8 @@ from automq_operator.world import Adopter, AdopterState, Instance, Proof
 
 _ANYWHERE_FROM: Final = 2
 """Attempts from this one on run on any machine of the zone, and ask for the least."""
+_PAUSE_S: Final = 10.0
+"""Between adopters where nothing else can recover the log. It does not grow: a log that was mended is soon drained."""
 
 
 def grant(case: Case, this_round: Round) -> Outcome:
@@ -89,8 +91,7 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
     lost = proof_of_lost_adopter(case.world, adopter)
     match adopter.state:
         case AdopterState.SUCCEEDED | AdopterState.FAILED:
-            reason = f"the adopter {adopter.state}, and partitions are open: {adopter.detail or 'no reason given'}"
-            return _delete(case, adopter, reason)
+            return _replace_ended(case, adopter, this_round)
         case _ if lost is not None:
             return _give_up_lost(case, adopter, lost)
         case AdopterState.PENDING if adopter.lacks_cpu and adopter.attempt < _ANYWHERE_FROM:
@@ -101,6 +102,15 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
             assert case.broker is not None
             left = f"{case.broker.partitions_open} partitions are still to be closed"
             return _let_run(case, adopter, this_round, f"{left}{_why(adopter.detail)}")
+
+
+def _replace_ended(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
+    """Where the broker is not started after too many of them, they may fail for ever; one that has ended holds nobody up."""
+    ended = f"the adopter {adopter.state}, and partitions are open: {adopter.detail or 'no reason given'}"
+    if case.may_start or elapsed(adopter.since, this_round.now) >= _PAUSE_S:
+        return _delete(case, adopter, ended)
+    way_out = f"only a log that is lost for good is given up by `automq cluster accept-wal-loss {case.node_id}`"
+    return Outcome(gate="backoff", reason=f"{ended}; the next one follows {_PAUSE_S:.0f} s later; {way_out}")
 
 
 def _let_run(case: Case, adopter: Adopter, this_round: Round, doing: str) -> Outcome:
