@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import os
+import shutil
 import signal
 import socket
 import sys
@@ -17,7 +18,7 @@ from automq_operator.memory import Memory
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
-from automq_operator.platforms.local.layout import PortTakenError, lay_out
+from automq_operator.platforms.local.layout import Layout, PortTakenError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, find, spawn
 from automq_operator.report.screen import PlainReport
@@ -199,6 +200,42 @@ def test_ports_and_secrets_of_an_earlier_run_stay(tmp_path: Path) -> None:
     assert "num.partitions=7" in again.properties_file(4).read_text()
     numbers = [port for each in again.ports.values() for port in (each.kafka, each.internal, each.admin)]
     assert len(set(numbers)) == 12
+
+
+def read_settings(layout: Layout, node_id: int) -> dict[str, str]:
+    lines = layout.properties_file(node_id).read_text().splitlines()
+    return dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+
+
+def test_a_mistyped_run_is_not_kept_for_the_adopter_of_a_broker_that_is_left_out(tmp_path: Path) -> None:
+    lay_out(tmp_path, brokers=3, bucket="s3://mistyped", port=21092, settings=("num.partitions=none",))
+    found = read_settings(lay_out(tmp_path, brokers=2, bucket="s3://right", port=None, settings=()), 3)
+    assert (found["s3.data.buckets"], found.get("num.partitions")) == ("s3://right", None)
+
+
+def test_a_broker_that_is_left_out_moves_with_the_data_directory(tmp_path: Path) -> None:
+    lay_out(tmp_path / "old", brokers=3, bucket=None, port=21092, settings=())
+    lay_out(tmp_path / "old", brokers=2, bucket=None, port=None, settings=())
+    moved = lay_out((tmp_path / "old").rename(tmp_path / "new"), brokers=2, bucket=None, port=None, settings=())
+    assert str(tmp_path / "old") not in moved.properties_file(3).read_text()
+    assert read_settings(moved, 3)["s3.wal.path"] == str(moved.log(3))
+
+
+@pytest.mark.parametrize("log", ["", "s3.wal.path=s3", "3:s3.wal.path=/mnt/wal.bin"])
+def test_a_broker_that_is_left_out_keeps_its_log_and_its_own_settings(tmp_path: Path, log: str) -> None:
+    settings = ("3:broker.rack=c", *filter(None, [log]))
+    before = read_settings(lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=settings), 3)
+    texts = set()
+    for _ in range(2):
+        again = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("s3.wal.path=0@s3://logs",))
+        assert read_settings(again, 3) == before
+        texts.add(again.properties_file(3).read_text())
+    assert len(texts) == 1
+
+
+def test_the_folder_of_a_broker_that_is_left_out_stays_deleted(tmp_path: Path) -> None:
+    shutil.rmtree(lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=()).broker(3))
+    assert not lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=()).broker(3).exists()
 
 
 def test_the_first_broker_goes_on_with_the_log_of_a_lone_one(tmp_path: Path) -> None:

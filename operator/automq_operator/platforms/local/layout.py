@@ -27,7 +27,9 @@ _ADMIN_PORT: Final = 9644
 _INTERNAL_PORT: Final = 19092
 _PORTS_ELSEWHERE: Final = (12_000, 32_000)
 """Below the usual ephemeral range: a client that reconnects to a dead broker's port must not be able to take it."""
-
+_LOG: Final = "s3.wal.path"
+_OWN: Final = "# For this broker alone:"
+"""In its properties file; what follows is kept while it is left out."""
 
 _SETTING: Final = re.compile(r"(?:(?P<node>[0-9]+):)?(?P<setting>[^:=]+=.*)", re.DOTALL)
 
@@ -66,8 +68,11 @@ class Layout:
 
     def settings_of(self, node_id: int) -> list[str]:
         """What was set for this broker; its own come last and win."""
-        named = [split_setting(each) for each in self.settings]
-        return [each for whose, each in named if whose is None] + [each for whose, each in named if whose == node_id]
+        return self.settings_for(None) + self.settings_for(node_id)
+
+    def settings_for(self, node_id: int | None) -> list[str]:
+        """What was set for this broker alone; with None, for all."""
+        return [each for whose, each in map(split_setting, self.settings) if whose == node_id]
 
     def setting_of(self, node_id: int, key: str) -> str:
         """The value that was set for this broker; empty if none was."""
@@ -164,7 +169,10 @@ def lay_out(
         _write_secret_once(path)
     for node_id in ports:
         layout.broker(node_id).mkdir(parents=True, exist_ok=True)
-        write_whole(layout.properties_file(node_id), _properties(layout, node_id))
+        text = _properties(layout, node_id, layout.settings_for(None), layout.settings_for(node_id))
+        write_whole(layout.properties_file(node_id), text)
+    for node_id in layout.left_out:
+        _renew_left_out(layout, node_id)
     local = LocalCluster(
         admin=tuple(f"http://127.0.0.1:{each.admin}" for each in ports.values()),
         bootstrap=layout.bootstrap,
@@ -174,8 +182,28 @@ def lay_out(
     return layout
 
 
-def _properties(layout: Layout, node_id: int) -> str:
-    ports = layout.ports[node_id]
+def _renew_left_out(layout: Layout, node_id: int) -> None:
+    """Its adopter needs this run's bucket and directory, not those of a run that was mistyped or lay elsewhere.
+
+    Only the place of its log and its own settings stay: nobody can give them for a broker that is not asked for.
+    """
+    path = layout.properties_file(node_id)
+    if not path.is_file():
+        return
+    before = path.read_text().splitlines()
+    own = before[before.index(_OWN) + 1 :] if _OWN in before else []
+    if not any(map(_is_about_log, own)):
+        own += [each for each in before if _is_about_log(each)][1:]  # the first is the default
+    common = [each for each in layout.settings_for(None) if not _is_about_log(each)]
+    write_whole(path, _properties(layout, node_id, common, own))
+
+
+def _is_about_log(setting: str) -> bool:
+    return setting.partition("=")[0].strip() == _LOG
+
+
+def _properties(layout: Layout, node_id: int, common: list[str], own: list[str]) -> str:
+    ports = {**layout.ports, **layout.left_out}[node_id]
     given = {
         "node.id": node_id,
         "listeners": f"PLAINTEXT://127.0.0.1:{ports.kafka},INTERNAL://127.0.0.1:{ports.internal}",
@@ -186,10 +214,10 @@ def _properties(layout: Layout, node_id: int) -> str:
         "automq.admin.token.file": layout.token_file,
         "automq.data.dir": layout.broker(node_id),
         "s3.data.buckets": layout.bucket,
-        "s3.wal.path": layout.log(node_id),
+        _LOG: layout.log(node_id),
     }
     lines = [f"{key}={value}" for key, value in given.items()]
-    return "\n".join(("# Written by automq up at each start.", *lines, *layout.settings_of(node_id))) + "\n"
+    return "\n".join(("# Written by automq up at each start.", *lines, *common, _OWN, *own)) + "\n"
 
 
 class _First(NamedTuple):
