@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from automq_broker.commands.settings_options import settings_from
+from automq_broker.commands.wal_place import broker_settings
 from automq_operator.platforms.local.layout import lay_out
 from commands.world import automq, consume, data_objects, produce, started
 from process.refusals import refusal
@@ -310,6 +312,17 @@ def test_wal_inspect_asks_which_of_several_brokers_is_meant(tmp_path: Path, kind
     finally:
         serving.kill()
         serving.wait()
+
+
+@pytest.mark.parametrize("bucket", [None, "s3://elsewhere"])
+def test_commands_on_a_copy_of_the_data_of_automq_up_do_not_look_at_the_original(
+    tmp_path: Path, bucket: str | None
+) -> None:
+    original = lay_out(tmp_path / "original", brokers=2, bucket=bucket, port=21092, settings=())
+    copy = shutil.copytree(original.data, tmp_path / "copy")
+    found = broker_settings(2, settings_from(None, {"data": copy}, ()))
+    assert found.wal_uri == f"{copy}/brokers/2/wal/wal.bin"
+    assert found.bucket_uri == (bucket or f"{copy}/bucket")
 
 
 def test_a_lone_broker_takes_no_place_among_those_of_automq_up(tmp_path: Path) -> None:

@@ -1,9 +1,10 @@
 """Which write-ahead log a command means: a path, a bucket, or where the settings of a broker say that its log is."""
 
 from dataclasses import dataclass
+from pathlib import Path
 
 from automq_broker.commands.settings_options import settings_from
-from automq_broker.contract.local import CLUSTER_FILE, properties_file
+from automq_broker.contract.local import CLUSTER_FILE, broker_directory, properties_file
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -30,10 +31,21 @@ def broker_settings(node_id: int | None, settings: Settings) -> Settings:
     """Those of broker `node_id` where `automq up` keeps several, else `settings`. Raises Refused if that is not clear."""
     data = settings.data_dir
     if node_id is not None and (own := properties_file(data, node_id)).is_file():
-        return settings_from(own, {}, ())
+        return _where_it_is_now(own, data)
     if (data / CLUSTER_FILE).is_file():
         raise Refused(f"{data} holds the logs of several brokers, as `automq up` made them; name one with --node")
     return settings
+
+
+def _where_it_is_now(properties: Path, data: Path) -> Settings:
+    """In a data directory that was copied or moved, the file names the original's places until `automq up` has run."""
+    written = settings_from(properties, {}, ())
+    original = written.data_dir.parent.parent
+    if broker_directory(original, written.node.node_id) != written.data_dir:
+        return written
+    places = {"data": written.data_dir, "bucket": Path(written.bucket_uri), "wal": Path(written.wal_uri)}
+    moved = {name: data / each.relative_to(original) for name, each in places.items() if each.is_relative_to(original)}
+    return settings_from(properties, moved, ())
 
 
 __all__ = ["WalPlace", "broker_settings", "wal_place"]
