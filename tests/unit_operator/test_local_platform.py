@@ -12,13 +12,14 @@ from typing import Any
 import pytest
 from automq_operator.broker_api import BrokerApi, NoAnswerError
 from automq_operator.decide.values import Plan
+from automq_operator.memory import RecoveryKey
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
-from automq_operator.steps import DeleteAdopter, StopBroker
+from automq_operator.steps import CreateAdopter, DeleteAdopter, StopBroker
 from automq_operator.world import Broker, Status
 from twins.virtual_time import run_virtual
 
@@ -106,6 +107,19 @@ def test_an_adopter_that_still_runs_is_removed_in_one_step(tmp_path: Path) -> No
         await platform.act(DeleteAdopter(uid=adopter.uid, node_id=2, reason="its work is over"))
         assert fleet.seen_adopters() == []
         assert not adopter.lock.exists()
+
+    on_a_bench(tmp_path, body)
+
+
+def test_an_adopter_is_started_once_also_where_a_crash_left_its_lock_empty(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        (bench.layout.adopters / "2-7-1.lock").touch()
+        fleet, platform = bench.up(BrokerApi({}, ""))
+        key = RecoveryKey(node_id=2, broker_epoch=5, volume="v")
+        for _ in range(2):
+            await platform.act(CreateAdopter(key=key, granted_epoch=7, beside=1, attempt=1, reason=""))
+        bench.processes += fleet.adopters.values()
+        assert len(fleet.seen_adopters()) == 1
 
     on_a_bench(tmp_path, body)
 

@@ -159,7 +159,8 @@ class Fleet:
         """
         key = step.key
         lock = self._layout.adopters / f"{key.node_id}-{step.granted_epoch}-{step.attempt}.lock"
-        if lock.exists():
+        # Not whether the file is there: one that a crash left empty names no adopter, and none would ever be started.
+        if any(each.lock == lock for each in self.adopters.values()):
             return
         command = [sys.executable, "-m", "automq_broker", "adopt"]
         command += ["--node", str(key.node_id), "--broker-epoch", str(step.granted_epoch)]
