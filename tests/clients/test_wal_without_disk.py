@@ -154,7 +154,7 @@ def test_the_kind_of_log_is_changed_after_an_orderly_stop_and_refused_with_one_l
         line = refused.log().strip().splitlines()[-1]
         assert line.startswith("automq: "), line
         assert "open streams whose tail may lie on WAL volume" in line
-        assert "Bring that volume back" in line
+        assert "Bring that volume back, with s3.wal.path (--wal) as it was" in line
         broker.settings["s3.wal.path"] = before
         broker.start()
         assert broker.terminate() == 0

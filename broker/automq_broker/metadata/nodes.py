@@ -149,9 +149,10 @@ def _judge_volume(state: "State", node: NodeRow, volume: Volume, command: Regist
     if not command.accept_wal_loss:
         raise Refused(
             f"node {node.node_id} owns {len(left)} open streams whose tail may lie on WAL volume {node.volume.uuid} "
-            f"({node.volume.handle}), but came with {volume.uuid} ({volume.handle}). Bring that volume back, or give "
-            f"up everything behind these committed ends with `automq cluster accept-wal-loss {node.node_id}` where other "
-            f"brokers serve, else with --accept-wal-loss: {describe(state, left)}"
+            f"({node.volume.handle}), but came with {volume.uuid} ({volume.handle}). Bring that volume back, with "
+            "s3.wal.path (--wal) as it was. Or give up everything behind these committed ends with "
+            f"`automq cluster accept-wal-loss {node.node_id}` where other brokers serve, else with "
+            f"--accept-wal-loss: {describe(state, left)}"
         )
     if volume.uuid == node.volume.uuid or found != 0:
         raise Refused(
