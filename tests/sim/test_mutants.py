@@ -39,9 +39,9 @@ MUTANTS = {
         (
             Edit(
                 "engine/append.py",
-                "            self._device.write(write.position, write.data, partial(self.written, write))\n",
+                "            self._device.write(write.position, write.data, partial(self._block_written, write))\n",
                 "            self._device.write(write.position, write.data, lambda _: None)\n"
-                "            self.written(write, None)\n",
+                "            self._block_written(write, None)\n",
             ),
         ),
         (
