@@ -49,7 +49,7 @@ class EngineConfig:
     """One group on the device and one queued behind it: the writer never idles, and the next group grows meanwhile."""
 
     filled_groups_in_flight_max: int = 8
-    """The same for groups with more records than padding. The device writes all that is queued as one, so a group that
+    """The same for groups with more records than padding. A disk gets up to 1 MiB of the queue in one write, so a group that
     may queue is durable a whole write sooner; each costs up to a page of the ring."""
 
     idle_block_delay_s: float = 0.1
