@@ -106,6 +106,18 @@ def test_status_names_a_fenced_broker(shell: Shell, world: MetaWorld) -> None:
     assert "broker 1: " not in ended.out
 
 
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_status_tells_what_a_ready_broker_cannot_do(shell: Shell, world: MetaWorld, is_alone: bool) -> None:
+    well = json.loads((shell.data / CLUSTER_FILE).read_text())["admin"][-1]
+    with serving(world, node_id=2, trouble="the groups on [2] partitions cannot be loaded") as url:
+        asked = ("--admin", url) if is_alone else ("--admin", well, "--admin", url)
+        for_people, for_machines = shell.cluster("status", *asked), shell.cluster("status", "--json", *asked)
+    assert (for_people.code, for_machines.code) == (DEGRADED, DEGRADED)
+    assert for_people.out.endswith(f"Trouble     {url}: the groups on [2] partitions cannot be loaded\n")
+    assert json.loads(for_machines.out)["partitions"] == 4
+    assert "cannot be loaded" in for_machines.err
+
+
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "is in UTF-16"), ("utf-8", "holds no certificates")])
 def test_a_ca_file_that_cannot_be_used_is_named_with_the_cause(shell: Shell, encoding: str, cause: str) -> None:
     file = shell.data / "ca.pem"

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from pydantic import ValidationError
@@ -29,6 +29,13 @@ _BODY_BYTES_MAX = 64 << 20
 
 class Unreachable(Refused):
     """No broker answered at all."""
+
+
+class _Probe(NamedTuple):
+    """What /readyz said."""
+
+    rank: int
+    trouble: str = ""
 
 
 class AdminClient:
@@ -75,6 +82,10 @@ class AdminClient:
             raise Refused(f"{path}: HTTP {status}")
         return content.decode(errors="replace")
 
+    def troubles(self) -> dict[str, str]:
+        """By address, what those of `urls` that are ready cannot do all the same. The metadata know nothing of it."""
+        return {url: probe.trouble for url, probe in self._probes.items() if probe.trouble}
+
     def at_controller(self, *, timeout_s: float = _TIMEOUT_S) -> "AdminClient":
         """The same for the broker that is the controller: one of `urls`, or at its own host behind the port of one of them,
         as the pods of one cluster have their pages. Raises Refused if it is at neither.
@@ -113,18 +124,26 @@ class AdminClient:
 
         Silent ones last: a frozen one costs a whole timeout, and carries out a change when it wakes.
         """
-        for timeout_s in _PROBES_S if len(self._given) > 1 else ():
-            ranks = {url: self._rank(url, timeout_s) for url in self._given}
-            if min(ranks.values()) < _SILENT:
-                return sorted(self._given, key=ranks.__getitem__)
-        return list(self._given)
+        if len(self._given) == 1:
+            return list(self._given)
+        return sorted(self._given, key=lambda url: self._probes[url].rank)
 
-    def _rank(self, url: str, timeout_s: float) -> int:
+    @cached_property
+    def _probes(self) -> dict[str, _Probe]:
+        for timeout_s in _PROBES_S:
+            probes = {url: self._probe(url, timeout_s) for url in self._given}
+            if any(each.rank < _SILENT for each in probes.values()):
+                break
+        return probes
+
+    def _probe(self, url: str, timeout_s: float) -> _Probe:
         try:
-            AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s).page("/readyz")
-        except Refused as error:
-            return _SILENT if isinstance(error, Unreachable) else _AWAKE
-        return _READY
+            said = AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s).page("/readyz").strip()
+        except Unreachable:
+            return _Probe(_SILENT)
+        except Refused:
+            return _Probe(_AWAKE)
+        return _Probe(_READY, "" if said == "ok" else said)
 
     def _send(self, method: str, path: str, body: str | None) -> tuple[int, bytes]:
         """The first broker that answers at all is believed; the next is tried only where none could be reached."""

@@ -36,7 +36,8 @@ def status(client: AdminClient, as_json: bool) -> None:
     """The cluster in a few lines. Exit code 0 if all is well, 3 if something is missing or on its way.
 
     A broker that died is missing until it runs again, or `automq cluster forget` says that it is to stay away. One that was
-    stopped is not missed, since that may be meant: who waits for a number of brokers asks for it.
+    stopped is not missed, since that may be meant: who waits for a number of brokers asks for it. A full write-ahead log
+    and groups that cannot be loaded are told of the brokers that are asked: all of `automq up`, else each --admin.
     """
     cluster = client.ask(admin.CLUSTER, admin.Cluster)
     is_well = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
@@ -54,7 +55,10 @@ def status(client: AdminClient, as_json: bool) -> None:
         f"Partitions  {cluster.partitions}, {_served(cluster)} served, {cluster.partitions_moving} on their way",
         f"Recoveries  {cluster.recoveries}",
     )
-    if not is_well or cluster.brokers_lost or cluster.partitions_moving or cluster.recoveries:
+    troubles = client.troubles()
+    for url, trouble in troubles.items():
+        click.echo(f"Trouble     {url}: {trouble}", err=as_json)
+    if troubles or not is_well or cluster.brokers_lost or cluster.partitions_moving or cluster.recoveries:
         raise SystemExit(DEGRADED)
 
 
