@@ -258,6 +258,18 @@ def test_ports_that_are_asked_for_replace_those_of_an_earlier_run(tmp_path: Path
     assert again.bootstrap == "127.0.0.1:21093,127.0.0.1:21094,127.0.0.1:21095"
 
 
+@pytest.mark.parametrize("ran_before", [False, True])
+def test_the_port_that_clients_were_promised_is_never_replaced(tmp_path: Path, ran_before: bool) -> None:
+    if ran_before:
+        lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=())
+    with socket.create_server(("127.0.0.1", 21096)):
+        with pytest.raises(PortTakenError, match="port 21096 of broker 1 is in use"):
+            lay_out(tmp_path, brokers=2, bucket=None, port=21096, settings=())
+        ports = lay_out(tmp_path, brokers=2, bucket=None, port=21095, settings=()).ports
+    assert ports[1].kafka == 21095
+    assert ports[2].kafka not in (21095, 21096)
+
+
 def test_ports_for_scrapers_and_brokers_can_be_chosen_and_are_no_others_then(tmp_path: Path) -> None:
     chosen = {"internal_port": 22092, "admin_port": 23092}
     first = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=(), **chosen)

@@ -152,7 +152,7 @@ def lay_out(
     """Choose ports, make secrets once, write every broker's settings.
 
     Each port is broker 1's, and the others follow. Without one those of an earlier run stay. Raises PortTakenError if
-    another process has one that clients know, or that was asked for.
+    another process has one that clients know, or that was asked for; of new Kafka ports that holds for broker 1's alone.
     """
     data = data.absolute()
     (data / "up" / "adopters").mkdir(parents=True, exist_ok=True)
@@ -232,7 +232,7 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
     """Those of all brokers that there ever were."""
     path = data / "up" / "ports.json"
     known = {int(node): Ports(**ports) for node, ports in _read_json(path).items()}
-    first = asked.kafka or (known[1].kafka if 1 in known else DEFAULT_PORT)
+    first = known[1].kafka if 1 in known else DEFAULT_PORT
     running = {node_id for node_id in known if _runs(data, node_id)}
     taken = {
         number
@@ -243,7 +243,7 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
     for node_id in range(1, brokers + 1):
         if node_id not in known:
             known[node_id] = Ports(
-                kafka=_free_port(first + node_id - 1, taken),
+                kafka=_kafka_port(asked.kafka, node_id, taken) or _free_port(first + node_id - 1, taken),
                 internal=_asked_port(asked.internal, node_id, taken) or _free_port(_INTERNAL_PORT + node_id - 1, taken),
                 admin=_asked_port(asked.admin, node_id, taken) or _free_port(_ADMIN_PORT + node_id - 1, taken),
             )
@@ -262,7 +262,7 @@ def _runs(data: Path, node_id: int) -> bool:
 
 def _choose_again(node_id: int, asked: _First, before: Ports, taken: set[int]) -> Ports:
     """For a broker that is about to start: those of its ports that no client knows may be another's by now."""
-    kafka = before.kafka if asked.kafka is None else _free_port(asked.kafka + node_id - 1, taken)
+    kafka = _kafka_port(asked.kafka, node_id, taken) or before.kafka
     if not _is_free(kafka):
         raise PortTakenError(f"another process uses port {kafka} of broker {node_id}: stop it, or choose with --port")
     return Ports(
@@ -270,6 +270,13 @@ def _choose_again(node_id: int, asked: _First, before: Ports, taken: set[int]) -
         internal=_asked_port(asked.internal, node_id, taken) or _same_port(before.internal, taken),
         admin=_asked_port(asked.admin, node_id, taken) or _same_port(before.admin, taken),
     )
+
+
+def _kafka_port(first: int | None, node_id: int, taken: set[int]) -> int | None:
+    """Clients are told of the other brokers by broker 1, so those may step aside."""
+    if first is None or node_id == 1:
+        return _asked_port(first, node_id, taken)
+    return _free_port(first + node_id - 1, taken)
 
 
 def _asked_port(first: int | None, node_id: int, taken: set[int]) -> int | None:
