@@ -22,7 +22,7 @@ from automq_operator.platforms.local.layout import Layout, PortTakenError, lay_o
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, find, spawn
 from automq_operator.report.screen import PlainReport
-from automq_operator.world import AdopterState
+from automq_operator.world import AdopterState, InstanceState
 from twins.volatile_disk import volatile_disk
 
 SLEEPER = [sys.executable, "-c", "print('asleep', flush=True); import time; time.sleep(600)"]
@@ -309,6 +309,20 @@ def test_a_broker_that_ends_before_it_ever_answered_did_not_run_however_long_tha
         (seen,) = await fleet.look(clock.now())
         assert seen.quick_ends == 1
         assert "num.partitions=none is not possible" in seen.detail
+
+    scenario(body)
+
+
+def test_the_end_of_a_short_earlier_run_delays_no_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("automq_operator.platforms.local.fleet.QUICK_END_S", 3600.0)
+    layout = lay_out(tmp_path, brokers=1, bucket=None, port=21092, settings=("num.partitions=none",))
+
+    async def body() -> None:
+        earlier = Fleet(layout, BrokerApi({}, ""), asyncio.Event())
+        await earlier.start_broker(1)
+        await earlier.brokers[1].wait()
+        (seen,) = await Fleet(layout, BrokerApi({}, ""), asyncio.Event()).look(clock.now())
+        assert (seen.state, seen.quick_ends) == (InstanceState.ENDED, 0)
 
     scenario(body)
 

@@ -63,6 +63,8 @@ class Fleet:
             process = find(folder / "process.lock", folder / "broker.log")
             if process is not None:
                 self.brokers[node_id] = process
+                if not process.is_alive():  # in an earlier run, which may have stopped it, or had other settings
+                    self._health_of(node_id, process, clock.now()).counted = process.uid
         for lock in sorted(self._layout.adopters.glob("*.lock")):
             process = find(lock, lock.with_suffix(".log"))
             if process is not None:
