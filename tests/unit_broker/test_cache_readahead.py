@@ -29,6 +29,16 @@ def test_a_window_doubles_at_each_miss_of_a_reader_that_reads_on() -> None:
     assert read_on(ReadAhead(), 4) == [512 * KIB, 1 * MIB, 2 * MIB, 4 * MIB]
 
 
+def test_what_was_cut_off_an_answer_is_still_ahead_of_its_reader() -> None:
+    ahead = ReadAhead()
+    ahead.missed(STREAM, "a", 0, PLENTY)
+    ahead.loaded(STREAM, "a", 100, 10 * MIB)
+    for offset in range(20):
+        assert ahead.served(STREAM, "a", offset, offset + 10, size_bytes=MIB, spare_bytes=PLENTY) is None
+        ahead.cut(STREAM, "a", offset + 1, size_bytes=MIB * 9 // 10)
+    assert ahead.statistics().seeks == 0
+
+
 def test_a_reader_of_answers_larger_than_its_window_gets_two_answers_ahead_from_the_first_on() -> None:
     ahead = ReadAhead()
     ahead.missed(STREAM, "a", 0, PLENTY)

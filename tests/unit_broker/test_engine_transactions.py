@@ -210,6 +210,19 @@ def test_a_backlog_with_more_checkpoints_than_a_fetch_can_wait_for_comes_piece_b
     run_virtual(scenario())
 
 
+def test_a_reader_whose_answers_are_cut_keeps_its_read_ahead() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored_in_many_objects(world, 30)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            life.bucket.faults = Faults(latency_s=(0.2, 0.2))
+            assert len(await committed(life.running.engine, partition, 0, 1 << 20)) == 15
+            assert life.running.engine.reader._cold._readahead.statistics().seeks == 0
+
+    run_virtual(scenario())
+
+
 @pytest.mark.parametrize("is_replica", [False, True])
 @pytest.mark.parametrize("trouble", ["damaged", "withheld"])
 def test_what_is_decided_before_an_unreadable_checkpoint_is_delivered(trouble: str, is_replica: bool) -> None:
@@ -279,7 +292,7 @@ def test_an_answer_is_not_cut_down_to_batches_that_compaction_has_emptied() -> N
             rest = await reader.read(partition, Offset(2), 1 << 20)
             read = [memoryview(empty_batch(0, 2, 0, 0)), *rest.segments]
             life.bucket.faults = Faults(latency_s=(1.0, 1.0))
-            segments, _, end = await reader.decided(partition.stream_id, read, Offset(0), Offset(4), 4)
+            segments, _, end = await reader.decided(partition.stream_id, read, Offset(0), Offset(4), 4, "")
             assert (segments, end) == (read, 4)
 
     run_virtual(scenario())

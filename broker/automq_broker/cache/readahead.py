@@ -134,6 +134,13 @@ class ReadAhead:
         window.is_planning = True
         return Prefetch(Offset(window.loaded_end), max(self.unit_bytes, size - window.ahead_bytes))
 
+    def cut(self, stream_id: StreamId, reader: Hashable, next_offset: int, *, size_bytes: int) -> None:
+        """The answer that was `served` ends at `next_offset` after all, `size_bytes` sooner: going on there is no jump."""
+        window = self._windows.get((stream_id, reader))
+        if window is not None:
+            window.next_offset = next_offset
+            window.ahead_bytes += size_bytes
+
     def planned(self, stream_id: StreamId, reader: Hashable) -> None:
         """The prefetch that was asked for is planned, with whatever success: the next one may come."""
         window = self._windows.get((stream_id, reader))

@@ -158,6 +158,10 @@ class ColdReader:
         if early is not None:
             self._prefetch(stream_id, early.start_offset, early.size_bytes, reader)
 
+    def cut(self, stream_id: StreamId, reader: str, next_offset: Offset, size_bytes: int) -> None:
+        """See ReadAhead.cut."""
+        self._readahead.cut(stream_id, reader, next_offset, size_bytes=size_bytes)
+
     @property
     def _spare_bytes(self) -> int:
         """Three quarters of a fair share: the rest is what the reader is taking now."""

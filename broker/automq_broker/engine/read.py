@@ -169,7 +169,9 @@ class Reader:
                     segments, size, end = await self.from_bucket(partition.stream_id, offset, limit, max_bytes, reader)
                     if isolation is Isolation.READ_COMMITTED:
                         known_from = partition.log.producers.transactions.aborted_from
-                        segments, size, end = await self.decided(partition.stream_id, segments, offset, end, known_from)
+                        segments, size, end = await self.decided(
+                            partition.stream_id, segments, offset, end, known_from, reader
+                        )
                 if isolation is Isolation.READ_COMMITTED:
                     aborted = await self.aborted.among(partition, offset, end)
             except (NotFound, Corrupt, Refused, Retry) as error:  # Retry: trimmed from the ring meanwhile
@@ -225,7 +227,7 @@ class Reader:
         return segments, size, end
 
     async def decided(
-        self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int
+        self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int, reader: str
     ) -> tuple[list[memoryview], int, Offset]:
         """Of what `from_bucket` has read, as much as can be told of now which transactions were aborted in it.
 
@@ -235,6 +237,7 @@ class Reader:
         if decided_end < end:
             front, after = _below(segments, decided_end, end)
             if _has_records(front):
+                self._cold.cut(stream_id, reader, after, sum(map(len, segments)) - sum(map(len, front)))
                 segments, end = front, after
         return segments, sum(map(len, segments)), end
 

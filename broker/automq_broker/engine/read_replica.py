@@ -34,7 +34,7 @@ async def read_as_replica(
         segments, size, end = await reader.from_bucket(stream_id, offset, limit, max_bytes, name)
         aborted = []
         if is_committed:
-            segments, size, end = await reader.decided(stream_id, segments, offset, end, head.committed_end)
+            segments, size, end = await reader.decided(stream_id, segments, offset, end, head.committed_end, name)
             aborted = await reader.aborted.in_bucket(stream_id, offset, end, head.committed_end)
     except (NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused, Retry):
         return None
