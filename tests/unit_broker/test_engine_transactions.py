@@ -210,6 +210,22 @@ def test_a_backlog_with_more_checkpoints_than_a_fetch_can_wait_for_comes_piece_b
     run_virtual(scenario())
 
 
+def test_the_checkpoints_of_one_answer_are_read_side_by_side_and_once() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored_in_many_objects(world, 30)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+            life.bucket.faults, gets = Faults(latency_s=(0.03, 0.03)), life.bucket.requests["get"]
+            answer = await first_answer(life, partition, is_replica=False)
+            assert answer is not None
+            assert (answer.has_more, len(answer.aborted)) == (False, 15)
+            assert life.bucket.requests["get"] - gets == 60 + 1, "the last one is read for the producers, too"
+
+    run_virtual(scenario())
+
+
 def test_a_reader_whose_answers_are_cut_keeps_its_read_ahead() -> None:
     async def scenario() -> None:
         world = World()
@@ -263,6 +279,12 @@ async def stored_with_an_abort_in_the_next_object(world: World) -> None:
         await life.running.engine.uploader.upload_round()
 
 
+async def delay_all_but_the_first_checkpoint(life: Life, partition: Partition) -> None:
+    (first,) = life.control.state.ranges_from(partition.stream_id, 0, 1)
+    await life.running.engine.reader.aborted.stable_end_at(first)
+    life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+
+
 def test_an_answer_is_cut_within_a_block_before_a_record_whose_abort_is_not_known_yet() -> None:
     async def scenario() -> None:
         world = World()
@@ -270,7 +292,7 @@ def test_an_answer_is_cut_within_a_block_before_a_record_whose_abort_is_not_know
         async with world.life() as life:
             partition, _ = await started(life)
             await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
-            life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+            await delay_all_but_the_first_checkpoint(life, partition)
             answer = await first_answer(life, partition, is_replica=False)
             assert answer is not None
             sent = memoryview(b"".join(answer.segments))
@@ -291,7 +313,7 @@ def test_an_answer_is_not_cut_down_to_batches_that_compaction_has_emptied() -> N
             reader = life.running.engine.reader
             rest = await reader.read(partition, Offset(2), 1 << 20)
             read = [memoryview(empty_batch(0, 2, 0, 0)), *rest.segments]
-            life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+            await delay_all_but_the_first_checkpoint(life, partition)
             segments, _, end = await reader.decided(partition.stream_id, read, Offset(0), Offset(4), 4, "")
             assert (segments, end) == (read, 4)
 

@@ -26,6 +26,9 @@ _KEPT_MAX = 100_000
 _REST_S = 0.5
 """Records that are decided are delivered without those whose checkpoints take so much longer, all together."""
 
+_LOADS_AT_ONCE = 8
+"""Checkpoints that one reader asks the bucket for side by side: a quiet partition's answer spans hundreds of objects."""
+
 Told = tuple[Offset, list[Aborted]]
 """How far the log was stable at a range's end, and what was aborted in it."""
 
@@ -79,6 +82,7 @@ class AbortedTransactions:
         while position < known_from and decided < end:
             try:
                 span = self._span_at(stream_id, position)
+                self._load_ahead(stream_id, position, min(end, known_from))
                 async with asyncio.timeout_at(ends_at):
                     decided, position = max(decided, await self.stable_end_at(span)), span.end
             except (NotFound, Corrupt, Refused, TimeoutError):
@@ -88,6 +92,12 @@ class AbortedTransactions:
             if decided > offset:
                 ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
         return end
+
+    def _load_ahead(self, stream_id: StreamId, offset: Offset, end: int) -> None:
+        """What fails here is met again, with its error, by the reader that needs it."""
+        for span in self._metadata.state.ranges_from(stream_id, offset, _LOADS_AT_ONCE):
+            if span.start < end and span.checkpoint_length > EMPTY_BYTES and _key(span) not in self._known:
+                self._load_once(span)
 
     def _span_at(self, stream_id: StreamId, offset: Offset) -> RangeRow:
         spans = self._metadata.state.ranges_from(stream_id, offset, 1)
@@ -107,14 +117,18 @@ class AbortedTransactions:
 
     async def _attempt(self, span: RangeRow) -> Told:
         """The GET outlives its fetch: of a bucket that is slower than a fetch waits, none would ever arrive otherwise."""
-        key = span.object_id, span.checkpoint_position
+        key = _key(span)
         if (told := self._known.get(key)) is not None:
             self._known.move_to_end(key)
             return told
+        return await asyncio.shield(self._load_once(span))
+
+    def _load_once(self, span: RangeRow) -> asyncio.Task[Told]:
+        key = _key(span)
         if key not in self._loading:
             self._loading[key] = asyncio.create_task(self._load(span), name=f"checkpoint {span.object_id}")
             self._loading[key].add_done_callback(lambda _: self._loaded(key))
-        return await asyncio.shield(self._loading[key])
+        return self._loading[key]
 
     async def _load(self, span: RangeRow) -> Told:
         start, end = span.checkpoint_position, span.checkpoint_position + span.checkpoint_length
@@ -132,6 +146,10 @@ class AbortedTransactions:
         while self._known_size > _KEPT_MAX and len(self._known) > 1:
             _, (_, aborted) = self._known.popitem(last=False)
             self._known_size -= 1 + len(aborted)
+
+
+def _key(span: RangeRow) -> tuple[ObjectId, int]:
+    return span.object_id, span.checkpoint_position
 
 
 __all__ = ["AbortedTransactions", "has_transactions"]
