@@ -182,6 +182,22 @@ def test_the_word_on_a_write_done_on_the_loop_never_comes_from_within_the_call(d
     asyncio.run(main())
 
 
+def test_writes_that_have_ended_are_reported_on_demand_in_their_order_and_once(disk):
+    async def main():
+        device = device_on(disk)
+        told = []
+        for number in range(3):
+            device.write(number * SMALL, memoryview(bytes(SMALL)), lambda _, number=number: told.append(number))
+        while len(device._finished) < 3:
+            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would report them
+        device.report_now()
+        assert told == [0, 1, 2]
+        await device.close()
+        assert told == [0, 1, 2]
+
+    asyncio.run(main())
+
+
 def test_a_callback_that_raises_behind_a_write_on_the_loop_costs_the_others_nothing(disk):
     async def main():
         device = device_on(disk)
@@ -250,6 +266,27 @@ def test_the_answer_to_a_write_on_the_loop_leaves_before_the_loop_takes_the_next
         asyncio.get_running_loop().call_soon(seen.append, "next request")
         await asyncio.sleep(0)
         assert seen == ["acked", "sent", "next request"]
+        await life.vanish()
+        await device.close()
+
+    asyncio.run(main())
+
+
+def test_a_batch_that_waited_for_an_answer_is_written_although_no_other_follows(disk):
+    async def main():
+        device = device_on(disk)
+        life, partition, acked = await engine_that_writes_on_the_loop(disk, device)
+        waiting, told = [BATCH] * 3, []
+
+        def take_next_request():
+            if waiting:
+                life.running.engine.append(partition, waiting.pop(), told.append, timeout_s=1)
+
+        life.send_answers = take_next_request
+        take_next_request()
+        for _ in range(100):
+            await asyncio.sleep(0)
+        assert [each.base_offset for each in told] == [acked, acked + 1, acked + 2]
         await life.vanish()
         await device.close()
 

@@ -14,6 +14,7 @@ from automq_broker.network.connection import Connection
 from automq_broker.network.quotas import ClientQuotas
 from automq_broker.network.server import versions_of
 from automq_broker.network.shared import Shared
+from automq_broker.network.turns import Turns
 from automq_broker.network.values import FETCH, Limits
 from automq_broker.network.view import ConnectionView
 from automq_broker.wire.apis.k00_produce import (
@@ -577,6 +578,17 @@ def test_acks_leave_as_one_piece_when_the_log_says_so_without_a_turn_of_the_loop
         assert [piece.count(b"\x00\x00\x00\x06\x00\x00\x00") for piece in transport.pieces] == [2]
         await asyncio.sleep(0)
         assert len(transport.pieces) == 1
+        connection.connection_lost(None)
+
+    asyncio.run(scenario())
+
+
+def test_a_write_of_the_log_that_frees_no_answer_makes_no_login_wait() -> None:
+    async def scenario() -> None:
+        connection, _ = _after_heartbeats(1, lambda *_: HeartbeatResponse())
+        connection._shared.turns = Turns(lambda: 0.0)
+        connection._shared.send_answers()
+        assert not connection._shared.turns.is_busy
         connection.connection_lost(None)
 
     asyncio.run(scenario())
