@@ -3,13 +3,18 @@
 Kafka sends its files without holding them; here an answer is memory until the peer has read it, in our buffers and then in
 the system's. So each answer may take half of what is left, and always as much as a socket takes at once: a peer that reads is
 served whatever others leave unread, and those who do not read hold `limit` together and a little each.
+
+Records are views of larger buffers, which an unread answer keeps alive after the caches have let them go. That has an account
+of its own, with the same limit: beyond it answers are copied, which makes none of them smaller.
 """
 
 import fcntl
 import struct
 import termios
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
+
+from automq_broker.ports import Buffer
 
 ALWAYS_BYTES: Final = 256 * 1024
 """Room for an answer however many are unread: no more than a socket's buffer takes, so nothing of it waits here."""
@@ -28,7 +33,7 @@ class Reader(Protocol):
 class Answers:
     """What was written counts as unread until it is measured, which is when room gets short."""
 
-    __slots__ = ("_count_again_at", "_monotonic", "_reserved", "_unread", "held_bytes", "limit")
+    __slots__ = ("_count_again_at", "_kept", "_kept_bytes", "_monotonic", "_reserved", "_unread", "held_bytes", "limit")
 
     def __init__(self, limit: int, monotonic: Callable[[], float]) -> None:
         self.limit = limit
@@ -38,6 +43,8 @@ class Answers:
         self._count_again_at = 0.0
         self._reserved: dict[Reader, int] = {}
         self._unread: dict[Reader, int] = {}
+        self._kept: dict[Reader, int] = {}
+        self._kept_bytes = 0
 
     def room(self) -> int:
         """The largest answer that may be made now."""
@@ -57,15 +64,33 @@ class Answers:
         self.held_bytes += size
         self._unread[reader] = self._unread.get(reader, 0) + size
 
+    def keeps(self, reader: Reader, size: int) -> None:
+        """An answer that stays unread keeps `size` bytes alive beside its own. A new size replaces the one before."""
+        self._kept_bytes += size - self._kept.pop(reader, 0)
+        if size:
+            self._kept[reader] = size
+
+    @property
+    def keep_too_much(self) -> bool:
+        """Whether further answers are to be copied."""
+        return self._kept_bytes > self.limit
+
     def left(self, reader: Reader) -> None:
         """The connection is gone, with all that it held."""
         self.held_bytes -= self._reserved.pop(reader, 0) + self._unread.pop(reader, 0)
+        self.keeps(reader, 0)
 
     def count(self) -> None:
         """Ask every connection what its peer still has to read."""
         unread = {reader: reader.unread_bytes() for reader in self._unread}
         self.held_bytes += sum(unread.values()) - sum(self._unread.values())
         self._unread = {reader: size for reader, size in unread.items() if size}
+
+
+def kept_alive(pieces: Sequence[Buffer]) -> int:
+    """The size of all buffers that these pieces are, or are views of."""
+    owners = (piece.obj if isinstance(piece, memoryview) else piece for piece in pieces)
+    return sum(memoryview(owner).nbytes for owner in {id(owner): owner for owner in owners}.values())
 
 
 def unsent_by_system(descriptor: int) -> int:
@@ -76,4 +101,4 @@ def unsent_by_system(descriptor: int) -> int:
         return 0
 
 
-__all__ = ["ALWAYS_BYTES", "Answers", "Reader", "unsent_by_system"]
+__all__ = ["ALWAYS_BYTES", "Answers", "Reader", "kept_alive", "unsent_by_system"]

@@ -113,6 +113,7 @@ class Connection(Responder):
         """End what has gone on for too long; called about once per second."""
         limits = self._shared.limits
         self._look_at_throttle()
+        self._look_at_kept()
         if self._closing_at is not None:
             if now - self._closing_at > limits.closing_s:
                 self.abort(self._reason)

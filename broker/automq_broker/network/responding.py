@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from automq_broker.network.answers import ALWAYS_BYTES
+from automq_broker.network.answers import ALWAYS_BYTES, kept_alive
 from automq_broker.network.order import KINDS, WAITS_FOR
 from automq_broker.network.receiving import Block, Receiver
 from automq_broker.network.slot import AWAITED, Slot
@@ -46,8 +46,8 @@ class Responder(Receiver):
     """Queues and sends answers. A base class of `Connection` rather than a part of it, which would cost calls per request."""
 
     __slots__ = (
-        "_answered_bytes", "_exclusive", "_is_backed_up", "_is_dirty", "_out", "_out_bytes", "_slots", "_throttled_by",
-        "_under_way", "bytes_out",
+        "_answered_bytes", "_exclusive", "_is_backed_up", "_is_dirty", "_is_kept_long", "_kept_bytes", "_out",
+        "_out_bytes", "_slots", "_throttled_by", "_under_way", "bytes_out",
     )  # fmt: skip
 
     def __init__(self, shared: "Shared", view: ConnectionView) -> None:
@@ -62,6 +62,9 @@ class Responder(Receiver):
         self._is_dirty = False
         # The socket takes no more, so that small answers add up too.
         self._is_backed_up = False
+        # What the views that the socket got last keep alive beside themselves, and whether a `check` has met them there.
+        self._kept_bytes = 0
+        self._is_kept_long = False
         # The request of a one-at-a-time API whose answer has not left yet.
         self._exclusive: Slot | None = None
         # The kinds of requests that have no answer yet; some may have gone.
@@ -109,6 +112,10 @@ class Responder(Receiver):
         slots = self._slots
         if slots[0] is not slot:
             slot.answered_at = self._shared.monotonic()
+            if len(segments) > 1:
+                slot.segments = (
+                    b"".join(segments),
+                )  # views would keep their buffers for as long as the older one takes
             size = sum(map(len, segments))
             self._answered_bytes += size
             self.view.waiting_bytes = self._answered_bytes
@@ -196,13 +203,36 @@ class Responder(Receiver):
         self._out, self._out_bytes = [], 0
         if len(out) == 1:
             transport.write(out[0])
-        elif size <= _JOINED_BYTES_MAX:
+        elif size <= _JOINED_BYTES_MAX or self._must_copy(transport):
             transport.write(b"".join(out))
         else:
+            self._keep(0 if self.view.is_tls else max(0, kept_alive(out) - size))  # TLS sends an encrypted copy
             transport.writelines(out)
         if size > _JOINED_BYTES_MAX or self._is_backed_up:
             self._shared.answers.wrote(self.view, size)
             self._look_at_unsent(transport)
+
+    def _must_copy(self, transport: asyncio.Transport) -> bool:
+        """Views may wait here of one write at a time, and of none while those of others keep too much alive."""
+        if self._shared.answers.keep_too_much:
+            return not self.view.is_tls
+        return self._kept_bytes > 0 and transport.get_write_buffer_size() > 0
+
+    def _keep(self, size: int) -> None:
+        if self._is_kept_long:
+            self._shared.answers.keeps(self.view, 0)
+        self._kept_bytes, self._is_kept_long = size, False
+
+    def _look_at_kept(self) -> None:
+        """COST: views count from the second look on. Those of a peer that reads are gone by then, and make nobody copy."""
+        if not self._kept_bytes:
+            return
+        if not self.view.unsent_bytes:
+            self._keep(0)
+        elif self._is_kept_long:
+            self._shared.answers.keeps(self.view, self._kept_bytes)
+        else:
+            self._is_kept_long = True
 
     def _go_on(self) -> None:
         """Lift the reasons to stop that no longer hold, and read on."""
