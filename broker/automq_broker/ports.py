@@ -119,6 +119,9 @@ class WalDevice(Protocol):
         one meanwhile: read it and claim again.
         """
 
+    def has_more_to_report(self) -> bool:
+        """Asked from a `done`: whether that of another write follows at once."""
+
     def report_now(self) -> None:
         """Call `done` of writes that have ended already, which would else wait for a later turn. Not from a `done`."""
 

@@ -106,6 +106,10 @@ class MemoryWal:
         if not self._is_manual:
             self._pump()
 
+    def has_more_to_report(self) -> bool:
+        """Each write ends by itself."""
+        return False
+
     def report_now(self) -> None:
         """No write ends within the turn in which it began."""
 

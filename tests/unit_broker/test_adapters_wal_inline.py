@@ -272,6 +272,25 @@ def test_the_answer_to_a_write_on_the_loop_leaves_before_the_loop_takes_the_next
     asyncio.run(main())
 
 
+def test_the_acks_of_writes_that_ended_together_are_sent_together(disk):
+    async def main():
+        device = device_on(disk)
+        life, partition, _ = await engine_that_writes_on_the_loop(disk, device)
+        seen = []
+        life.send_answers = lambda: seen.append("sent")
+        for _ in range(9):  # more than a block
+            life.running.engine.append(partition, LARGE_BATCH, lambda _: seen.append("acked"), timeout_s=1)
+        await asyncio.sleep(0)
+        while len(device._finished) < device._undelivered:
+            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would report them
+        device.report_now()
+        assert seen == 9 * ["acked"] + ["sent"]
+        await life.vanish()
+        await device.close()
+
+    asyncio.run(main())
+
+
 def test_a_batch_that_waited_for_an_answer_is_written_although_no_other_follows(disk):
     async def main():
         device = device_on(disk)

@@ -109,6 +109,10 @@ class BulkWal:
         else:
             self._write_block(position, data, done)
 
+    def has_more_to_report(self) -> bool:
+        """See WalDevice.has_more_to_report."""
+        return bool(self._finished)
+
     def report_now(self) -> None:
         """See WalDevice.report_now; beside a PUT, a turn of the loop is not worth saving."""
 

@@ -110,6 +110,10 @@ class DirectWal:
         else:
             self._queue.put((position, data, done))
 
+    def has_more_to_report(self) -> bool:
+        """As the port says."""
+        return bool(self._finished)
+
     def report_now(self) -> None:
         """As the port says."""
         if self._finished:

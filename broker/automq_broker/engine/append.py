@@ -44,7 +44,7 @@ RECORD_OVERHEAD_BYTES = 4096 + 128
 class Appender:
     """The only writer of the WAL. `on_durable` gets partitions and sizes of each group; `fail(error)` ends the process.
 
-    `send_answers` is called behind the acks of each write, when appending is safe again.
+    `send_answers` is called behind the acks of writes that ended together, when appending is safe again.
     `when_ours(tell)` calls `tell` once it is certain that the log was still this process's when it was asked.
     """
 
@@ -310,7 +310,8 @@ class Appender:
 
     def _block_written(self, write: Write, error: BaseException | None) -> None:
         self.written(write, error)
-        self._send_answers()  # ORDER: last, since it may raise, and may append requests that waited for these answers
+        if not self._device.has_more_to_report():  # COST: one write to each socket for all that ended together
+            self._send_answers()  # ORDER: last, since it may raise, and may append requests that waited for these
 
     def written(self, write: Write, error: BaseException | None) -> None:
         """The device's word on one write, superblocks included; it frees acks or ends the process."""

@@ -112,10 +112,8 @@ class Responder(Receiver):
         slots = self._slots
         if slots[0] is not slot:
             slot.answered_at = self._shared.monotonic()
-            if len(segments) > 1:
-                slot.segments = (
-                    b"".join(segments),
-                )  # views would keep their buffers for as long as the older one takes
+            if len(segments) > 1:  # views would keep their buffers for as long as the older one takes
+                slot.segments = (b"".join(segments),)
             size = sum(map(len, segments))
             self._answered_bytes += size
             self.view.waiting_bytes = self._answered_bytes
