@@ -270,6 +270,14 @@ def test_the_port_that_clients_were_promised_is_never_replaced(tmp_path: Path, r
     assert ports[2].kafka not in (21095, 21096)
 
 
+@pytest.mark.parametrize("port", [22092, 22093, 23092])
+def test_clients_may_have_a_port_that_served_another_purpose_in_an_earlier_run(tmp_path: Path, port: int) -> None:
+    lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=(), internal_port=22092, admin_port=23092)
+    ports = lay_out(tmp_path, brokers=2, bucket=None, port=port, settings=()).ports
+    assert ports[1].kafka == port
+    assert len({number for each in ports.values() for number in (each.kafka, each.internal, each.admin)}) == 6
+
+
 def test_ports_for_scrapers_and_brokers_can_be_chosen_and_are_no_others_then(tmp_path: Path) -> None:
     chosen = {"internal_port": 22092, "admin_port": 23092}
     first = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=(), **chosen)

@@ -234,6 +234,8 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
     known = {int(node): Ports(**ports) for node, ports in _read_json(path).items()}
     first = known[1].kafka if 1 in known else DEFAULT_PORT
     running = {node_id for node_id in known if _runs(data, node_id)}
+    for node_id in known.keys() - running:
+        known[node_id] = _step_aside(known[node_id], asked.kafka)
     taken = {
         number
         for node_id, each in known.items()
@@ -251,6 +253,12 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
             known[node_id] = _choose_again(node_id, asked, known[node_id], taken)
     write_whole(path, json.dumps({node: _as_dict(each) for node, each in known.items()}, indent=2))
     return known
+
+
+def _step_aside(before: Ports, wanted: int | None) -> Ports:
+    """Clients are to get `wanted`, also where a broker that does not run now had it for brokers or scrapers."""
+    internal, admin = (_free_port(port, {port}) if port == wanted else port for port in (before.internal, before.admin))
+    return Ports(kafka=before.kafka, internal=internal, admin=admin)
 
 
 def _runs(data: Path, node_id: int) -> bool:
