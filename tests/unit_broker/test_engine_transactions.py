@@ -226,6 +226,24 @@ def test_the_checkpoints_of_one_answer_are_read_side_by_side_and_once() -> None:
     run_virtual(scenario())
 
 
+def test_readers_share_the_room_for_checkpoints_that_are_asked_for_early() -> None:
+    async def scenario() -> None:
+        world = World()
+        await stored_in_many_objects(world, 30)
+        async with world.life() as life:
+            partition, _ = await started(life)
+            life.bucket.faults, gets = Faults(latency_s=(0.1, 0.1)), life.bucket.requests["get"]
+            decided_end = life.running.engine.reader.aborted.decided_end
+            readers = asyncio.gather(
+                *(decided_end(partition.stream_id, Offset(at), Offset(at + 10), 60) for at in range(0, 50, 10))
+            )
+            await asyncio.sleep(0.15)
+            assert life.bucket.requests["get"] - gets <= 2 * (8 + 5), "two round trips, and one of its own for each"
+            assert await readers == [10, 20, 30, 40, 50]
+
+    run_virtual(scenario())
+
+
 def test_a_reader_whose_answers_are_cut_keeps_its_read_ahead() -> None:
     async def scenario() -> None:
         world = World()

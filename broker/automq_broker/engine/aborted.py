@@ -27,7 +27,8 @@ _REST_S = 0.5
 """Records that are decided are delivered without those whose checkpoints take so much longer, all together."""
 
 _LOADS_AT_ONCE = 8
-"""Checkpoints that one reader asks the bucket for side by side: a quiet partition's answer spans hundreds of objects."""
+"""Checkpoints are asked for early while fewer are on their way, for all readers together: a quiet partition's answer spans
+hundreds of objects, and other reads need the bucket's connections too."""
 
 Told = tuple[Offset, list[Aborted]]
 """How far the log was stable at a range's end, and what was aborted in it."""
@@ -96,6 +97,8 @@ class AbortedTransactions:
     def _load_ahead(self, stream_id: StreamId, offset: Offset, end: int) -> None:
         """What fails here is met again, with its error, by the reader that needs it."""
         for span in self._metadata.state.ranges_from(stream_id, offset, _LOADS_AT_ONCE):
+            if len(self._loading) >= _LOADS_AT_ONCE:
+                return
             if span.start < end and span.checkpoint_length > EMPTY_BYTES and _key(span) not in self._known:
                 self._load_once(span)
 
