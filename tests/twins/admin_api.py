@@ -62,7 +62,7 @@ def serving(
     node_id: int = 1,
     controller_host: str = "127.0.0.1",
     port: int = 0,
-    trouble: str | None = None,
+    readyz: tuple[str, int] = ("ok", 200),
 ) -> Iterator[str]:
     """Serve as broker `node_id` until the block ends; yields the URL. Without a world the broker is still starting.
 
@@ -86,7 +86,7 @@ def serving(
         api.serve(
             metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum
         )
-    readiness = text("starting", 503) if world is None else text(trouble or "ok")
+    readiness = text("starting", 503) if world is None else text(*readyz)
     server = AdminServer({**api.routes(), ("GET", "/readyz"): lambda _: readiness}, host=host, port=port)
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="admin twin")

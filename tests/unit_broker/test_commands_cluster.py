@@ -109,13 +109,24 @@ def test_status_names_a_fenced_broker(shell: Shell, world: MetaWorld) -> None:
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_status_tells_what_a_ready_broker_cannot_do(shell: Shell, world: MetaWorld, is_alone: bool) -> None:
     well = json.loads((shell.data / CLUSTER_FILE).read_text())["admin"][-1]
-    with serving(world, node_id=2, trouble="the groups on [2] partitions cannot be loaded") as url:
+    with serving(world, node_id=2, readyz=("the groups on [2] partitions cannot be loaded", 200)) as url:
         asked = ("--admin", url) if is_alone else ("--admin", well, "--admin", url)
         for_people, for_machines = shell.cluster("status", *asked), shell.cluster("status", "--json", *asked)
     assert (for_people.code, for_machines.code) == (DEGRADED, DEGRADED)
     assert for_people.out.endswith(f"Trouble     {url}: the groups on [2] partitions cannot be loaded\n")
     assert json.loads(for_machines.out)["partitions"] == 4
     assert "cannot be loaded" in for_machines.err
+
+
+@pytest.mark.parametrize(
+    ("reason", "code"), [("the bucket denies access: 403", DEGRADED), ("starting: its log", OK), ("stopping", OK)]
+)
+def test_status_tells_why_a_broker_is_not_ready_unless_it_starts_or_stops(
+    shell: Shell, world: MetaWorld, reason: str, code: int
+) -> None:
+    with serving(world, readyz=(reason, 503)) as url:
+        ended = shell.cluster("status", "--admin", url)
+    assert (ended.code, reason in ended.out) == (code, code == DEGRADED)
 
 
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "is in UTF-16"), ("utf-8", "holds no certificates")])

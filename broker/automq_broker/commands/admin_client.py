@@ -24,6 +24,8 @@ _TIMEOUT_S = 10.0
 _NO_HTTP = " (is that the admin port, not Kafka's, and does it want https?)"
 _PROBES_S = (1.0, 4.0)
 _READY, _AWAKE, _SILENT = range(3)
+_NO_TROUBLE = ("ok", "starting", "stopping")
+"""How /readyz begins when it tells nothing that the metadata do not."""
 _BODY_BYTES_MAX = 64 << 20
 
 
@@ -83,7 +85,7 @@ class AdminClient:
         return content.decode(errors="replace")
 
     def troubles(self) -> dict[str, str]:
-        """By address, what those of `urls` that are ready cannot do all the same. The metadata know nothing of it."""
+        """By address, what keeps those of `urls` that answer from their work. The metadata know nothing of it."""
         return {url: probe.trouble for url, probe in self._probes.items() if probe.trouble}
 
     def at_controller(self, *, timeout_s: float = _TIMEOUT_S) -> "AdminClient":
@@ -138,12 +140,14 @@ class AdminClient:
 
     def _probe(self, url: str, timeout_s: float) -> _Probe:
         try:
-            said = AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s).page("/readyz").strip()
-        except Unreachable:
-            return _Probe(_SILENT)
-        except Refused:
-            return _Probe(_AWAKE)
-        return _Probe(_READY, "" if said == "ok" else said)
+            status, content = AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s)._send(
+                "GET", "/readyz", None
+            )
+        except Refused as error:
+            return _Probe(_SILENT if isinstance(error, Unreachable) else _AWAKE)
+        said = content.decode(errors="replace").strip()
+        is_trouble = status in (HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE) and not said.startswith(_NO_TROUBLE)
+        return _Probe(_READY if status == HTTPStatus.OK else _AWAKE, said if is_trouble else "")
 
     def _send(self, method: str, path: str, body: str | None) -> tuple[int, bytes]:
         """The first broker that answers at all is believed; the next is tried only where none could be reached."""

@@ -36,8 +36,9 @@ def status(client: AdminClient, as_json: bool) -> None:
     """The cluster in a few lines. Exit code 0 if all is well, 3 if something is missing or on its way.
 
     A broker that died is missing until it runs again, or `automq cluster forget` says that it is to stay away. One that was
-    stopped is not missed, since that may be meant: who waits for a number of brokers asks for it. A full write-ahead log
-    and groups that cannot be loaded are told of the brokers that are asked: all of `automq up`, else each --admin.
+    stopped is not missed, since that may be meant: who waits for a number of brokers asks for it. A full write-ahead log,
+    a bucket that denies access and groups that cannot be loaded are told of the brokers that are asked and answer: all of
+    `automq up`, else each --admin.
     """
     cluster = client.ask(admin.CLUSTER, admin.Cluster)
     is_well = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
