@@ -1,9 +1,11 @@
 """read_committed through the engine: wherever the records lie, and whoever serves them."""
 
 import asyncio
+import contextlib
 import dataclasses
 import random
 import uuid
+from collections.abc import AsyncIterator
 
 import pytest
 from automq_broker.admin.broker_samples import stable_offset_samples
@@ -185,6 +187,15 @@ async def stored_in_many_objects(world: World, transactions: int) -> None:
                 await life.running.engine.uploader.upload_round()
 
 
+@contextlib.asynccontextmanager
+async def restarted_on_a_backlog(transactions: int) -> AsyncIterator[tuple[Life, Partition]]:
+    world = World()
+    await stored_in_many_objects(world, transactions)
+    async with world.life() as life:
+        partition, _ = await started(life)
+        yield life, partition
+
+
 async def first_answer(life: Life, partition: Partition, *, is_replica: bool) -> ReadAnswer | None:
     reader, isolation = life.running.engine.reader, Isolation.READ_COMMITTED
     if is_replica:
@@ -194,10 +205,7 @@ async def first_answer(life: Life, partition: Partition, *, is_replica: bool) ->
 
 def test_a_backlog_with_more_checkpoints_than_a_fetch_can_wait_for_comes_piece_by_piece() -> None:
     async def scenario() -> None:
-        world = World()
-        await stored_in_many_objects(world, 30)
-        async with world.life() as life:
-            partition, _ = await started(life)
+        async with restarted_on_a_backlog(30) as (life, partition):
             await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
             life.bucket.faults = Faults(latency_s=(0.2, 0.2))
             async with asyncio.timeout(READS_S):
@@ -212,10 +220,7 @@ def test_a_backlog_with_more_checkpoints_than_a_fetch_can_wait_for_comes_piece_b
 
 def test_the_checkpoints_of_one_answer_are_read_side_by_side_and_once() -> None:
     async def scenario() -> None:
-        world = World()
-        await stored_in_many_objects(world, 30)
-        async with world.life() as life:
-            partition, _ = await started(life)
+        async with restarted_on_a_backlog(30) as (life, partition):
             await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
             life.bucket.faults, gets = Faults(latency_s=(0.03, 0.03)), life.bucket.requests["get"]
             answer = await first_answer(life, partition, is_replica=False)
@@ -228,10 +233,7 @@ def test_the_checkpoints_of_one_answer_are_read_side_by_side_and_once() -> None:
 
 def test_readers_share_the_room_for_checkpoints_that_are_asked_for_early() -> None:
     async def scenario() -> None:
-        world = World()
-        await stored_in_many_objects(world, 30)
-        async with world.life() as life:
-            partition, _ = await started(life)
+        async with restarted_on_a_backlog(30) as (life, partition):
             life.bucket.faults, gets = Faults(latency_s=(0.1, 0.1)), life.bucket.requests["get"]
             decided_end = life.running.engine.reader.aborted.decided_end
             readers = asyncio.gather(
@@ -246,10 +248,7 @@ def test_readers_share_the_room_for_checkpoints_that_are_asked_for_early() -> No
 
 def test_a_reader_whose_answers_are_cut_keeps_its_read_ahead() -> None:
     async def scenario() -> None:
-        world = World()
-        await stored_in_many_objects(world, 30)
-        async with world.life() as life:
-            partition, _ = await started(life)
+        async with restarted_on_a_backlog(30) as (life, partition):
             life.bucket.faults = Faults(latency_s=(0.2, 0.2))
             assert len(await committed(life.running.engine, partition, 0, 1 << 20)) == 15
             assert life.running.engine.reader._cold._readahead.statistics().seeks == 0
