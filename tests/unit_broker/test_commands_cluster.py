@@ -129,6 +129,15 @@ def test_status_tells_why_a_broker_is_not_ready_unless_it_starts_or_stops(
     assert (ended.code, reason in ended.out) == (code, code == DEGRADED)
 
 
+def test_status_names_a_broker_that_is_silent_and_not_one_that_is_stopped(shell: Shell) -> None:
+    stopped, well = json.loads((shell.data / CLUSTER_FILE).read_text())["admin"]
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        silent = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        ended = shell.cluster("status", "--admin", silent, "--admin", stopped, "--admin", well)
+    assert ended.code == OK
+    assert [line.split()[1] for line in ended.out.splitlines() if line.startswith("Silent")] == [f"{silent}:"]
+
+
 @pytest.mark.parametrize(("encoding", "cause"), [("utf-16", "is in UTF-16"), ("utf-8", "holds no certificates")])
 def test_a_ca_file_that_cannot_be_used_is_named_with_the_cause(shell: Shell, encoding: str, cause: str) -> None:
     file = shell.data / "ca.pem"

@@ -7,6 +7,7 @@ from typing import Any
 
 from automq_broker.admin.exposition import CONTENT_TYPE, Metrics
 from automq_broker.admin.http import Handler, Request, Response, Routes, json_response, text
+from automq_broker.contract import readiness
 
 Reason = Callable[[], str | None]
 """None if all is well, else why not, in a few words."""
@@ -27,7 +28,7 @@ def build_routes(
     """
     routes: dict[tuple[str, str], Handler] = {
         ("GET", "/healthz"): lambda _: _verdict(why_unhealthy()),
-        ("GET", "/readyz"): lambda _: _verdict(why_not_ready(), trouble() or "ok"),
+        ("GET", "/readyz"): lambda _: _verdict(why_not_ready(), trouble() or readiness.OK),
         ("GET", "/metrics"): _metrics_page(metrics),
         ("GET", "/status"): lambda request: json_response(plain(status(request))),
         **(more or {}),
@@ -37,7 +38,7 @@ def build_routes(
     return routes
 
 
-def _verdict(reason: str | None, otherwise: str = "ok") -> Response:
+def _verdict(reason: str | None, otherwise: str = readiness.OK) -> Response:
     return text(otherwise) if reason is None else text(reason, 503)
 
 

@@ -29,7 +29,7 @@ from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.console import BrokerConsole
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.assembly.listeners import admin_tls
-from automq_broker.contract import admin, metrics
+from automq_broker.contract import admin, metrics, readiness
 from automq_broker.contract.metrics import Sample
 from automq_broker.controller.balancer import Balancer
 from automq_broker.controller.decisions import Decisions
@@ -67,7 +67,7 @@ class AdminPages:
         self._transactions: TransactionCoordinators | None = None
         self._balancer: Balancer | None = None
         self._bucket: MeteredBucket | None = None
-        self._not_ready: str | None = "starting"
+        self._not_ready: str | None = readiness.STARTING
         self.meters = RequestMeters()
         self.decisions = Decisions(clock)
         token_file = settings.admin_token_file
@@ -99,7 +99,7 @@ class AdminPages:
 
     def starting(self, step: str) -> None:
         """What the start is at, for an administrator who asks why it takes long."""
-        self._not_ready = f"starting: {step}"
+        self._not_ready = f"{readiness.STARTING}: {step}"
 
     def watch_clients(self, receiver: Receiver) -> None:
         """From now on /metrics shows what clients push."""
@@ -191,7 +191,7 @@ class AdminPages:
 
     def stopping(self) -> None:
         """Readiness goes first, so that no new clients are sent here."""
-        self._not_ready = "stopping"
+        self._not_ready = readiness.STOPPING
 
     def _ready_samples(self) -> Iterator[Sample]:
         yield Sample(metrics.READY, int(self._why_not_ready() is None))

@@ -13,7 +13,7 @@ from pydantic import ValidationError
 
 from automq_broker.adapters.authorities import client_context
 from automq_broker.commands.local_cluster import local_cluster
-from automq_broker.contract import admin
+from automq_broker.contract import admin, readiness
 from automq_broker.contract.local import DEFAULT_ADMIN_URL
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.text import utf8_of
@@ -23,9 +23,7 @@ A = TypeVar("A", bound=admin.Answer)
 _TIMEOUT_S = 10.0
 _NO_HTTP = " (is that the admin port, not Kafka's, and does it want https?)"
 _PROBES_S = (1.0, 4.0)
-_READY, _AWAKE, _SILENT = range(3)
-_NO_TROUBLE = ("ok", "starting", "stopping")
-"""How /readyz begins when it tells nothing that the metadata do not."""
+_READY, _AWAKE, _ABSENT, _SILENT = range(4)
 _BODY_BYTES_MAX = 64 << 20
 
 
@@ -88,6 +86,10 @@ class AdminClient:
         """By address, what keeps those of `urls` that answer from their work. The metadata know nothing of it."""
         return {url: probe.trouble for url, probe in self._probes.items() if probe.trouble}
 
+    def silent(self) -> list[str]:
+        """Those of `urls` that neither answered in time nor refused the connection: their troubles are not known."""
+        return [url for url, probe in self._probes.items() if probe.rank == _SILENT]
+
     def at_controller(self, *, timeout_s: float = _TIMEOUT_S) -> "AdminClient":
         """The same for the broker that is the controller: one of `urls`, or at its own host behind the port of one of them,
         as the pods of one cluster have their pages. Raises Refused if it is at neither.
@@ -134,19 +136,20 @@ class AdminClient:
     def _probes(self) -> dict[str, _Probe]:
         for timeout_s in _PROBES_S:
             probes = {url: self._probe(url, timeout_s) for url in self._given}
-            if any(each.rank < _SILENT for each in probes.values()):
+            if any(each.rank < _ABSENT for each in probes.values()):
                 break
         return probes
 
     def _probe(self, url: str, timeout_s: float) -> _Probe:
+        client = AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s)
         try:
-            status, content = AdminClient([url], ca_file=self._ca_file, timeout_s=timeout_s)._send(
-                "GET", "/readyz", None
-            )
-        except Refused as error:
-            return _Probe(_SILENT if isinstance(error, Unreachable) else _AWAKE)
+            status, content = client._send_to(url, "GET", "/readyz", None)
+        except (OSError, http.client.HTTPException) as error:
+            return _Probe(_SILENT if isinstance(error, TimeoutError) else _ABSENT)
+        except Refused:
+            return _Probe(_AWAKE)
         said = content.decode(errors="replace").strip()
-        is_trouble = status in (HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE) and not said.startswith(_NO_TROUBLE)
+        is_trouble = status in (HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE) and readiness.is_trouble(said)
         return _Probe(_READY if status == HTTPStatus.OK else _AWAKE, said if is_trouble else "")
 
     def _send(self, method: str, path: str, body: str | None) -> tuple[int, bytes]:

@@ -38,7 +38,7 @@ def status(client: AdminClient, as_json: bool) -> None:
     A broker that died is missing until it runs again, or `automq cluster forget` says that it is to stay away. One that was
     stopped is not missed, since that may be meant: who waits for a number of brokers asks for it. A full write-ahead log,
     a bucket that denies access and groups that cannot be loaded are told of the brokers that are asked and answer: all of
-    `automq up`, else each --admin.
+    `automq up`, else each --admin. One that does not answer in time is named, and counts once it is fenced.
     """
     cluster = client.ask(admin.CLUSTER, admin.Cluster)
     is_well = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
@@ -59,6 +59,8 @@ def status(client: AdminClient, as_json: bool) -> None:
     troubles = client.troubles()
     for url, trouble in troubles.items():
         click.echo(f"Trouble     {url}: {trouble}", err=as_json)
+    for url in client.silent():
+        click.echo(f"Silent      {url}: no answer in time, so its troubles are not known", err=as_json)
     if troubles or not is_well or cluster.brokers_lost or cluster.partitions_moving or cluster.recoveries:
         raise SystemExit(DEGRADED)
 
