@@ -244,6 +244,7 @@ def test_whatever_clients_do(seed: int) -> None:
             assert durable_view(club.bench.reloaded()) == durable_view(club.bench.coordinator)
     club.settle()
     assert [token for token in club.tokens if token not in club.bench.answers] == []
+    assert club.bench.coordinator.statistics()["members"] == 0, "who is silent goes"
     assert durable_view(club.bench.reloaded()) == durable_view(club.bench.coordinator)
 
 

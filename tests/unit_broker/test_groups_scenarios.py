@@ -166,6 +166,25 @@ def test_12_a_static_member_returns_to_a_stable_group_without_a_rebalance_and_fe
     assert bench.reloaded().groups["g"].static_members == {"i1": back.member_id}
 
 
+@pytest.mark.parametrize("refusal", [None, E.COORDINATOR_NOT_AVAILABLE])
+def test_a_static_member_that_died_while_its_return_waited_for_the_log_gives_up_its_partitions(
+    refusal: E | None,
+) -> None:
+    bench = Bench()
+    token = bench.join(instance_id="i1")
+    bench.advance(1)
+    bench.sync(bench.answers[token].member_id, 1, instance_id="i1")
+    bench.holds = True
+    bench.join(instance_id="i1")
+    bench.advance(15_000)  # longer than its session
+    bench.refuses = refusal
+    bench.let_go()
+    bench.advance(9_999)
+    assert state_of(bench) is GroupState.STABLE
+    bench.advance(1)
+    assert state_of(bench) is GroupState.EMPTY
+
+
 def test_13_before_version_9_the_returning_static_leader_is_told_that_its_old_self_leads_so_it_does_not_assign() -> (
     None
 ):

@@ -154,6 +154,7 @@ def _keep_stable(turn: Turn, group: Group, member: Member, request: JoinRequest,
     def stored(turn: Turn, fault: ErrorCode) -> None:
         if member.join_token is not token or group.state is not GroupState.STABLE:
             return  # a rebalance began meanwhile and answers, or has answered, this join
+        turn.heard_of(group, member)  # a session that ended while it waited was passed over, and left it no deadline
         if fault is not ErrorCode.NONE:
             turn.answer_join(group, member, JoinAnswer(error=fault, leader=old_leader))
         elif request.can_skip_assignment:
