@@ -430,3 +430,28 @@ async def test_on_the_real_engine_what_was_acknowledged_survives_a_power_cut() -
                 request = CommitRequest(group_id=name, offsets=(OffsetToCommit("t", 0, generation * 100 + number),))
                 assert await waited(groups.commit(request, lambda a: a.error)) is E.NONE
                 acked[name] = generation * 100 + number
+
+
+@story
+async def test_a_commit_for_a_topic_made_again_outlives_the_positions_of_the_old_one() -> None:
+    broker = await Broker(GroupStream(), delay_s=3.0).open()
+    await broker.commit("g", 500)
+    slow = broker.commit("g", 1, topic="other")
+    await asyncio.sleep(1)
+    broker.groups.topics_changed(frozenset({"t"}), is_any_gone=True)
+    await asyncio.sleep(1)
+    assert [await broker.commit("g", 7), await slow] == [E.NONE, E.NONE]
+    await asyncio.sleep(10)
+    assert await broker.committed("g") == {("t", 0): 7, ("other", 0): 1}
+    broker.close()
+
+
+@story
+async def test_a_first_commit_that_is_on_its_way_goes_with_its_topic() -> None:
+    broker = await Broker(GroupStream(), delay_s=3.0).open()
+    slow = broker.commit("g", 500)
+    broker.delete("t")
+    assert await slow is E.NONE
+    await asyncio.sleep(10)
+    assert await broker.committed("g") == {}
+    broker.close()

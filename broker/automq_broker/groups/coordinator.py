@@ -176,7 +176,7 @@ class Coordinator:
         """Topics are gone: every group forgets its positions in them."""
         turn = self._turn(now)
         for group in self.groups.values():
-            turn.after_appends(group, partial(_forget_topics, group, topics), _nobody_waits)
+            offsets.forget_topics(turn, group, topics)
         return turn.effects
 
     # --- time and durability ------------------------------------------------------------------------------------
@@ -278,8 +278,9 @@ class Coordinator:
                     yield group.group_id, topic, partition, value
 
     def topic_names(self) -> set[str]:
-        """Topics in which a group has a committed or a pending offset."""
-        return {topic for group in self.groups.values() for topic in group.offsets.topic_names()}
+        """Topics in which a group has a committed or a pending offset, or one on its way to the log."""
+        coming = {each.topic for group in self.groups.values() for each in group.writes.commits()}
+        return coming | {topic for group in self.groups.values() for topic in group.offsets.topic_names()}
 
     def statistics(self) -> dict[str, int]:
         """Counts for metrics: groups by state, members, offsets, deadlines, appends on their way."""
@@ -325,16 +326,6 @@ class Coordinator:
         self._timers.set(_EXPIRY_KEY, turn.now.monotonic_ms + self.config.offsets_check_interval_ms)
         for group in list(self.groups.values()):
             ending.expire(turn, group)
-
-
-def _nobody_waits(turn: Turn, fault: ErrorCode) -> None:
-    """What was postponed on no request's behalf is dropped in silence."""
-
-
-def _forget_topics(group: AnyGroup, topics: frozenset[str], turn: Turn) -> None:
-    records = group.offsets.tombstones(topics)
-    if records:
-        offsets.forget(turn, group, records)
 
 
 __all__ = ["Coordinator", "Decide"]

@@ -5,6 +5,7 @@ commits and then asks on the same connection sees its own commit, as with a brok
 """
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from automq_broker.groups.committed import CommittedOffsets
 from automq_broker.groups.group import Group
@@ -215,6 +216,16 @@ def forget(turn: Turn, group: AnyGroup, tombstones: tuple[OffsetRecord, ...], th
         write(turn, group, piece, ended)
 
 
+def forget_topics(turn: Turn, group: AnyGroup, topics: frozenset[str]) -> None:
+    """Forget the positions in deleted topics, those on their way to the log too.
+
+    ORDER: at once. A new topic may take the name while earlier appends wait, and a later tombstone would erase its commits.
+    """
+    coming = (each for each in group.writes.commits() if each.topic in topics)
+    tombstones = (*group.offsets.tombstones(topics), *(replace(each, value=None) for each in coming))
+    forget(turn, group, tuple(dict.fromkeys(tombstones)))
+
+
 def in_pieces(tombstones: tuple[OffsetRecord, ...]) -> list[tuple[OffsetRecord, ...]]:
     """In as many appends as it takes: one batch does not hold those of 10 000 partitions."""
     return [tombstones[first : first + _TOMBSTONES_MAX] for first in range(0, len(tombstones), _TOMBSTONES_MAX)]
@@ -252,6 +263,7 @@ __all__ = [
     "expired",
     "fetched",
     "forget",
+    "forget_topics",
     "in_pieces",
     "on_commit",
     "on_fetch",

@@ -123,7 +123,7 @@ class Turn:
             while (due := group.writes.take_due()) is not None:
                 due.resume(turn)
 
-        group.writes.begin()
+        group.writes.begin(records)
         self.effects.append(Append(self._register(ended), records, producer))
 
     def after_appends(self, group: Writing, resume: Callable[["Turn"], None], refuse: Continuation) -> None:

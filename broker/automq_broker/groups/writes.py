@@ -1,9 +1,10 @@
 """What is on its way to the log about one group, whatever its kind, and what waits for it."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from automq_broker.groups.written import OffsetRecord, Record
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -18,25 +19,34 @@ class Postponed(NamedTuple):
 class WritesUnderWay:
     """Appends end in the order in which they were asked for."""
 
-    __slots__ = ("_asked", "_ended", "_postponed")
+    __slots__ = ("_asked", "_ended", "_postponed", "_records")
 
     def __init__(self) -> None:
         self._asked = 0
         self._ended = 0
         self._postponed: deque[Postponed] = deque()
+        self._records: dict[int, tuple[Record, ...]] = {}
+        """Of the appends that have not ended, by their number."""
 
     @property
     def are_settled(self) -> bool:
         """Nothing is on its way."""
         return self._asked == self._ended
 
-    def begin(self) -> None:
+    def begin(self, records: tuple[Record, ...]) -> None:
         """One more append was asked for."""
+        self._records[self._asked] = records
         self._asked += 1
 
     def end(self) -> None:
         """The oldest one ended."""
+        del self._records[self._ended]
         self._ended += 1
+
+    def commits(self) -> Iterator[OffsetRecord]:
+        """The positions that are on their way."""
+        for records in self._records.values():
+            yield from (each for each in records if isinstance(each, OffsetRecord) and each.value is not None)
 
     def postpone(self, resume: Callable[[Any], None], refuse: Callable[[Any, ErrorCode], None]) -> None:
         """Let something wait until all that was asked for so far has ended."""
