@@ -73,9 +73,11 @@ def submit(device: MemoryWal, writer: WalWriter, write: Write) -> None:
 def flush(device: MemoryWal, writer: WalWriter) -> None:
     """Cut and complete until nothing is pending."""
     while writer.has_pending:
+        before = writer.durable_lsn
         for write in writer.cut(writer.durable_lsn):
             submit(device, writer, write)
         device.complete(1 << 30)
+        assert writer.durable_lsn > before, "the writer does not get on"
 
 
 def drive(scan: Generator[ReadAt, memoryview, T], read: Callable[[int, int], memoryview]) -> T:

@@ -40,6 +40,12 @@ def page(fill: int = 1, size: int = 4096) -> memoryview:
     return memoryview(memory)
 
 
+async def zeroed_to(device, size_bytes):
+    async with asyncio.timeout(30):
+        while device.zeroed_bytes < size_bytes:
+            await asyncio.sleep(0)
+
+
 async def written(device, position: int, data: memoryview) -> None:
     done = asyncio.get_running_loop().create_future()
     device.write(position, data, lambda error: done.set_exception(error) if error else done.set_result(None))
@@ -350,8 +356,7 @@ def test_what_no_writer_comes_near_is_not_zero_filled(path, monkeypatch):
             await written(device, 0, page(1))  # a superblock, as an idle broker writes them
         assert device.zeroed_bytes == 2 * MIB
         await written(device, 2 * MIB - 4096, page(2))
-        while device.zeroed_bytes < 6 * MIB:
-            await asyncio.sleep(0)
+        await zeroed_to(device, 6 * MIB)
         for _ in range(20):
             await written(device, 0, page(1))
         await device.close()
@@ -362,8 +367,7 @@ def test_what_no_writer_comes_near_is_not_zero_filled(path, monkeypatch):
         device.start_zeroing(6 * MIB)
         await written(device, 7 * MIB, page(3))
         assert bytes(await device.read(2 * MIB - 4096, 4096)) == b"\2" * 4096
-        while device.zeroed_bytes <= 11 * MIB:
-            await asyncio.sleep(0)
+        await zeroed_to(device, 11 * MIB + 1)
         await device.close()
         assert device.zeroed_bytes == 11 * MIB + 4096
 
@@ -421,8 +425,7 @@ def test_a_write_waits_for_the_zeros_that_are_on_their_way_to_its_place_and_fail
                 await write
         else:
             await write
-            while device.zeroed_bytes <= MIB + 4096:
-                await asyncio.sleep(0)
+            await zeroed_to(device, MIB + 4096 + 1)
             assert await device.read(MIB, 4096) == page(7)
         await device.close()
 

@@ -6,6 +6,7 @@ import os
 import threading
 import time
 import uuid
+from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
@@ -66,6 +67,14 @@ def disk(tmp_path, monkeypatch):
     disk = FastIo(str(tmp_path / "wal"))
     monkeypatch.setattr(wal_device, "time", SimpleNamespace(monotonic=lambda: disk.now_s))
     return disk
+
+
+def without_a_turn_until(is_done: Callable[[], bool]) -> None:
+    """Hold the loop while the device's thread works."""
+    deadline = time.monotonic() + 30
+    while not is_done():
+        assert time.monotonic() < deadline, "the device's thread did not get that far"
+        time.sleep(0.001)
 
 
 def device_on(disk: FastIo, pacing: Pacing | None = None) -> DirectWal:
@@ -188,8 +197,7 @@ def test_writes_that_have_ended_are_reported_on_demand_in_their_order_and_once(d
         told = []
         for number in range(3):
             device.write(number * SMALL, memoryview(bytes(SMALL)), lambda _, number=number: told.append(number))
-        while len(device._finished) < 3:
-            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would report them
+        without_a_turn_until(lambda: len(device._finished) >= 3)  # a turn would report them
         device.report_now()
         assert told == [0, 1, 2]
         await device.close()
@@ -278,11 +286,12 @@ def test_the_acks_of_writes_that_ended_together_are_sent_together(disk):
         life, partition, _ = await engine_that_writes_on_the_loop(disk, device)
         seen = []
         life.send_answers = lambda: seen.append("sent")
+        disk.may_go.clear()  # else the first block may be reported alone, in the turn that hands it over
         for _ in range(9):  # more than a block
             life.running.engine.append(partition, LARGE_BATCH, lambda _: seen.append("acked"), timeout_s=1)
         await asyncio.sleep(0)
-        while len(device._finished) < device._undelivered:
-            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would report them
+        disk.may_go.set()
+        without_a_turn_until(lambda: len(device._finished) >= device._undelivered)  # a turn would report them
         device.report_now()
         assert seen == 9 * ["acked"] + ["sent"]
         await life.vanish()
@@ -352,8 +361,7 @@ def test_batches_that_come_during_a_slow_write_share_the_next_one(disk, batch, c
                 await asyncio.sleep(0)
         before = device.writes_total
         disk.may_go.set()
-        while device.writes_total < before + 2:
-            time.sleep(0.001)  # noqa: ASYNC251 - a turn of the loop would hand over more
+        without_a_turn_until(lambda: device.writes_total >= before + 2)  # a turn would hand over more
         await asyncio.gather(*acked)
         assert device.writes_total - before == 1 + writes
         await life.vanish()

@@ -320,6 +320,7 @@ def test_a_ring_that_is_full_to_the_last_block_recovers():
     writer = fresh_writer(disk)
     base = 0
     while writer.free_bytes > 8192:
+        assert base < 200, "the ring does not fill"
         group(disk, writer, (1, base, 3000))
         base += 1
     assert len(scan(disk)[1]) == base

@@ -168,7 +168,7 @@ def test_a_full_ring_refuses_and_appends_nothing_until_a_superblock_frees_room()
     last = None
     base = 0
     with pytest.raises(Retry):
-        while True:
+        for _ in range(100):  # several times what the ring holds
             last = writer.append(header(base=base), batch(8000))
             base += 1
             flush(disk, writer)
