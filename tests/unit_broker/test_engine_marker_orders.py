@@ -76,6 +76,18 @@ async def test_a_late_copy_stays_one_after_the_next_order_met_a_full_log(life: L
     assert partition.log.last_stable_offset == partition.log.high_watermark == 4
 
 
+@on_a_broker
+async def test_a_late_copy_stays_one_after_an_older_word_of_the_coordinator(life: Life, partition: Partition) -> None:
+    """The answer to a join of the first transaction was on its way until the second had begun."""
+    await partition.append(transactional(7, 0, 0, b"first"))
+    first = order(partition, 5)
+    assert await taken(life, first) is E.NONE
+    await partition.append(transactional(7, 0, 1, b"second"))
+    life.running.engine.marker_orders.settle(partition, 7, (first.marker.coordinator_epoch, 4))
+    assert await taken(life, first) is E.NONE
+    assert (partition.log.last_stable_offset, partition.log.high_watermark) == (2, 3)
+
+
 async def fill_the_log(partition: Partition) -> None:
     """Until not even an empty record finds room."""
     for size in (500_000, 30_000, 0):

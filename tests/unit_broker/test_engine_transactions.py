@@ -231,6 +231,18 @@ def test_the_checkpoints_of_one_answer_are_read_side_by_side_and_once() -> None:
     run_virtual(scenario())
 
 
+def test_no_checkpoint_is_read_early_that_lies_behind_the_answer() -> None:
+    async def scenario() -> None:
+        async with restarted_on_a_backlog(30) as (life, partition):
+            gets = life.bucket.requests["get"]
+            decided_end = life.running.engine.reader.aborted.decided_end
+            assert await decided_end(partition.stream_id, Offset(0), Offset(2), 60) == 2
+            await asyncio.sleep(1)
+            assert life.bucket.requests["get"] - gets == 2
+
+    run_virtual(scenario())
+
+
 def test_readers_share_the_room_for_checkpoints_that_are_asked_for_early() -> None:
     async def scenario() -> None:
         async with restarted_on_a_backlog(30) as (life, partition):
