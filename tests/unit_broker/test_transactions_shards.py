@@ -77,6 +77,7 @@ class Broker:
             level=lambda: self.level,
             has_log=lambda: self.has_log,
             partition_count=self.partition_count,
+            has_topic=lambda _: True,
         )
         self.handle = GroupPartition(stream, topic=TRANSACTIONS_TOPIC, stream_epoch=epoch)
 

@@ -55,6 +55,7 @@ class Transactions:
             level=lambda: features.transaction_version(metadata.state),
             has_log=lambda: features.has_had_transactions(metadata.state),
             partition_count=partition_count,
+            has_topic=lambda topic_id: metadata.state.topic_by_id(topic_id) is not None,
         )
         self.answer: Callable[[Any], Awaitable[Message]] = TransactionCalls(
             engine.marker_orders, self.coordinators
@@ -81,6 +82,7 @@ class Transactions:
             transaction_version=who.version,
             topic=partition.topic,
             partition=partition.index,
+            topic_id=partition.topic_id,
         )
         try:
             response = await self.ask(coordinator, JoinTransactionsRequest(joins=[join]))

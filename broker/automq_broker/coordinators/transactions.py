@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
+from uuid import UUID
 
 from automq_broker.coordinators.machine import Kind
 from automq_broker.coordinators.markers import Due, MarkerSender
@@ -23,6 +24,7 @@ from automq_broker.transactions.coordinator import Coordinator
 from automq_broker.transactions.transaction import TopicPartition, Transaction
 from automq_broker.transactions.values import AddRequest, Answer, EndRequest, GaveUp, InitRequest, SendMarkers, TakeId
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.schema import ZERO_UUID
 
 R = TypeVar("R")
 logger = logging.getLogger(__name__)
@@ -53,11 +55,13 @@ class TransactionCoordinators:
         level: Callable[[], int],
         has_log: Callable[[], bool],
         partition_count: Callable[[str], int | None],
+        has_topic: Callable[[UUID], bool],
     ) -> None:
         """`take_id(floor)` gives a producer id that no producer has had, or raises Retry; `floor(index)` is that of a
         partition (`metadata.producer_floors`), which `raise_floor(index)` raises; `level` the finalized transaction.version.
 
-        `has_log` tells whether the cluster has, or had, transactions; `partition_count` is None for an unknown topic.
+        `has_log` tells whether the cluster has, or had, transactions; `partition_count` is None for an unknown topic,
+        and `has_topic` False for an unknown id.
         """
         self.config = config
         self._clock = clock
@@ -69,6 +73,7 @@ class TransactionCoordinators:
         self._last_level = 0
         self._has_log = has_log
         self._partition_count = partition_count
+        self._has_topic = has_topic
         self._orders = itertools.count(1)
         self._early: dict[int, PartitionHandle] = {}
         """Partitions that opened before the cluster had transactions."""
@@ -153,7 +158,7 @@ class TransactionCoordinators:
         """No order of markers has a higher number yet, and all that follow do."""
         return next(self._orders)
 
-    async def join(self, request: AddRequest) -> tuple[ErrorCode, int]:
+    async def join(self, request: AddRequest, topic_id: UUID = ZERO_UUID) -> tuple[ErrorCode, int]:
         """What a partition is told that gets a transaction's first records, and the epoch of the coordinator that says so.
 
         A producer whose transactions have their own epochs takes part by that very record; others must have said so before.
@@ -163,6 +168,9 @@ class TransactionCoordinators:
         epoch = shard.handle.stream_epoch
         if not all(map(self._is_known, request.partitions)):
             # SAFETY: what takes part is known here, so a partition that is not there when the markers are due was deleted.
+            return ErrorCode.CONCURRENT_TRANSACTIONS, epoch
+        if topic_id != ZERO_UUID and not self._has_topic(topic_id):
+            # SAFETY: the name still means a deleted topic here, which would get the markers.
             return ErrorCode.CONCURRENT_TRANSACTIONS, epoch
         if self._is_stuck(shard.machine.find(request.transactional_id)):
             return ErrorCode.CONCURRENT_TRANSACTIONS, epoch

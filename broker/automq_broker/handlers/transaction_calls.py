@@ -70,7 +70,7 @@ class TransactionCalls:
         )
         done = self._transactions.orders_so_far()  # ORDER: before; the transaction may end while the answer waits
         try:
-            code, epoch = await self._transactions.join(request)
+            code, epoch = await self._transactions.join(request, join.topic_id)
         except ClientFault as fault:
             return JoinAnswer(error_code=fault.code, coordinator_epoch=-1)
         except CloseConnection:  # its ids are being loaded anew
