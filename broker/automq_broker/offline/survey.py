@@ -6,16 +6,17 @@ Reads only. Nothing here decides anything; `rebuild_planner` does.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 
 from automq_broker.controller.head import MetadataLost, RetryingBucket
-from automq_broker.controller.loading import load_state
+from automq_broker.controller.loading import batches_of_delta, load_state
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.log import checkpoint
 from automq_broker.metadata import head as heads
-from automq_broker.metadata.codec import Batch, split_batches
+from automq_broker.metadata.codec import Batch
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.metadata.snapshots import decode_snapshot
@@ -31,8 +32,8 @@ from automq_broker.objects.keys import (
 )
 from automq_broker.objects.objects import ObjectIndex
 from automq_broker.objects.rebuild import LeftOut
-from automq_broker.offline.objects import read_index
-from automq_broker.ports import Bucket, NotFound, ObjectStat
+from automq_broker.offline.objects import read_index, undamaged
+from automq_broker.ports import Bucket, Buffer, NotFound, ObjectStat
 
 READS_AT_ONCE = 16
 
@@ -146,12 +147,17 @@ async def last_commit(bucket: Bucket) -> int:
 
 
 async def _see_head(bucket: Bucket, rng: Random) -> tuple[SeenHead | None, State | None]:
-    try:
+    etag = ""
+
+    async def read() -> bytes:
+        nonlocal etag
         data, etag = await bucket.get_with_etag(HEAD_KEY)
+        return data
+
+    try:
+        head = await undamaged(read, lambda data: heads.parse(bytes(data)))
     except NotFound:
         return None, None
-    try:
-        head = heads.parse(data)
     except Corrupt as error:
         return SeenHead(etag=etag, head=None, trouble=str(error)), None
     config = ControllerConfig()
@@ -199,14 +205,18 @@ async def _newest_metadata(bucket: Bucket, cluster_id: str) -> Older | None:
 
     A young cluster has no snapshot yet, and every delta since its beginning.
     """
+
+    def checked(data: Buffer) -> bytes:
+        decode_snapshot(memoryview(data), cluster_id)
+        return bytes(data)
+
     snapshots = [stat.key async for stat in list_all(bucket, SNAPSHOT_PREFIX)]
     for key in reversed(snapshots):
         parsed = parse_meta_key(key)
         if parsed is None:
             continue
         try:
-            data = bytes(await bucket.get(key))
-            decode_snapshot(data, cluster_id)
+            data = await undamaged(partial(bucket.get, key), checked)
         except (Corrupt, NotFound):
             continue
         return _replayed(cluster_id, f"snapshot {key}", parsed.seq, data, await _deltas_behind(bucket, parsed.seq))
@@ -223,9 +233,10 @@ async def _deltas_behind(bucket: Bucket, seq: int) -> list[tuple[str, int, list[
         if parsed is None or parsed.seq <= seq:
             continue
         try:
-            found.append((stat.key, parsed.seq, list(split_batches(bytes(await bucket.get(stat.key))))))
+            batches = await undamaged(partial(bucket.get, stat.key), lambda data: list(batches_of_delta(bytes(data))))
         except (Corrupt, NotFound):
             break
+        found.append((stat.key, parsed.seq, batches))
     return found
 
 
