@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.codec import encode_batch
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.snapshots import encode_snapshot
 from automq_broker.objects.keys import data_key, delta_key, snapshot_key
@@ -74,3 +75,19 @@ def test_what_is_damaged_on_its_way_is_read_again(has_snapshot: bool) -> None:
     for seed in range(20):
         plan = remains.planned(MemoryBucket(remains.store, seed=seed, faults=Faults(corrupt_read=0.4)))
         assert (plan.source, plan.left_out, records_of(plan)) == (whole.source, (), {"a": 5, "b": 5, "c": 5})
+
+
+@pytest.mark.parametrize("lost", [0, 1, 2])
+def test_a_topic_that_a_lost_delta_had_made_is_not_taken_for_deleted(lost: int) -> None:
+    remains = Remains(["a", "b", "c"])
+    del remains.store.objects[remains.deltas[lost]]
+    plan = remains.planned()
+    assert (records_of(plan), plan.left_out) == ({"a": 5, "b": 5, "c": 5}, ())
+
+
+def test_deltas_are_nothing_without_the_beginning_that_they_build_on() -> None:
+    """As after the loss of a snapshot. Taken for metadata, they would say that transactions were never switched on."""
+    remains = Remains([TRANSACTIONS_TOPIC, "b"])
+    del remains.store.objects[remains.deltas[0]]
+    plan = remains.planned()
+    assert (plan.source, plan.has_new_levels) == ("objects alone", True)

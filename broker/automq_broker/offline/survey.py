@@ -18,6 +18,7 @@ from automq_broker.log import checkpoint
 from automq_broker.metadata import head as heads
 from automq_broker.metadata.codec import Batch
 from automq_broker.metadata.head import Head
+from automq_broker.metadata.records import NodeRegistered, PartitionsAdded, Record, TopicAdded
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.metadata.snapshots import decode_snapshot
 from automq_broker.metadata.state import State
@@ -220,9 +221,15 @@ async def _newest_metadata(bucket: Bucket, cluster_id: str) -> Older | None:
         except (Corrupt, NotFound):
             continue
         return _replayed(cluster_id, f"snapshot {key}", parsed.seq, data, await _deltas_behind(bucket, parsed.seq))
-    if not snapshots and cluster_id and (deltas := await _deltas_behind(bucket, 0)):
+    if not snapshots and cluster_id and (deltas := await _deltas_behind(bucket, 0)) and _is_first(deltas[0][2]):
         return _replayed(cluster_id, "", 0, b"", deltas)
     return None
+
+
+def _is_first(batches: list[Batch]) -> bool:
+    """Whether the cluster began with these commits; else they build on a snapshot or a delta that is lost."""
+    records = (record for batch in batches for record in batch.records())
+    return any(isinstance(record, NodeRegistered) and record.broker_epoch == 1 for record in records)
 
 
 async def _deltas_behind(bucket: Bucket, seq: int) -> list[tuple[str, int, list[Batch]]]:
@@ -250,12 +257,19 @@ def _replayed(
         try:
             for batch in batches:
                 for record in batch.records() if batch.seq > last else ():
+                    _check_follows(state, record)
                     state.replay(record)
         except (LookupError, AssertionError, ValueError, Corrupt):
             # SAFETY: a part of it may have been applied; start over with those that fitted.
             return _replayed(cluster_id, base, seq, snapshot, deltas[:place])
         last, upto = delta_seq, f"deltas up to {name}"
     return Older(state=state, seq=last, source=" and ".join(filter(None, (base, upto))))
+
+
+def _check_follows(state: State, record: Record) -> None:
+    """SAFETY: a stream that the state has no row for, below its next id, passes for deleted, and its objects are left out."""
+    if isinstance(record, TopicAdded | PartitionsAdded) and record.first_stream_id != state.next_stream_id:
+        raise Corrupt(f"the commits that made streams from {state.next_stream_id} on are lost")
 
 
 __all__ = ["Older", "SeenHead", "Survey", "highest_producer_id", "last_commit", "list_all", "survey"]
