@@ -10,12 +10,13 @@ import pytest
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.ids import NodeId, ObjectId
 from automq_broker.metadata import features
+from automq_broker.metadata.commands import AssignStreams
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.topic_configs import value_of
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import ObjectHeader, ObjectKind, decode_index, encode_object
 from automq_broker.offline.rebuild import carry_out
-from automq_broker.offline.rebuild_plan import RescuePlan
+from automq_broker.offline.rebuild_plan import RescuePlan, WalTail
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import Older, SeenHead, Survey
 from twins.memory_bucket import MemoryBucket
@@ -23,13 +24,13 @@ from twins.meta_world import CLUSTER_ID, MetaWorld
 from twins.stored_objects import joined, slice_of
 
 
-def planned(**found: Any) -> RescuePlan:
+def planned(*wal_tails: WalTail, **found: Any) -> RescuePlan:
     """What is decided of what was found; nothing but that is left of the cluster."""
     nothing = {"head": None, "older": None, "objects": (), "unreadable": (), "next_object_id": ObjectId(1)}
     return plan_rescue(
         Survey(**{**nothing, **found}),
         cluster_id=CLUSTER_ID,
-        wal_tails=[],
+        wal_tails=wal_tails,
         node_id=NodeId(0),
         partitions_of={GROUPS_TOPIC: 50, TRANSACTIONS_TOPIC: 50},
         new_ids=iter(uuid.uuid4, None),
@@ -82,3 +83,29 @@ def test_a_topic_whose_configs_are_lost_keeps_its_records() -> None:
     _, state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
     assert value_of(state.topic("prices").configs, "cleanup.policy") == ()
     assert any("prices" in note and "cleanup.policy" in note for note in plan.notes)
+
+
+def tail(first: int, end: int) -> WalTail:
+    """What the log of node 0 holds of the stream of `one_object`."""
+    return WalTail(stream_id=3, stream_epoch=2, first_offset=first, end_offset=end)
+
+
+@pytest.mark.parametrize(("held", "owner"), [(tail(5, 9), 0), (tail(0, 5), 1)])
+def test_a_partition_goes_to_the_broker_whose_log_has_its_newest_records(held: WalTail, owner: int) -> None:
+    """It has moved since its last upload. A start passes over the records of streams that are another broker's."""
+    assert planned(held, objects=one_object("orders")).streams[3].owner == owner
+
+
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_metadata_that_are_newer_than_its_objects_say_who_has_a_partition(is_leaving: bool) -> None:
+    """The broker that wrote its last object may have left the cluster long ago."""
+    world = MetaWorld(nodes=3)
+    world.topic("others", 2)
+    world.topic("orders")
+    for _ in range(3):
+        world.do(AssignStreams(stream_ids=(3,), node_id=NodeId(2)))
+        world.open(3)
+    if is_leaving:
+        world.do(AssignStreams(stream_ids=(3,), node_id=NodeId(0)))
+    plan = planned(objects=one_object("orders"), older=Older(state=world.state, seq=1, source="a snapshot"))
+    assert plan.streams[3].owner == 2

@@ -245,7 +245,7 @@ class _Planner:
         start = max(trim, ranges[0].start) if ranges else target
         return PlannedStream(
             stream_id=stream_id,
-            owner=found.node_id if found else self._owner(older),
+            owner=self._node_id if tail and tail.end_offset > end else self._owner(found, older),
             epoch=epoch,
             start_offset=start,
             committed_end=target,
@@ -254,10 +254,16 @@ class _Planner:
             fillers=tuple(fillers),
         )
 
-    def _owner(self, older: StreamRow | None) -> NodeId:
-        """The node of most objects stands for one that nothing names; without any, this one."""
-        if older is not None and self._older is not None:
-            return NodeId(self._older.streams[older.stream_id].assigned)
+    def _owner(self, found: RescuedStream | None, older: StreamRow | None) -> NodeId:
+        """Who had it last. The node of most objects stands for one that nothing names; without any, this one.
+
+        SAFETY: a start passes over what its log holds of the streams of other brokers.
+        """
+        if older is not None and self._older is not None and (found is None or older.epoch >= found.stream_epoch):
+            stream = self._older.streams[older.stream_id]
+            return NodeId(stream.owner if stream.is_open else stream.assigned)
+        if found is not None:
+            return found.node_id
         writers = Counter(stream.node_id for stream in self._found.values())
         return writers.most_common(1)[0][0] if writers else self._node_id
 
