@@ -45,6 +45,7 @@ class Problem(Enum):
     ORPHAN = "orphan"
     EXTRA = "extra"
     METADATA = "metadata"
+    LATER = "later"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,6 +209,15 @@ def _finding(is_loss: bool, problem: Problem, subject: str, detail: str) -> Find
     return Finding(severity=severity, problem=problem, subject=subject, detail=detail)
 
 
+def written_later(key: str) -> Finding:
+    """The finding for a name that the metadata have yet to give: a broker that gets it ends, or takes the bytes for its own."""
+    detail = (
+        "was written after the metadata, and others may be: a backup was copied over a bucket that went on, or meta/head "
+        "is an old one. Start no broker: restore into an empty prefix, or keep such objects by `automq rescue`"
+    )
+    return _finding(False, Problem.LATER, key, detail)
+
+
 def damaged_metadata(subject: str, detail: str) -> Finding:
     """The finding for metadata that cannot be loaded, or that breaks an invariant of its own."""
     return _loss(Problem.METADATA, subject, detail)
@@ -226,5 +236,6 @@ __all__ = [
     "damaged_metadata",
     "missing_object",
     "unreadable_index",
+    "written_later",
     "wrong_size",
 ]

@@ -7,7 +7,9 @@ what looks wrong is looked at again, against metadata that was read after it, an
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
 from automq_broker.engine.aborted import has_transactions
@@ -17,7 +19,7 @@ from automq_broker.metadata.head import Head
 from automq_broker.metadata.invariants import findings as broken_invariants
 from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.metadata.state import State
-from automq_broker.objects.keys import DATA_PREFIX, data_key, parse_data_key
+from automq_broker.objects.keys import DATA_PREFIX, WAL_PREFIX, data_key, parse_data_key, parse_wal_bulk_key
 from automq_broker.objects.objects import ObjectIndex, decode_index
 from automq_broker.objects.sweep import ListedKey
 from automq_broker.objects.verify import (
@@ -33,10 +35,11 @@ from automq_broker.objects.verify import (
     damaged_metadata,
     missing_object,
     unreadable_index,
+    written_later,
     wrong_size,
 )
 from automq_broker.offline.metadata import read_cluster
-from automq_broker.offline.objects import ReadRange, read_blocks
+from automq_broker.offline.objects import ReadRange, read_blocks, read_index
 from automq_broker.offline.survey import list_all
 from automq_broker.ports import Bucket, Buffer, NotFound, ObjectStat
 
@@ -115,7 +118,8 @@ class _Verifier:
         found = [
             *await self._confirm(suspects, later, listing),
             *self._streams(state),
-            *await self._metadata_keys(),
+            *await self._later_object(later, listing.values()),
+            *await self._other_keys(),
         ]
         waiting = [
             stat for stat in listing.values() if _is_on_the_way(stat.key, later) or _is_on_the_way(stat.key, state)
@@ -229,11 +233,27 @@ class _Verifier:
             found.extend(check_stream(stream))
         return found
 
-    async def _metadata_keys(self) -> list[Finding]:
-        """ORDER: the listing first, the head after it, so that a key of a commit meanwhile is named by that head."""
+    async def _later_object(self, state: State, listing: Iterable[ObjectStat]) -> list[Finding]:
+        """The first that a broker wrote under an id which `state`, read after the listing, has not leased yet."""
+        for stat in listing:
+            number = parse_data_key(stat.key)
+            if number is not None and number >= state.next_object_id:
+                with suppress(Corrupt, NotFound):
+                    index = await read_index(partial(self._bucket.get, stat.key), stat.size)
+                    if index.header.object_id == number:
+                        return [written_later(stat.key)]
+        return []
+
+    async def _other_keys(self) -> list[Finding]:
+        """ORDER: the listings first, the head after them, so that a key of a commit or a start meanwhile is known there."""
+        bulks = {stat.key: parse_wal_bulk_key(stat.key) async for stat in list_all(self._bucket, WAL_PREFIX)}
         listed = [ListedKey(key=stat.key, size=stat.size) async for stat in list_all(self._bucket, _META_PREFIX)]
-        head, _ = await read_cluster(self._bucket, self._rng)
-        return list(check_meta_listing(listed, references=head.references, committed_seq=head.seq))
+        head, state = await read_cluster(self._bucket, self._rng)
+        later = [key for key, place in bulks.items() if place is not None and place[0] > state.last_epoch]
+        return [
+            *map(written_later, later[:1]),
+            *check_meta_listing(listed, references=head.references, committed_seq=head.seq),
+        ]
 
 
 def _rows(state: State) -> list[ObjectRow]:
