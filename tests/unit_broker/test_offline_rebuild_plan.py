@@ -96,6 +96,11 @@ def test_a_partition_goes_to_the_broker_whose_log_has_its_newest_records(held: W
     assert planned(held, objects=one_object("orders")).streams[3].owner == owner
 
 
+def test_the_brokers_that_partitions_wait_for_are_named() -> None:
+    """No broker inherits from one that never registers."""
+    assert any(note.startswith("partitions wait for broker 1:") for note in planned(objects=one_object("a")).notes)
+
+
 @pytest.mark.parametrize("is_leaving", [False, True])
 def test_metadata_that_are_newer_than_its_objects_say_who_has_a_partition(is_leaving: bool) -> None:
     """The broker that wrote its last object may have left the cluster long ago."""

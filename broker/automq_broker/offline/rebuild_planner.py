@@ -98,6 +98,7 @@ class _Planner:
         names = {topic.name for topic in self._topics.values()}
         has_new_levels = self._older is None and (self._survey.is_newborn or TRANSACTIONS_TOPIC in names)
         self._tell_what_is_unknown(has_new_levels=has_new_levels)
+        self._tell_owners(streams.values())
         return RescuePlan(
             cluster_id=self._cluster_id,
             source=self._survey.older.source if self._survey.older else "objects alone",
@@ -290,6 +291,14 @@ class _Planner:
 
     def _lose(self, name: str, start: int, end: int) -> None:
         self._losses.append(f"{name} offsets {start}..{end - 1}")
+
+    def _tell_owners(self, streams: Iterable[PlannedStream]) -> None:
+        """No other broker may inherit by itself: an owner's log may hold the newest records."""
+        if owners := sorted({stream.owner for stream in streams}):
+            self._notes.append(
+                f"partitions wait for broker {', '.join(map(str, owners))}: start each; one that has left the cluster "
+                "once on an empty log, and stop it when the others serve"
+            )
 
     def _tell_what_is_unknown(self, *, has_new_levels: bool) -> None:
         if self._older is not None:
