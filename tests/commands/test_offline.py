@@ -144,6 +144,30 @@ def test_rescue_brings_back_what_only_the_wal_of_a_killed_broker_holds(left: Pat
     broker.stop()
 
 
+@pytest.mark.parametrize(("wal", "heeds"), [("disk", False), ("s3", True)])
+def test_rescue_reads_the_logs_of_the_other_brokers_too(tmp_path: Path, wal: str, heeds: bool) -> None:
+    """Here it is run as broker 1, and broker 2 is the one that has records in its log."""
+    settings = {"node.id": "2", **({"s3.wal.path": "s3"} if wal == "s3" else {})}
+    broker = started(tmp_path, **settings)
+    produce(broker, "orders", ["uploaded"], partition=0)
+    broker.stop()
+    broker = started(tmp_path, **settings)
+    produce(broker, "fresh", ["never uploaded"])
+    broker.kill()
+    shutil.rmtree(tmp_path / "data/bucket/meta")
+    elsewhere = ("rescue", "--data", tmp_path / "other", "--bucket", tmp_path / "data/bucket", "--json")
+    hasty = automq(*elsewhere, *(("--dry-run",) if heeds else ()))
+    assert (hasty.code, hasty.json["unseen_logs"]) == (0, [2])
+    assert "the write-ahead log of broker 2 was not seen" in hasty.err
+    its_log = ("--wal", "s3") if wal == "s3" else ("--other-wal", tmp_path / "data/wal/wal.bin")
+    ended = automq(*elsewhere, *its_log, *(() if heeds else ("--replace-head", "--objects-only")))
+    assert (ended.json["unseen_logs"], ended.err) == ([], "")
+    (unnamed,) = [topic["topic"] for topic in ended.json["topics"] if topic["topic"] != "orders"]
+    broker = started(tmp_path, **settings)
+    assert consume(broker, unnamed) == {0: "never uploaded"}
+    broker.stop()
+
+
 def test_rescue_goes_around_damaged_and_missing_objects_and_says_what_is_lost(left: Path) -> None:
     _, second, _ = data_objects(left)
     second.write_bytes(second.read_bytes()[:-1])

@@ -87,7 +87,7 @@ def test_a_topic_whose_configs_are_lost_keeps_its_records() -> None:
 
 def tail(first: int, end: int) -> WalTail:
     """What the log of node 0 holds of the stream of `one_object`."""
-    return WalTail(stream_id=3, stream_epoch=2, first_offset=first, end_offset=end)
+    return WalTail(node_id=0, stream_id=3, stream_epoch=2, first_offset=first, end_offset=end)
 
 
 @pytest.mark.parametrize(("held", "owner"), [(tail(5, 9), 0), (tail(0, 5), 1)])
@@ -99,6 +99,11 @@ def test_a_partition_goes_to_the_broker_whose_log_has_its_newest_records(held: W
 def test_the_brokers_that_partitions_wait_for_are_named() -> None:
     """No broker inherits from one that never registers."""
     assert any(note.startswith("partitions wait for broker 1:") for note in planned(objects=one_object("a")).notes)
+
+
+def test_of_two_logs_that_hold_a_partition_the_later_owner_s_counts() -> None:
+    later = replace(tail(5, 9), node_id=2, stream_epoch=3)
+    assert planned(later, tail(0, 5), objects=one_object("orders")).streams[3].owner == 2
 
 
 @pytest.mark.parametrize("is_leaving", [False, True])

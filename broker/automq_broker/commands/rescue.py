@@ -1,11 +1,13 @@
 """`automq rescue`: build the metadata anew from what is left in the bucket."""
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from automq_broker.commands.offline import opened_bucket, run_offline
 from automq_broker.commands.output import Bar, print_json, print_table, progress
+from automq_broker.commands.rescue_logs import see_logs
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
@@ -14,7 +16,6 @@ if TYPE_CHECKING:
     from automq_broker.offline.rebuild_plan import RescuePlan, WalTail
     from automq_broker.offline.survey import SeenHead, Survey
     from automq_broker.ports import Bucket
-    from automq_broker.wal.inspect import WalReport
 
 _LISTED_MAX = 20
 
@@ -24,6 +25,7 @@ _LISTED_MAX = 20
 Examples:
   automq rescue --data /var/lib/automq --dry-run
   automq rescue --bucket 's3://my-bucket?region=eu-central-1' --wal /var/lib/automq/wal/wal.bin
+  automq rescue --config broker-1.properties --other-wal /mnt/2/wal.bin --other-wal /mnt/3/wal.bin
   automq rescue --replace-head --objects-only
 """
 )
@@ -31,35 +33,49 @@ Examples:
 @click.option("--replace-head", is_flag=True, help="Replace a head that exists; every broker must be stopped.")
 @click.option("--objects-only", is_flag=True, help="Do not use surviving snapshots and deltas.")
 @click.option("--cluster-id", metavar="ID", help="Which cluster, where the bucket does not tell or holds several.")
+@click.option(
+    "--other-wal", "others", metavar="URI", multiple=True, help="Another broker's log, or a copy; repeatable."
+)
 @click.option("--json", "as_json", is_flag=True, help="The plan for machines.")
 @settings_options
 def command(
-    settings: Settings, dry_run: bool, replace_head: bool, objects_only: bool, cluster_id: str | None, as_json: bool
+    settings: Settings,
+    *,
+    dry_run: bool,
+    replace_head: bool,
+    objects_only: bool,
+    cluster_id: str | None,
+    others: tuple[str, ...],
+    as_json: bool,
 ) -> None:
     """Rebuild lost or damaged metadata (meta/) and put a new head for it.
 
     Ranges of every stream are rebuilt from the objects; of two that overlap the higher epoch wins. Topics, configs and
-    trims come from the newest snapshot and deltas that still load, if any do; the write-ahead log of this node, which
-    must not be in use, tells of records that reached no object yet. What is lost or cannot be known is listed.
+    trims come from the newest snapshot and deltas that still load, if any do; the write-ahead logs of all brokers, which
+    must not be in use, tell of records that reached no object yet. What is lost or cannot be known is listed.
     A head that exists is replaced only with --replace-head, and only while no controller renews it.
 
     Exit codes: 0 rescued, or plan shown; 1 refused, and nothing has changed.
     """
-    wal_cluster, tails, wal_note = _wal_tails(settings)
+    logs = see_logs(settings, others)
+    wal_cluster, wal_note = logs.cluster_id, "; ".join(logs.notes)
     with progress("reading indexes", is_shown=not as_json, unit_is_bytes=False) as bar:
-        plan, survey = run_offline(_plan(settings, tails, cluster_id or wal_cluster, not objects_only, bar))
+        plan, survey = run_offline(_plan(settings, logs.tails, cluster_id or wal_cluster, not objects_only, bar))
     if wal_cluster and plan.cluster_id != wal_cluster and cluster_id is None:
         raise Refused(
             f"the WAL belongs to cluster {wal_cluster}, what is left in the bucket to {plan.cluster_id}: "
             "give the right --wal, or --cluster-id"
         )
-    answer = {**_as_json(plan, survey), "wal": wal_note, "is_done": False}
+    unseen = sorted(survey.brokers(plan.cluster_id) - logs.nodes)
+    answer = {**_as_json(plan, survey), "wal": wal_note, "unseen_logs": unseen, "is_done": False}
     if not as_json:
         _print_plan(plan, survey, wal_note)
     if survey.head is not None and not replace_head and not dry_run:
         raise Refused(
             f"{survey.head}. Nothing was changed. If this head must go, stop every broker and say --replace-head"
         )
+    if unseen:
+        _warn_of_unseen(unseen, dry_run=dry_run)
     if not dry_run:
         with progress("watching the head", is_shown=not as_json, unit_is_bytes=False) as bar:
             head = run_offline(_carry_out(settings, plan, survey.head, bar))
@@ -72,59 +88,19 @@ def command(
         click.echo("The new head is in place. Check it with `automq verify --deep`, then start the brokers.")
 
 
-def _wal_tails(settings: Settings) -> "tuple[str | None, list[WalTail], str]":
-    """Cluster id and streams of this node's WAL, and what to say of it."""
-    from automq_broker.adapters.wal_open import is_in_use, open_wal_device, parse_wal_uri  # noqa: PLC0415
-    from automq_broker.commands.wal import drive  # noqa: PLC0415
-    from automq_broker.wal.inspect import NeverWritten, inspect  # noqa: PLC0415
+def _warn_of_unseen(brokers: list[int], *, dry_run: bool) -> None:
+    """A start passes over what its log holds of streams that the new metadata lack, or give to another broker.
 
-    if settings.wal_bucket_uri is not None:
-        return _bulk_tails(settings, settings.wal_bucket_uri)
-    uri = settings.wal_uri
-    _, path, _ = parse_wal_uri(uri)
-    try:
-        is_running = is_in_use(uri)
-    except Refused as error:
-        if settings.wal.path:
-            raise
-        return None, [], f"not looked at ({error})"
-    if is_running:
-        raise Refused(f"a broker uses the WAL {path}: stop it first")
-    device = open_wal_device(uri, is_read_only=True)
-    try:
-        report = drive(inspect(), device.read_blocking)
-    except NeverWritten as error:
-        return None, [], f"{path}: {error}"
-    finally:
-        device.release()
-    return _tails(report, path)
-
-
-def _bulk_tails(settings: Settings, uri: str) -> "tuple[str | None, list[WalTail], str]":
-    from automq_broker.commands.wal_bulks import inspect_bulks  # noqa: PLC0415
-    from automq_broker.wal.inspect import NeverWritten  # noqa: PLC0415
-
-    try:
-        report, _ = run_offline(inspect_bulks(uri, settings.node.node_id))
-    except NeverWritten as error:
-        return None, [], str(error)
-    return _tails(report, f"in the bucket, node {settings.node.node_id}")
-
-
-def _tails(report: "WalReport", where: str) -> "tuple[str | None, list[WalTail], str]":
-    from automq_broker.offline.rebuild_plan import WalTail  # noqa: PLC0415
-
-    tails = [
-        WalTail(
-            stream_id=each.stream_id,
-            stream_epoch=each.stream_epoch,
-            first_offset=each.first_offset,
-            end_offset=each.end_offset,
-        )
-        for each in report.streams
-    ]
-    note = f"{where}: {len(tails)} streams"
-    return report.newest.cluster_id, tails, note if report.damage is None else f"{note}, then damage: {report.damage}"
+    A person is asked before anything changes; a script goes on. Raises click.Abort.
+    """
+    click.echo(
+        f"Warning: the write-ahead log of broker {', '.join(map(str, brokers))} was not seen, and a start may drop "
+        "records that are only there. Name each log with --other-wal, unless it is lost or was flushed by an orderly "
+        "stop; after a rescue without it, and before any start, together with --replace-head --objects-only.",
+        err=True,
+    )
+    if not dry_run and sys.stdin.isatty():
+        click.confirm("Go on without?", abort=True, err=True)
 
 
 async def _plan(

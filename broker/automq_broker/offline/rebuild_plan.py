@@ -12,8 +12,9 @@ from automq_broker.objects.rebuild import LeftOut, RescuedRange
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalTail:
-    """What this node's WAL holds of a stream."""
+    """What the WAL of one node holds of a stream."""
 
+    node_id: NodeId
     stream_id: StreamId
     stream_epoch: StreamEpoch
     first_offset: Offset

@@ -1,7 +1,7 @@
 """From what is left of a cluster to the metadata that it gets: a pure plan, and every loss by name.
 
 Ranges come from the objects alone, since those are what can be read. Older metadata, where it survives, gives what
-objects do not know: empty topics and partitions, trims, deletions, configs. The WAL of this node tells of streams whose
+objects do not know: empty topics and partitions, trims, deletions, configs. The WALs of the nodes tell of streams whose
 records reached no object yet; one that nothing names becomes a topic of its own rather than being lost.
 """
 
@@ -58,7 +58,8 @@ class _Planner:
     ) -> None:
         self._survey = survey
         self._older = None if survey.older is None else survey.older.state
-        self._tails = {tail.stream_id: tail for tail in wal_tails}
+        oldest_first = sorted(wal_tails, key=lambda tail: tail.stream_epoch)  # a former owner may still have some
+        self._tails = {tail.stream_id: tail for tail in oldest_first}
         self._node_id = node_id
         self._partitions_of = partitions_of
         self._new_ids = iter(new_ids)
@@ -246,7 +247,7 @@ class _Planner:
         start = max(trim, ranges[0].start) if ranges else target
         return PlannedStream(
             stream_id=stream_id,
-            owner=self._node_id if tail and tail.end_offset > end else self._owner(found, older),
+            owner=tail.node_id if tail and tail.end_offset > end else self._owner(found, older),
             epoch=epoch,
             start_offset=start,
             committed_end=target,

@@ -84,6 +84,14 @@ class Survey:
         is_damaged = self.head is not None and self.head.head is None
         return is_damaged and self.older is None and not self.objects and not self.unreadable
 
+    def brokers(self, cluster_id: str) -> set[int]:
+        """Those that have left a trace, and whose logs may hold records that are nowhere else."""
+        nodes = self.older.state.nodes.values() if self.older else ()
+        if self.older is not None and self.head is not None and not self.head.trouble:
+            return {node.node_id for node in nodes if not node.is_clean}
+        writers = {index.header.node_id for _, index, _ in self.objects if index.header.cluster_id == cluster_id}
+        return {*writers, *(node.node_id for node in nodes)}
+
 
 async def survey(
     bucket: Bucket, rng: Random, *, use_metadata: bool, cluster_id: str | None, advance: Callable[[int], None]
