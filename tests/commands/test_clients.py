@@ -7,8 +7,10 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 import uuid
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +21,7 @@ from automq_broker.contract.local import CLUSTER_FILE, UP_LOCK_FILE, LocalCluste
 from click.testing import CliRunner
 from commands.world import Ended, automq, started
 from confluent_kafka import Producer
+from twins.child_process import wait_until
 
 MISSING = "automq: this command needs confluent-kafka: pip install 'automq[clients]'\n"
 
@@ -185,7 +188,7 @@ def test_a_group_goes_on_where_it_was_and_its_offsets_can_be_moved(shell: Shell,
     first = shell("consume", topic, "--group", group, "--from-beginning", "--max-messages", 4, "--timeout", 20)
     assert first.out.split() == ["0", "1", "2", "3"]
     described = shell("group", "describe", group, "--json").json
-    assert [(row["partition"], row["offset"], row["lag"]) for row in described["partitions"]] == [(0, 4, 6)]
+    assert [(row["partition"], row["offset"], row["lag"]) for row in described["partitions"]] == [(0, 4, 6), (1, 0, 0)]
     again = shell("consume", topic, "--group", group, "--max-messages", 6, "--timeout", 20)
     assert again.out.split() == ["4", "5", "6", "7", "8", "9"]
     move = ("group", "reset-offsets", group, "--topic", topic, "--partition", 0, "--to", 2)
@@ -237,6 +240,62 @@ def test_ctrl_c_ends_a_member_quietly_and_commits_what_it_printed(shell: Shell, 
     out, err = member.communicate(timeout=20)
     assert (member.returncode, out, err.strip()) == (130, b"", b"")
     assert shell("group", "describe", group, "--json").json["partitions"][0]["lag"] == 0
+
+
+@contextmanager
+def _member(shell: Shell, topic: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
+    """`automq consume` in the group that is named like the topic."""
+    command = [sys.executable, "-m", "automq_broker", "consume", topic, "--group", topic, *options]
+    with subprocess.Popen(
+        [*command, "--bootstrap-server", shell.bootstrap],
+        stdout=subprocess.PIPE,
+        bufsize=0,
+        preexec_fn=_as_in_a_terminal,  # noqa: PLW1509 - no other thread here holds a lock that it needs
+    ) as member:
+        try:
+            yield member
+        finally:
+            member.kill()
+
+
+def _committed(shell: Shell, group: str) -> list[int | None]:
+    ended = shell("group", "describe", group, "--json")
+    return [] if ended.code else [row["offset"] for row in ended.json["partitions"]]
+
+
+def test_a_group_misses_nothing_of_partitions_that_its_last_run_printed_nothing_of(shell: Shell, topic: str) -> None:
+    shell("produce", topic, "--partition", 0, text="before\n")
+    with _member(shell, topic) as member:
+        wait_until(lambda: _committed(shell, topic) == [1, 0], 30, "the group's start is committed")
+        member.send_signal(signal.SIGINT)
+        assert member.communicate(timeout=20)[0] == b""
+    for partition in (0, 1):
+        shell("produce", topic, "--partition", partition, text=f"{partition}\n")
+    again = shell("consume", topic, "--group", topic, "--max-messages", 2, "--timeout", 20)
+    assert sorted(again.out.split()) == ["0", "1"]
+
+
+def test_a_member_commits_while_it_runs(shell: Shell, topic: str) -> None:
+    shell("produce", topic, "--partition", 0, text="one\ntwo\n")
+    with _member(shell, topic, "--from-beginning"):
+        wait_until(lambda: _committed(shell, topic) == [2, 0], 30, "what was printed is committed")
+
+
+@pytest.mark.parametrize("which", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_a_member_that_is_ended_while_its_output_stalls_commits_exactly_what_it_printed(
+    shell: Shell, topic: str, which: signal.Signals
+) -> None:
+    shell("produce", topic, "--partition", 0, text="".join(f"{n:0100}\n" for n in range(5000)))
+    with _member(shell, topic, "--from-beginning") as member:
+        assert member.stdout is not None
+        first = member.stdout.read(1)
+        time.sleep(0.5)  # for the pipe to fill; what follows must hold either way
+        member.send_signal(which)
+        printed = (first + member.communicate(timeout=20)[0]).split()
+    assert member.returncode == 128 + which
+    assert list(map(int, printed)) == list(range(len(printed)))
+    assert _committed(shell, topic) == [len(printed), 0]
+    assert shell("group", "describe", topic, "--json").json["state"] == "EMPTY"
 
 
 def test_an_absent_broker_is_one_line(tmp_path: Path) -> None:

@@ -4,16 +4,20 @@ import base64
 import json
 import sys
 import time
+from collections.abc import Sequence
+from contextlib import closing, nullcontext
 from typing import Any
 
 import click
 
 from automq_broker.commands.kafka_client import Cluster, answers, cluster_options, explain, library
+from automq_broker.commands.membership import MEMBER_SETTINGS, Membership, ending_in_order
 from automq_broker.commands.output import time_text
 from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.kernel.errors import Refused
 
 _POLL_S = 0.2
+_PENDING_CHARACTERS_MAX = 8192
 _STILL_S = 10.0
 """So long nothing may come before the end until that is told: clients ask again for what a broker cannot read, for ever."""
 _HELD = "an open transaction holds back the rest: `kafka-transactions describe-producers` shows its producer"
@@ -59,7 +63,8 @@ def command(
 ) -> None:
     """Print the records of TOPIC: the value per line, or one JSON object per line.
 
-    Runs until Ctrl-C unless --max-messages, --until-end or --timeout ends it.
+    Runs until Ctrl-C unless --max-messages, --until-end or --timeout ends it. A group goes on where its last run ended,
+    in every partition; only after kill -9 or a second Ctrl-C is the last second printed again.
     Exit codes: 0 done, 1 refused, or --timeout came before --max-messages or --until-end.
     """
     if offset is not None and partition is None:
@@ -72,14 +77,12 @@ def command(
     if unknown := [name for name in chosen if name not in _COLUMNS]:
         raise click.UsageError(f"--with {unknown[0]!r}: there are {', '.join(_COLUMNS)}")
     reader = _Reader(cluster, topic, group, "earliest" if from_beginning else "latest")
-    try:
+    with ending_in_order() if group else nullcontext(()) as signals, closing(reader):
         if group:
             reader.subscribe()
         else:
             reader.assign(partition, offset, until_end)
-        count = reader.run(max_messages, timeout, lambda message: _line(message, form, chosen))
-    finally:
-        reader.close()
+        count = reader.run(max_messages, timeout, lambda message: _line(message, form, chosen), signals)
     if timeout is not None and until_end and count != max_messages and (left := reader.left()):
         raise Refused(f"nothing came for {timeout:g} s: {left}")
     if max_messages is not None and count < max_messages and timeout is not None and not until_end:
@@ -96,19 +99,25 @@ class _Reader:
         self._start = start
         self._admin = cluster.admin()
         self._partitions = partitions_of(cluster, self._admin, topic)
-        self._is_member = group is not None
+        self._pending: list[str] = []
+        self._pending_characters = 0
+        self._pending_next: dict[int, int] = {}
         self._printed = 0
         self._ends: dict[int, int] | None = None
         self._next: dict[int, int] = {}
         self._stable_ends: dict[int, int] = {}
         settings = {"enable_auto_commit": False, "auto_offset_reset": start, "enable_partition_eof": True}
+        settings |= MEMBER_SETTINGS if group else {}
         with answers(cluster):
             self._consumer = self._kafka.Consumer(cluster.config(group_id=group or "automq-consume", **settings))
+        self._member: Membership | None = None
 
     def subscribe(self) -> None:
         """As a member of the group."""
-        with answers(self._cluster):
-            self._consumer.subscribe([self._topic])
+        reset = self._cluster.properties.get("auto.offset.reset", self._start)
+        start = "earliest" if reset in ("earliest", "smallest", "beginning") else "latest"
+        self._member = Membership(self._cluster, self._admin, self._consumer, self._topic, start)
+        self._member.join(self._print_pending)
 
     def assign(self, partition: int | None, offset: int | None, until_end: bool) -> None:
         """Without a group: all partitions, or one. Raises Refused for a partition that does not exist."""
@@ -125,13 +134,14 @@ class _Reader:
         with answers(self._cluster):
             self._consumer.assign([self._kafka.TopicPartition(self._topic, each, at) for each, at in starts.items()])
 
-    def run(self, max_messages: int | None, timeout_s: float | None, line: Any) -> int:
-        """Print until an end is reached; returns how many records were printed."""
+    def run(self, max_messages: int | None, timeout_s: float | None, line: Any, signals: Sequence[int]) -> int:
+        """Print until an end is reached or `signals` has one; returns how many records were printed."""
         try:
-            self._print(max_messages, timeout_s, line)
-        finally:  # Ctrl-C too: what was printed counts as read
-            sys.stdout.flush()
-            self._commit()
+            self._print(max_messages, timeout_s, line, signals)
+        finally:
+            self._print_pending()
+        if self._member is not None:
+            self._member.commit()
         return self._printed
 
     def left(self) -> str:
@@ -142,27 +152,42 @@ class _Reader:
             by_cause.setdefault(cause, []).append(f"partition {number} is at offset {self._next[number]} of {end}")
         return "; ".join(f"{', '.join(places)}; {cause}" for cause, places in by_cause.items())
 
-    def _print(self, max_messages: int | None, timeout_s: float | None, line: Any) -> None:
+    def _print(self, max_messages: int | None, timeout_s: float | None, line: Any, signals: Sequence[int]) -> None:
         quiet_since = time.monotonic()
         is_told = False
-        while self._ends is None or self._ends:
+        while not signals and (self._ends is None or self._ends):
             message = self._consumer.poll(_POLL_S)
             if message is not None and message.error() is None:
                 quiet_since = time.monotonic()
                 if self._is_wanted(message):
-                    sys.stdout.write(line(message) + "\n")
-                    self._printed += 1
+                    self._add(message, line(message) + "\n")
                 self._note_end(message.partition(), message.offset() + 1)
             elif message is not None:
                 self._judge(message)
             else:
-                sys.stdout.flush()
+                self._print_pending()
                 if self._ends and not is_told and time.monotonic() - quiet_since >= _STILL_S:
                     is_told = True
                     click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
             is_quiet = timeout_s is not None and time.monotonic() - quiet_since >= timeout_s
             if is_quiet or self._printed == max_messages:
                 return
+
+    def _add(self, message: Any, text: str) -> None:
+        self._pending.append(text)
+        self._pending_characters += len(text)
+        self._pending_next[message.partition()] = message.offset() + 1
+        self._printed += 1
+        if self._pending_characters >= _PENDING_CHARACTERS_MAX:
+            self._print_pending()
+
+    def _print_pending(self) -> None:
+        """ORDER: written, then noted for the group. What an output did not take is never noted."""
+        lines, next_offsets = self._pending, self._pending_next
+        self._pending, self._pending_characters, self._pending_next = [], 0, {}
+        _write_all("".join(lines))
+        if self._member is not None:
+            self._member.note(next_offsets)
 
     def close(self) -> None:
         """Leave the group, if there is one."""
@@ -179,19 +204,22 @@ class _Reader:
     def _judge(self, message: Any) -> None:
         error = message.error()
         if error.code() == self._kafka.KafkaError._PARTITION_EOF:
-            sys.stdout.flush()
+            self._print_pending()
             # With read_committed, librdkafka's default, EOF comes at the last stable offset.
             self._stable_ends[message.partition()] = message.offset()
             self._note_end(message.partition(), message.offset())
-        elif error.code() == self._kafka.KafkaError.GROUP_AUTHORIZATION_FAILED and not self._is_member:
+        elif error.code() == self._kafka.KafkaError.GROUP_AUTHORIZATION_FAILED and self._member is None:
             return  # librdkafka looks for a coordinator also where no group is used
         elif not error.retriable():
             raise Refused(explain(self._cluster, error))
 
-    def _commit(self) -> None:
-        if self._is_member and self._printed:
-            with answers(self._cluster):
-                self._consumer.commit(asynchronous=False)
+
+def _write_all(text: str) -> None:
+    """Under PYTHONUNBUFFERED, sys.stdout drops the rest of a write that a signal has cut short."""
+    left = text.encode(sys.stdout.encoding, sys.stdout.errors or "strict")
+    while left:
+        left = left[sys.stdout.buffer.write(left) :]
+    sys.stdout.buffer.flush()
 
 
 def _line(message: Any, form: str, columns: tuple[str, ...]) -> str:

@@ -1,0 +1,110 @@
+"""`automq consume --group`: the group's offsets say what was printed, however a run ends."""
+
+import signal
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+from automq_broker.commands.kafka_client import Cluster, answers, library
+from automq_broker.commands.patience import patiently
+from automq_broker.commands.topic import offsets_at
+from automq_broker.contract import stop_signals
+
+MEMBER_SETTINGS: Final = {
+    "enable_auto_commit": True,
+    "auto_commit_interval_ms": 1000,
+    "enable_auto_offset_store": False,
+}
+"""The library commits what `Membership.note` gave it and nothing else: every second, at a rebalance, and at the end."""
+
+
+class Membership:
+    """One consumer in its group. `start` is "earliest" or "latest", for partitions of which the group has no offset."""
+
+    def __init__(self, cluster: Cluster, admin: Any, consumer: Any, topic: str, start: str) -> None:
+        self._kafka = library()
+        self._cluster = cluster
+        self._admin = admin
+        self._consumer = consumer
+        self._topic = topic
+        self._start = start
+        self._own: set[int] = set()
+
+    def join(self, print_pending: Callable[[], None]) -> None:
+        """`print_pending` is called before partitions go to another member, which would print their records again."""
+
+        def revoked(_consumer: Any, partitions: list[Any]) -> None:
+            print_pending()
+            self._own -= {each.partition for each in partitions}
+
+        with answers(self._cluster):
+            self._consumer.subscribe([self._topic], on_assign=self._assigned, on_revoke=revoked)
+
+    def note(self, next_offsets: Mapping[int, int]) -> None:
+        """Everything before these offsets has left this process."""
+        own = [self._kafka.TopicPartition(self._topic, *each) for each in next_offsets.items() if each[0] in self._own]
+        if own:
+            with answers(self._cluster):
+                self._consumer.store_offsets(offsets=own)
+
+    def commit(self) -> None:
+        """Raises Refused: the library's own commits fail without a word."""
+        with answers(self._cluster):
+            try:
+                self._consumer.commit(asynchronous=False)
+            except self._kafka.KafkaException as error:
+                if error.args[0].code() != self._kafka.KafkaError._NO_OFFSET:
+                    raise
+
+    def _assigned(self, _consumer: Any, partitions: list[Any]) -> None:
+        """A partition without an offset gets one at once: else the next run begins at its end, behind what came meanwhile."""
+        starts = self._starts_of_new(partitions)
+        for each in partitions:
+            each.offset = starts.get(each.partition, each.offset)
+        assign = self._consumer.incremental_assign if self._is_incremental() else self._consumer.assign
+        with answers(self._cluster):
+            assign(partitions)
+        self._own |= {each.partition for each in partitions}
+        self.note(starts)
+
+    def _is_incremental(self) -> bool:
+        """Only the file of --command-config can ask for that."""
+        given = self._cluster.properties
+        return given.get("group.protocol") == "consumer" or "cooperative" in given.get(
+            "partition.assignment.strategy", ""
+        )
+
+    def _starts_of_new(self, partitions: list[Any]) -> dict[int, int]:
+        if not partitions:
+            return {}
+        found = patiently(self._cluster, self._admin, lambda timeout_s: self._consumer.committed(partitions, timeout_s))
+        new = [each.partition for each in found if each.offset < 0 and each.error is None]
+        return offsets_at(self._cluster, self._admin, self._topic, new, self._start) if new else {}
+
+
+@contextmanager
+def ending_in_order() -> Iterator[list[signal.Signals]]:
+    """The signals that asked for an end, which follows behind the block; a second one ends it at once.
+
+    Python's own Ctrl-C strikes anywhere, also in the middle of a write, and then nobody knows what was printed.
+    """
+    received: list[signal.Signals] = []
+
+    def handle(number: int, _frame: object) -> None:
+        received.append(signal.Signals(number))
+        if stop_signals.is_forced(received):
+            raise KeyboardInterrupt
+
+    heard = [each for each in stop_signals.heard() if signal.getsignal(each) is not signal.SIG_IGN]
+    before = {each: signal.signal(each, handle) for each in heard}
+    try:
+        yield received
+    finally:
+        for each, handler in before.items():
+            signal.signal(each, handler)
+    if received:
+        sys.exit(128 + received[0])
+
+
+__all__ = ["MEMBER_SETTINGS", "Membership", "ending_in_order"]
