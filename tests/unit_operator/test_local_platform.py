@@ -21,6 +21,7 @@ from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
 from automq_operator.steps import CreateAdopter, DeleteAdopter, StopBroker
 from automq_operator.world import Broker, Status
+from click import ClickException
 from twins.virtual_time import run_virtual
 
 SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
@@ -233,5 +234,53 @@ def test_a_stop_gives_brokers_the_time_that_they_were_started_with(
                 await earlier.start_broker(node_id)
         monkeypatch.setattr(LockedProcess, "kill", kill)
         assert round(await asyncio.to_thread(run_virtual, stop(bench.up(Pages())[0]))) == waited_s
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize("brokers", [1, 2])
+def test_brokers_that_run_on_are_not_said_to_have_another_bucket(tmp_path: Path, brokers: int) -> None:
+    async def body(bench: Bench) -> None:
+        process = await bench.broker(2)
+        before = bench.layout.properties_file(2).read_text()
+        with pytest.raises(ClickException, match=f"s3.data.buckets={tmp_path}/bucket.*kill {process.mark.pid}"):
+            lay_out(tmp_path, brokers=brokers, bucket="s3://other", port=None, settings=())
+        assert bench.layout.properties_file(2).read_text() == before
+        lay_out(tmp_path, brokers=brokers, bucket=f"{tmp_path}/./bucket/", port=None, settings=())
+        await process.kill()
+        lay_out(tmp_path, brokers=brokers, bucket="s3://other", port=None, settings=())
+
+    on_a_bench(tmp_path, body)
+
+
+def test_brokers_that_run_on_are_not_said_to_have_another_log(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(2)
+        with pytest.raises(ClickException, match=f"s3.wal.path={bench.layout.log(2)}"):
+            lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("s3.wal.path=s3",))
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.fixture
+def _brokers_only_sleep(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def sleeper(_: Sequence[str], **where: Any) -> LockedProcess:
+        return await spawn([sys.executable, "-c", SLEEPER], **where)
+
+    monkeypatch.setattr("automq_operator.platforms.local.fleet.spawn", sleeper)
+
+
+@pytest.mark.usefixtures("_brokers_only_sleep")
+def test_settings_that_a_broker_which_runs_on_does_not_have_are_told(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        earlier, _ = bench.up(Pages())
+        await earlier.start_broker(1)
+        bench.processes.append(earlier.brokers[1])
+        assert (await bench.up(Pages())[1].observe()).waits == ""
+        bench.layout = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("log.retention.hours=-1",))
+        _, platform = bench.up(Pages())
+        assert "broker 1, which runs with the settings of an earlier automq up" in (await platform.observe()).waits
+        await earlier.brokers[1].kill()
+        assert (await platform.observe()).waits == ""
 
     on_a_bench(tmp_path, body)

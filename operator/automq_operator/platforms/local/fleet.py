@@ -91,6 +91,13 @@ class Fleet:
         """Brokers whose process was started here, lives, and has not been ready yet."""
         return [node_id for node_id in self.alive() if node_id in self._health and self._health[node_id].is_starting]
 
+    def outdated(self) -> list[int]:
+        """Wanted brokers that an earlier `automq up` started with other settings than this one has."""
+        digests = {
+            each: self.brokers[each].mark.about.get("settings") for each in self.alive() if each in self._layout.ports
+        }
+        return [each for each, digest in digests.items() if digest not in (None, self._layout.settings_digest(each))]
+
     def stop_limit_s(self, node_id: int) -> float | None:
         """The time for a stop that was set when its process started; None if none was."""
         limit_s: float | None = self.brokers[node_id].mark.about.get("stop_limit_s")
@@ -146,7 +153,7 @@ class Fleet:
             *(["--set", f"automq.cluster.id={cluster_id}"] if cluster_id else []),
         ]
         # With the process, since the next `automq up` may have other settings than it runs with.
-        about = {"stop_limit_s": self._layout.stop_limit_s(node_id)}
+        about = {"stop_limit_s": self._layout.stop_limit_s(node_id), "settings": self._layout.settings_digest(node_id)}
         started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about=about)
         self.brokers[node_id] = started
         health = self._health.setdefault(node_id, _Health(heard_at=0.0))

@@ -6,6 +6,7 @@ brokers/N/    server.properties  process.lock  broker.log  wal/
 bucket/       unless another bucket is named
 """
 
+import hashlib
 import json
 import os
 import random
@@ -17,10 +18,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import click
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 
 from automq_operator import stop_limit
-from automq_operator.platforms.local.processes import find
+from automq_operator.platforms.local.processes import LockedProcess, find
 
 DEFAULT_PORT: Final = 9092
 _ADMIN_PORT: Final = 9644
@@ -28,6 +30,7 @@ _INTERNAL_PORT: Final = 19092
 _PORTS_ELSEWHERE: Final = (12_000, 32_000)
 """Below the usual ephemeral range: a client that reconnects to a dead broker's port must not be able to take it."""
 _LOG: Final = "s3.wal.path"
+_PLACES: Final = ("s3.data.buckets", _LOG)
 _OWN: Final = "# For this broker alone:"
 """In its properties file; what follows is kept while it is left out."""
 
@@ -44,6 +47,10 @@ def split_setting(text: str) -> tuple[int | None, str]:
 
 class PortTakenError(Exception):
     """Clients know a broker by its port, and another process has it."""
+
+
+class RunsElsewhereError(click.ClickException):
+    """Brokers of an earlier run go on, with their records in another place than this run names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,8 +83,7 @@ class Layout:
 
     def setting_of(self, node_id: int, key: str) -> str:
         """The value that was set for this broker; empty if none was."""
-        pairs = (each.partition("=") for each in reversed(self.settings_of(node_id)))
-        return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
+        return _value_of(key, self.settings_of(node_id))
 
     def stop_limit_s(self, node_id: int) -> float | None:
         """How long a broker that is started now may take for its stop; None if nobody said so, or said nonsense.
@@ -129,6 +135,10 @@ class Layout:
         """Its settings, which its adopters have as well."""
         return properties_file(self.data, node_id)
 
+    def settings_digest(self, node_id: int) -> str:
+        """Differs where what was set for this broker does."""
+        return hashlib.sha256(json.dumps(sorted(self.settings_of(node_id))).encode()).hexdigest()[:16]
+
     def log(self, node_id: int) -> Path:
         """Its write-ahead log. Broker 1 goes on with that of `automq serve`, whose bucket and node id it has as well."""
         own, lone = (folder / "wal" / "wal.bin" for folder in (self.broker(node_id), self.data))
@@ -153,6 +163,7 @@ def lay_out(
 
     Each port is broker 1's, and the others follow. Without one those of an earlier run stay. Raises PortTakenError if
     another process has one that clients know, or that was asked for; of new Kafka ports that holds for broker 1's alone.
+    Raises RunsElsewhereError before any broker's settings have changed.
     """
     data = data.absolute()
     (data / "up" / "adopters").mkdir(parents=True, exist_ok=True)
@@ -167,12 +178,7 @@ def lay_out(
     )
     for path in (layout.token_file, layout.secret_file):
         _write_secret_once(path)
-    for node_id in ports:
-        layout.broker(node_id).mkdir(parents=True, exist_ok=True)
-        text = _properties(layout, node_id, layout.settings_for(None), layout.settings_for(node_id))
-        write_whole(layout.properties_file(node_id), text)
-    for node_id in layout.left_out:
-        _renew_left_out(layout, node_id)
+    _write_properties(layout)
     local = LocalCluster(
         admin=tuple(f"http://127.0.0.1:{each.admin}" for each in ports.values()),
         bootstrap=layout.bootstrap,
@@ -182,20 +188,50 @@ def lay_out(
     return layout
 
 
-def _renew_left_out(layout: Layout, node_id: int) -> None:
-    """Its adopter needs this run's bucket and directory, not those of a run that was mistyped or lay elsewhere.
+def _write_properties(layout: Layout) -> None:
+    common = layout.settings_for(None)
+    texts = {each: _properties(layout, each, common, layout.settings_for(each)) for each in layout.ports}
+    texts |= {each: _renewed(layout, each) for each in layout.left_out if layout.properties_file(each).is_file()}
+    _refuse_other_places(layout, texts)
+    for node_id, text in texts.items():
+        layout.broker(node_id).mkdir(parents=True, exist_ok=True)
+        write_whole(layout.properties_file(node_id), text)
 
+
+def _refuse_other_places(layout: Layout, texts: Mapping[int, str]) -> None:
+    """A broker that runs on would store records where nobody expects them, and its adopter would look in the wrong place."""
+    running = {node_id: process for node_id in texts if (process := _running(layout.data, node_id))}
+    for node_id in running:
+        path = layout.properties_file(node_id)
+        before = path.read_text().splitlines() if path.is_file() else []
+        for key in _PLACES:
+            old, new = _value_of(key, before), _value_of(key, texts[node_id].splitlines())
+            if old and os.path.realpath(old) != os.path.realpath(new):
+                pids = " ".join(str(each.mark.pid) for each in running.values() if each.mark.pid)
+                raise RunsElsewhereError(
+                    f"broker {node_id} of an earlier `automq up` still runs, with {key}={old} and not {new}: "
+                    f"name the same, or stop the brokers first with `kill {pids}`"
+                )
+
+
+def _value_of(key: str, settings: list[str]) -> str:
+    """The last one wins; empty if there is none."""
+    pairs = (each.partition("=") for each in reversed(settings))
+    return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
+
+
+def _renewed(layout: Layout, node_id: int) -> str:
+    """The properties of a broker that is left out.
+
+    Its adopter needs this run's bucket and directory, not those of a run that was mistyped or lay elsewhere.
     Only the place of its log and its own settings stay: nobody can give them for a broker that is not asked for.
     """
-    path = layout.properties_file(node_id)
-    if not path.is_file():
-        return
-    before = path.read_text().splitlines()
+    before = layout.properties_file(node_id).read_text().splitlines()
     own = before[before.index(_OWN) + 1 :] if _OWN in before else []
     if not any(map(_is_about_log, own)):
         own += [each for each in before if _is_about_log(each)][1:]  # the first is the default
     common = [each for each in layout.settings_for(None) if not _is_about_log(each)]
-    write_whole(path, _properties(layout, node_id, common, own))
+    return _properties(layout, node_id, common, own)
 
 
 def _is_about_log(setting: str) -> bool:
@@ -233,7 +269,7 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
     path = data / "up" / "ports.json"
     known = {int(node): Ports(**ports) for node, ports in _read_json(path).items()}
     first = known[1].kafka if 1 in known else DEFAULT_PORT
-    running = {node_id for node_id in known if _runs(data, node_id)}
+    running = {node_id for node_id in known if _running(data, node_id)}
     for node_id in known.keys() - running:
         known[node_id] = _step_aside(known[node_id], asked.kafka)
     taken = {
@@ -261,11 +297,11 @@ def _step_aside(before: Ports, wanted: int | None) -> Ports:
     return Ports(kafka=before.kafka, internal=internal, admin=admin)
 
 
-def _runs(data: Path, node_id: int) -> bool:
-    """Whether the broker of an earlier `automq up` lives, and has its ports itself."""
+def _running(data: Path, node_id: int) -> LockedProcess | None:
+    """The broker of an earlier `automq up` if it lives; it has its ports itself then."""
     folder = broker_directory(data, node_id)
     process = find(folder / "process.lock", folder / "broker.log")
-    return process is not None and process.is_alive()
+    return process if process is not None and process.is_alive() else None
 
 
 def _choose_again(node_id: int, asked: _First, before: Ports, taken: set[int]) -> Ports:
@@ -349,4 +385,13 @@ def write_whole(path: Path, text: str, *, mode: int = 0o666) -> None:
     draft.replace(path)
 
 
-__all__ = ["DEFAULT_PORT", "Layout", "PortTakenError", "Ports", "lay_out", "split_setting", "write_whole"]
+__all__ = [
+    "DEFAULT_PORT",
+    "Layout",
+    "PortTakenError",
+    "Ports",
+    "RunsElsewhereError",
+    "lay_out",
+    "split_setting",
+    "write_whole",
+]

@@ -87,11 +87,20 @@ class LocalPlatform:
             adopters=tuple(self._fleet.seen_adopters()),
             partitions=metadata.cluster.partitions if metadata else 0,
             partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
-            waits=f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
-            if self._untold
-            else "",
+            waits=self._waits(),
             memory=self._memory,
         )
+
+    def _waits(self) -> str:
+        """What only a person can bring about."""
+        if self._untold:
+            return f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
+        if outdated := self._fleet.outdated():
+            return (
+                f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "
+                "those of this one count after Ctrl-C and another start"
+            )
+        return ""
 
     def _as_it_is(self, told: admin.Broker) -> Broker:
         """The metadata call a dead broker active until its session ends; that says nothing of its next process."""
