@@ -284,3 +284,22 @@ def test_settings_that_a_broker_which_runs_on_does_not_have_are_told(tmp_path: P
         assert (await platform.observe()).waits == ""
 
     on_a_bench(tmp_path, body)
+
+
+@pytest.mark.usefixtures("_brokers_only_sleep")
+def test_a_broker_that_ends_before_it_was_ever_ready_did_not_run_although_it_answered(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("automq_operator.platforms.local.fleet.QUICK_END_S", 0.0)  # it waited for a controller first
+
+    async def body(bench: Bench) -> None:
+        pages = Pages()
+        pages.ready = set()
+        fleet, platform = bench.up(pages)
+        await fleet.start_broker(1)
+        bench.processes.append(fleet.brokers[1])
+        await platform.observe()
+        await fleet.brokers[1].kill()
+        assert [each.quick_ends for each in (await platform.observe()).instances] == [1]
+
+    on_a_bench(tmp_path, body)

@@ -29,8 +29,6 @@ class _Health:
     since: float = 0.0
     quick_ends: int = 0
     counted: str = ""
-    is_awaited: bool = False
-    """It was started here and has not answered yet."""
     is_starting: bool = False
     """It was started here and has not been ready yet."""
     unready_since: float | None = None
@@ -112,7 +110,7 @@ class Fleet:
         if not process.is_alive():
             state, since, detail, proof = self._end_of(health, process)
         elif is_healthy:
-            health.heard_at, health.is_silent, health.is_awaited = now, False, False
+            health.heard_at, health.is_silent = now, False
         elif now - health.heard_at > _SILENCE_S:
             if not health.is_silent:
                 health.is_silent, health.since = True, health.heard_at
@@ -132,8 +130,8 @@ class Fleet:
     def _end_of(self, health: _Health, process: LockedProcess) -> tuple[InstanceState, float, str, Proof]:
         if health.counted != process.uid:
             health.counted = process.uid
-            # On a busy machine it takes a broker longer than that to find out that it cannot run.
-            is_quick = health.is_awaited or process.ended_at - process.mark.started_at < QUICK_END_S
+            # On a busy machine, or after waiting for a controller, it takes a broker longer to find out that it cannot run.
+            is_quick = health.is_starting or process.ended_at - process.mark.started_at < QUICK_END_S
             health.quick_ends = health.quick_ends + 1 if is_quick else 0
         return InstanceState.ENDED, process.ended_at, process.how_it_ended(), Proof.PROCESS_ENDED
 
@@ -157,7 +155,7 @@ class Fleet:
         started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about=about)
         self.brokers[node_id] = started
         health = self._health.setdefault(node_id, _Health(heard_at=0.0))
-        health.heard_at, health.is_silent, health.is_awaited = clock.now() + _START_GRACE_S, False, True
+        health.heard_at, health.is_silent = clock.now() + _START_GRACE_S, False
         health.is_starting, health.unready_since = True, None
         self._watch(started)
 
