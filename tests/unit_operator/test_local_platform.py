@@ -1,6 +1,7 @@
 """The platform of `automq up` with processes that stand in for brokers and adopters, and admin pages that a test sets."""
 
 import asyncio
+import shutil
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
@@ -10,16 +11,18 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from automq_broker.contract.local import UP_LOCK_FILE
 from automq_operator.broker_api import BrokerApi, NoAnswerError
 from automq_operator.decide.values import Plan
-from automq_operator.memory import RecoveryKey
+from automq_operator.loop import StepFailedError
+from automq_operator.memory import Memory, RecoveryKey
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
-from automq_operator.steps import CreateAdopter, DeleteAdopter, StopBroker
+from automq_operator.steps import CreateAdopter, DeleteAdopter, StartBroker, StopBroker
 from automq_operator.world import Broker, Status
 from click import ClickException
 from twins.virtual_time import run_virtual
@@ -303,3 +306,35 @@ def test_a_broker_that_ends_before_it_was_ever_ready_did_not_run_although_it_ans
         assert [each.quick_ends for each in (await platform.observe()).instances] == [1]
 
     on_a_bench(tmp_path, body)
+
+
+@pytest.mark.usefixtures("_brokers_only_sleep")
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_brokers_do_not_go_on_without_their_directory(tmp_path: Path, is_replaced: bool) -> None:
+    data, away = tmp_path / "data", tmp_path / "away"
+
+    async def body(bench: Bench) -> None:
+        (data / UP_LOCK_FILE).touch()
+        fleet, platform = bench.up(Pages())
+        await fleet.start_broker(1)
+        bench.processes.append(fleet.brokers[1])
+        data.rename(away)
+        if is_replaced:
+            shutil.copytree(away, data)
+        assert "moved, deleted or replaced" in (await platform.observe()).waits
+        await asyncio.wait_for(fleet.brokers[1].wait(), 20)
+        assert fleet.brokers[1].exit_code == -signal.SIGTERM
+        with pytest.raises(StepFailedError):
+            await platform.act(StartBroker(node_id=1, reason=""))
+        await platform.remember(Memory(drains=(1,)))
+        assert not bench.layout.memory_file.exists()
+        assert not bench.layout.clusters_file.exists()
+
+        shutil.rmtree(data, ignore_errors=True)
+        away.rename(data)
+        assert (await platform.observe()).waits == ""
+        await platform.act(StartBroker(node_id=1, reason=""))
+        bench.processes.append(fleet.brokers[1])
+        assert fleet.alive() == [1]
+
+    on_a_bench(data, body)

@@ -15,6 +15,7 @@ from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import HOST, Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import Layout, write_whole
+from automq_operator.platforms.local.place import Place
 from automq_operator.steps import (
     ApplyObject,
     ConfirmDrained,
@@ -52,12 +53,18 @@ class LocalPlatform:
         self._untold = ""
         """Why the memory is in this process alone."""
         self._clusters = KnownClusters(layout)
+        self._place = Place(layout.data)
+        self._lost = f"{layout.data} was moved, deleted or replaced"
         self.figures: dict[int, Figures] = {}
         self.known: tuple[Broker, ...] | None = None
         """The brokers of the metadata at the last look; None if no broker told."""
 
     async def observe(self) -> World:
         """See loop.Platform."""
+        if self._place.is_lost():
+            # SAFETY: they would acknowledge records into logs that are deleted, as after a move to another disk.
+            for process in self._fleet.brokers.values():
+                process.stop()
         if self._untold:
             await self.remember(self._memory)
         instances = await self._fleet.look(clock.now())
@@ -65,7 +72,7 @@ class LocalPlatform:
         metadata, figures = await asyncio.gather(
             self._api.metadata(answering), asyncio.gather(*map(self._api.figures, answering))
         )
-        if metadata is not None:
+        if metadata is not None and not self._place.is_lost():
             await self._clusters.note(metadata.cluster.cluster_id)
         self.figures = {node_id: each for node_id, each in zip(answering, figures, strict=True) if each is not None}
         brokers = tuple(map(self._as_it_is, metadata.brokers)) if metadata else ()
@@ -93,6 +100,10 @@ class LocalPlatform:
 
     def _waits(self) -> str:
         """What only a person can bring about."""
+        if self._place.is_lost():
+            return (
+                f"its directory, and stops the brokers: {self._lost}. Put it back, or Ctrl-C and start where it is now"
+            )
         if self._untold:
             return f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
         if outdated := self._fleet.outdated():
@@ -120,6 +131,9 @@ class LocalPlatform:
         A disk that does not take it ends nothing: without it the next `automq up` only begins some recovery anew.
         """
         self._memory, self._untold = memory, ""
+        if self._place.is_lost():
+            self._untold = self._lost
+            return
         text = _MEMORY.dump_json(memory, indent=1).decode()
         try:
             await asyncio.to_thread(write_whole, self._layout.memory_file, text)
@@ -128,6 +142,8 @@ class LocalPlatform:
 
     async def act(self, step: Step) -> None:
         """See loop.Platform."""
+        if self._place.is_lost():  # what is there now may be another cluster's
+            raise StepFailedError(self._lost)
         try:
             await self._carry_out(step)
         except (NoAnswerError, RefusedError) as error:
