@@ -123,6 +123,17 @@ def test_a_later_run_expects_the_cluster_in_the_same_bucket_alone(tmp_path: Path
     assert known(None, "automq.cluster.id=restored").expected_by(1) == ""
 
 
+def test_new_brokers_make_no_second_cluster_beside_the_logs_of_the_first(tmp_path: Path) -> None:
+    first = lay_out(tmp_path, brokers=1, bucket="s3://meant", port=21092, settings=())
+    asyncio.run(KnownClusters(first).note("first"))
+    first.log(1).parent.mkdir()
+    first.log(1).touch()
+    forgotten = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=())
+    assert KnownClusters(forgotten).expected_by(2) == "first"
+    without_disks = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("s3.wal.path=s3",))
+    assert KnownClusters(without_disks).expected_by(2) == ""
+
+
 def test_an_output_that_takes_nothing_is_no_reason_to_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     with suppress(OSError), open("/dev/full", "w") as full:
         monkeypatch.setattr(sys, "stdout", full)

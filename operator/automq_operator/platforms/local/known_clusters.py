@@ -14,7 +14,7 @@ _IDS = TypeAdapter(dict[str, str])
 
 
 class KnownClusters:
-    """Cluster ids by the bucket's URI: naming another bucket is a wish for another cluster."""
+    """Cluster ids by the bucket's URI: naming another bucket is a wish for another cluster, unless logs are there."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -29,7 +29,18 @@ class KnownClusters:
             return self._seen
         if self._layout.setting_of(node_id, "automq.cluster.id"):
             return ""
-        return self._written.get(self._bucket_of(node_id), "")
+        return self._written.get(self._bucket_of(node_id)) or self._of_the_logs(node_id)
+
+    def _of_the_logs(self, node_id: int) -> str:
+        """The cluster that the logs in this directory belong to, where there can be no doubt.
+
+        In a bucket that was forgotten or mistyped, brokers with a log are refused. One without would make a second cluster
+        there, and its new log would be refused by the first for ever.
+        """
+        clusters = set(self._written.values())
+        if len(clusters) != 1 or self._layout.setting_of(node_id, "s3.wal.path"):
+            return ""
+        return clusters.pop() if any(self._layout.data.glob("brokers/*/wal/wal.bin")) else ""
 
     async def note(self, cluster_id: str) -> None:
         """The brokers tell of this cluster. What a disk does not take is written at a later call."""
