@@ -4,6 +4,7 @@ A subcommand is `command` in a module of automq_broker.commands, loaded only whe
 distributions add theirs through entry points of the group "automq.commands": functions that return click commands.
 """
 
+import errno
 import importlib.util
 import logging
 import os
@@ -23,6 +24,8 @@ from automq_broker.kernel.errors import AutomqError, Bug
 OK, REFUSED, USAGE, BUG, INTERRUPTED, PIPE_CLOSED = 0, 1, 2, 70, 130, 141
 
 ENTRY_POINTS = "automq.commands"
+_OF_THE_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
+"""No bugs of ours, wherever they strike."""
 
 
 class Commands(click.Group):
@@ -114,6 +117,8 @@ def exit_code(end: BaseException) -> int:
             code = end.exit_code
         case BrokenPipeError():
             code = _stop_writing()
+        case OSError() if end.errno in _OF_THE_DISK:
+            code = _refuse(f"{end.filename}: {end.strerror}" if end.filename else str(end.strerror))
         case click.Abort() | KeyboardInterrupt():
             code = INTERRUPTED
         case AutomqError() if not isinstance(end, Bug):

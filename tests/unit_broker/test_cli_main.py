@@ -1,5 +1,6 @@
 """The command line as a user meets it: exit codes, one line per refusal, help with examples."""
 
+import errno
 import json
 import re
 import shlex
@@ -160,6 +161,9 @@ def test_the_version_is_told(capsys: pytest.CaptureFixture[str]) -> None:
         (SystemExit("why"), 1, "automq: why\n"),
         (KeyboardInterrupt(), 130, ""),
         (click.Abort(), 130, ""),
+        (OSError(errno.ENOSPC, "No space left on device"), 1, "automq: No space left on device\n"),
+        (OSError(errno.EROFS, "Read-only file system", "data"), 1, "automq: data: Read-only file system\n"),
+        (OSError(errno.EBADF, "Bad file descriptor"), 70, "OSError"),
         (Bug("broken"), 70, "Bug: broken"),
         (ZeroDivisionError(), 70, "ZeroDivisionError"),
     ],
