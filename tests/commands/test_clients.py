@@ -298,6 +298,23 @@ def test_a_member_that_is_ended_while_its_output_stalls_commits_exactly_what_it_
     assert shell("group", "describe", topic, "--json").json["state"] == "EMPTY"
 
 
+def test_a_second_signal_ends_a_member_whose_broker_is_gone(tmp_path: Path) -> None:
+    broker = started(tmp_path)
+    shell = Shell(broker.bootstrap)
+    try:
+        shell("produce", "t", text="one\n")
+        with _member(shell, "t", "--from-beginning") as member:
+            assert member.stdout is not None
+            assert member.stdout.readline() == b"one\n"
+            broker.kill()
+            for _ in range(2):
+                member.terminate()
+                time.sleep(2)
+            member.wait(10)
+    finally:
+        broker.kill()
+
+
 def test_an_absent_broker_is_one_line(tmp_path: Path) -> None:
     ended = automq("topic", "list", "--bootstrap-server", "127.0.0.1:1")
     assert (ended.code, ended.out, ended.err.count("\n")) == (1, "", 1)

@@ -93,11 +93,14 @@ def ending_in_order() -> Iterator[list[signal.Signals]]:
 
     def handle(number: int, _frame: object) -> None:
         received.append(signal.Signals(number))
-        if stop_signals.is_forced(received):
-            raise KeyboardInterrupt
+        # Not by a handler: none runs while the library waits for a broker that is gone. A closed terminal hangs up repeatedly.
+        for each in before.keys() - {signal.SIGHUP}:
+            signal.signal(each, signal.SIG_DFL)
 
     heard = [each for each in stop_signals.heard() if signal.getsignal(each) is not signal.SIG_IGN]
-    before = {each: signal.signal(each, handle) for each in heard}
+    before = {each: signal.getsignal(each) for each in heard}
+    for each in heard:
+        signal.signal(each, handle)
     try:
         yield received
     finally:
