@@ -100,7 +100,7 @@ def end_after(limit_s: float, reason: str) -> None:
     """
 
     def end() -> None:
-        log.error("forced exit: %s; nothing is lost", reason, extra={"limit_s": limit_s})
+        log.error("forced exit: %s; what the WAL holds stays there", reason, extra={"limit_s": limit_s})
         sys.stderr.flush()
         os._exit(_LATE_EXIT_CODE)
 

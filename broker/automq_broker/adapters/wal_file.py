@@ -41,6 +41,15 @@ class FileWal(DirectWal):
             zeroing=Zeroing(io, mark=0, end=capacity_bytes, fail=self._zeroing_failed),
         )
         self.own_handle = handle
+        self._counts_links = os.fstat(lock_fd).st_nlink > 0
+        """Some file systems in user space tell of no link for any file."""
+
+    def is_deleted(self) -> bool:
+        """Whether the file has no name any more. It still takes writes, which end with this process."""
+        try:
+            return self._counts_links and os.fstat(self._lock_fd).st_nlink == 0
+        except OSError:  # a volume in trouble, which the next write tells of
+            return False
 
     def start_zeroing(self, position: int) -> None:
         """Zero-fill from `position` (of `superblock.zeroing_start`) on in the background, ahead of the writer.

@@ -62,6 +62,7 @@ log = logging.getLogger("automq.broker")
 
 _WORKER_THREADS = 2
 _FLUSH_REPORT_INTERVAL_S = 1.0
+_LOOK_AT_LOG_S = 0.5
 _HAND_OVER_SHARE = 0.5
 """Of the time that a stop may take; the rest is for closing what no other broker took."""
 _CLIENTS_SHARE = 0.5
@@ -87,6 +88,7 @@ class Broker:
         self._inter_broker = InterBroker(settings, self._clock, self._rng) if settings.inter_broker_listener else None
         self.endpoints: tuple[Endpoint, ...] = ()
         self.server: Server
+        self.is_log_deleted = False
 
     async def start(self, stack: contextlib.AsyncExitStack) -> None:
         """Come up and accept clients; raises Refused, Corrupt or Fenced. `stack` closes bucket and device at the end."""
@@ -217,6 +219,12 @@ class Broker:
             raise Bug("the controller was asked for before the start")
         return self._control
 
+    async def wait_log_deleted(self) -> None:
+        """Until the WAL is a file that was deleted, by itself or by a move of its directory to another disk."""
+        while not self.is_log_deleted:
+            await asyncio.sleep(_LOOK_AT_LOG_S)
+            self.is_log_deleted = isinstance(self._device, FileWal) and self._device.is_deleted()
+
     async def stop(self) -> None:
         """Hand partitions over, unless all brokers stop; let clients go, flush, close, mark clean."""
         self._pages.stopping()
@@ -259,7 +267,8 @@ class Broker:
         """What a forced exit would leave for the next start to recover, and what keeps the stop."""
         if self._running is None:
             return "the start"
-        left = f"{self._running.engine.uploader.waiting_bytes} bytes to upload; they are safe in the WAL"
+        where = "their WAL was deleted, and only a copy has them" if self.is_log_deleted else "they are safe in the WAL"
+        left = f"{self._running.engine.uploader.waiting_bytes} bytes to upload; {where}"
         trouble = self._bucket.trouble or self.control.trouble
         return f"{left} ({trouble})" if trouble else left
 

@@ -14,7 +14,6 @@ from automq_broker.adapters.time_slice import ask_for_short_slices
 from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker import Broker
 from automq_broker.assembly.wal import measured
-from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import AutomqError, Fenced
 from automq_broker.metadata.rows import Endpoint
@@ -74,7 +73,9 @@ async def _serve(
     stopping: asyncio.Event, broker: Broker, supervisor: Supervisor, limit_s: float
 ) -> BaseException | None:
     """Until an orderly stop is complete (None), or something failed."""
-    failure = await _wait(stopping, supervisor, broker.control)
+    failure = await _wait(stopping, supervisor, broker)
+    if failure is None and broker.is_log_deleted:
+        return await _stop_without_log(broker, supervisor, limit_s)
     if failure is None:
         return await _stop_in_time(broker, supervisor, limit_s)
     # The device or the bucket that failed may hang for good, and so may the call that closes it.
@@ -97,12 +98,13 @@ async def _start_unless(stopping: asyncio.Event, start: Coroutine[Any, Any, None
     return False
 
 
-async def _wait(stopping: asyncio.Event, supervisor: Supervisor, control: MetadataNode) -> BaseException | None:
-    """Until a stop is requested (None), or something failed."""
+async def _wait(stopping: asyncio.Event, supervisor: Supervisor, broker: Broker) -> BaseException | None:
+    """Until a stop is requested or the log is deleted (None), or something failed."""
     waits = {
         asyncio.ensure_future(stopping.wait()),
+        asyncio.ensure_future(broker.wait_log_deleted()),
         failed := asyncio.ensure_future(supervisor.wait_failed()),
-        ended := asyncio.ensure_future(control.wait_ended()),
+        ended := asyncio.ensure_future(broker.control.wait_ended()),
     }
     done, pending = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
     for wait in pending:
@@ -112,6 +114,14 @@ async def _wait(stopping: asyncio.Event, supervisor: Supervisor, control: Metada
     if ended in done:
         return ended.result() or Fenced("the controller's loop ended")
     return None
+
+
+async def _stop_without_log(broker: Broker, supervisor: Supervisor, limit_s: float) -> BaseException:
+    """In order, not as after a failed write: the open file may hold the only copy of records, and ends with the process."""
+    log.error("stopping: the WAL's file was deleted, or moved to another disk")
+    end_after(limit_s, "the stop after the WAL's deletion took too long")
+    failure = await _stop_in_time(broker, supervisor, limit_s)
+    return failure or WalWriteFailed("the WAL's file was deleted; all that it held is in the bucket now")
 
 
 async def _stop_in_time(broker: Broker, supervisor: Supervisor, timeout_s: float) -> BaseException | None:
