@@ -219,3 +219,13 @@ def test_streams_are_assigned_to_nodes_that_may_own_them():
     with pytest.raises(NotMine):
         world.do(AssignStreams(stream_ids=ids, node_id=0))
     world.check()
+
+
+def test_a_topic_that_is_deleted_meanwhile_calls_off_no_move_of_another():
+    world = MetaWorld(nodes=2)
+    gone, kept = world.topic("gone", 2), world.topic("kept", 2)
+    order = AssignStreams(stream_ids=tuple(row.stream_id for row in (*gone.partitions, *kept.partitions)), node_id=1)
+    world.do(DeleteTopic(topic_id=gone.topic_id, now_ms=1))
+    world.do(order)
+    assert [row.owner for row in world.state.topic("kept").partitions] == [1, 1]
+    world.check()

@@ -204,16 +204,19 @@ def set_configs(state: "State", command: SetConfigs) -> Decision[None]:
 
 
 def assign(state: "State", command: AssignStreams) -> Decision[None]:
-    """Choose the owner of streams; it opens them once they are closed."""
+    """Choose the owner of streams; it opens them once they are closed.
+
+    Those of a topic that was deleted meanwhile are passed over: one order carries the moves of many topics.
+    """
     node = state.nodes.get(command.node_id)
     if node is None or node.status in (NodeStatus.STOPPED, NodeStatus.RESCUING):
         raise NotMine(f"node {command.node_id} cannot own streams: {'unknown' if node is None else node.status.name}")
     moved = array("q")
     for stream_id in command.stream_ids:
         stream = state.streams.get(stream_id)
-        if stream is None:
+        if stream_id >= state.next_stream_id:
             raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Stream {stream_id} does not exist.")
-        if stream.assigned != command.node_id:
+        if stream is not None and stream.assigned != command.node_id:
             moved.append(stream_id)
     return Decision((StreamsAssigned(node_id=command.node_id, stream_ids=moved),) if moved else (), None)
 
