@@ -53,7 +53,8 @@ async def _grow(
         else:
             await context.services.submit(command, deadline - asyncio.get_running_loop().time())
             context.note("partitions added", topic=want.name, partitions=want.count)
-            await wait_served(want.name, deadline, context)
+            # Only the new ones: an older partition may be without a leader for as long as its broker is away.
+            await wait_served(want.name, deadline, context, first=want.count - growth)
     except ClientFault as fault:
         row.error_code = fault.code
         row.error_message = fault.message or None

@@ -57,12 +57,12 @@ async def handle(request: CreateTopicsRequest, context: RequestContext) -> Creat
     return CreateTopicsResponse(topics=_once(rows))
 
 
-async def wait_served(name: str, deadline: float, context: RequestContext) -> None:
-    """Waits until every partition of the topic has a leader, at most until `deadline` (loop time)."""
+async def wait_served(name: str, deadline: float, context: RequestContext, *, first: int = 0) -> None:
+    """Waits until the topic's partitions from `first` on have leaders, at most until `deadline` (loop time)."""
     loop = asyncio.get_running_loop()
     while loop.time() < deadline:
         topic = context.services.metadata.state.topic(name)
-        if topic is None or is_served(topic, context):
+        if topic is None or is_served(topic.partitions[first:], context):
             return
         await context.services.engine.changes.wait(deadline - loop.time())
 

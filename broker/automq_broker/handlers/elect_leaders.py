@@ -3,7 +3,8 @@
 Checked: unknown topics and partitions (UNKNOWN_TOPIC_OR_PARTITION), election types other than 0 preferred and 1 unclean
 (INVALID_REQUEST). Null partitions = all topics, without the partitions that need no election.
 Ours: the preferred leader is the broker that a partition is assigned to. It leads already (ELECTION_NOT_NEEDED), or the
-partition is on its way there: the answer waits for it, at most the timeout, then PREFERRED_LEADER_NOT_AVAILABLE.
+partition is on its way there: the answer waits for it while both brokers serve, at most the timeout, then
+PREFERRED_LEADER_NOT_AVAILABLE.
 An unclean election is never held: the only copy of what is not in the bucket yet is the log of the broker that is away,
 so a partition without a leader answers ELIGIBLE_LEADERS_NOT_AVAILABLE until that log is recovered.
 """
@@ -13,7 +14,8 @@ import asyncio
 from automq_broker.handlers.access import THE_CLUSTER, Operation
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.views import NO_LEADER, partition_view
-from automq_broker.metadata.rows import TopicRow
+from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.rows import NodeStatus, TopicRow
 from automq_broker.wire.apis.k43_elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
@@ -77,24 +79,33 @@ async def _elect(
         return _result(index, ErrorCode.ELECTION_NOT_NEEDED, _NOT_NEEDED)
     if election_type == _UNCLEAN:
         return _result(index, ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NOT_ELIGIBLE)
-    if leader != NO_LEADER and await _arrives(name, index, deadline, context):
+    if await _arrives(name, index, deadline, context):
         return _result(index, ErrorCode.NONE, None)
     text = f"Broker {owner}, to which the partition is assigned, does not lead it."
     return _result(index, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, text)
 
 
 async def _arrives(name: str, index: int, deadline: float, context: RequestContext) -> bool:
-    """Waits until the partition is led by the broker that it is assigned to; False if it is not by `deadline`."""
+    """Waits until the partition is led by the broker that it is assigned to.
+
+    False at `deadline`, and as soon as either broker is away: the move then waits for as long as that lasts.
+    """
     loop = asyncio.get_running_loop()
     while True:
         topic = context.services.metadata.state.topic(name)
-        if topic is None:
+        if topic is None or index >= len(topic.partitions):
             return False
-        if _leader(topic, index, context) == topic.partitions[index].owner:
+        leader, owner = _leader(topic, index, context), topic.partitions[index].owner
+        if leader == owner:
             return True
-        if loop.time() >= deadline:
+        if leader == NO_LEADER or not _serves(owner, context) or loop.time() >= deadline:
             return False
         await context.services.engine.changes.wait(deadline - loop.time())
+
+
+def _serves(node_id: NodeId, context: RequestContext) -> bool:
+    node = context.services.metadata.state.nodes.get(node_id)
+    return node is not None and node.status is NodeStatus.ACTIVE
 
 
 def _leader(topic: TopicRow, index: int, context: RequestContext) -> int:

@@ -5,6 +5,7 @@ was asked for, all of them in sync: tools count as many as they wanted, and only
 that no broker leads (just created, its broker dead) is LEADER_NOT_AVAILABLE, and clients ask again.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from automq_broker.handlers.context import RequestContext
@@ -133,15 +134,15 @@ def _first(broker_ids: list[int], statuses: tuple[NodeStatus, ...], context: Req
     return next((NodeId(each) for each in broker_ids if nodes[NodeId(each)].status in statuses), None)
 
 
-def is_served(topic: TopicRow, context: RequestContext) -> bool:
-    """Whether every partition of the topic has a leader; those of this broker must be ready to take batches."""
+def is_served(rows: Iterable[PartitionRow], context: RequestContext) -> bool:
+    """Whether each of the partitions has a leader; those of this broker must be ready to take batches."""
     return all(
         partition_view(row, context).leader_id != NO_LEADER
         and (
             row.owner != context.services.settings.node_id
             or context.services.engine.partition_of(row.stream_id) is not None
         )
-        for row in topic.partitions
+        for row in rows
     )
 
 
