@@ -13,6 +13,7 @@ from automq_broker.controller.balancer import Balancer, BalancerConfig
 from automq_broker.controller.decisions import Decisions
 from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.controller.node import MetadataNode
+from automq_broker.controller.node_calls import NodeCalls
 from automq_broker.controller.values import ClusterConfig, ControllerConfig, Identity
 from automq_broker.engine.load_report import LoadReport
 from automq_broker.engine.running import Running
@@ -24,14 +25,12 @@ from automq_broker.network.server import Server
 from automq_broker.network.tls import ReloadingContext, build_caller_context
 from automq_broker.network.values import Bound, Limits
 from automq_broker.network.view import ConnectionView
-from automq_broker.ports import Bucket, Clock, PeerUnavailable, Workers
+from automq_broker.ports import Bucket, Clock, Workers
 from automq_broker.settings import Settings
 from automq_broker.wire.frames import RequestHeader
 from automq_broker.wire.schema import Message
 
 _STOP_GRACE_S = 1.0
-_ASK_TIMEOUT_S = 30.0
-"""For what waits for a log, which may be full for a while."""
 
 
 class InterBroker:
@@ -54,6 +53,7 @@ class InterBroker:
         )
         self._services: PrivateServices
         self._metadata: MetadataNode
+        self._calls: NodeCalls
         self._peers: WirePeers | None = None
         self._is_draining = False
 
@@ -73,6 +73,7 @@ class InterBroker:
         self._metadata = MetadataNode(
             bucket, self._clock, identity, self._peers, cluster_config(self._settings), rng=self._rng
         )
+        self._calls = NodeCalls(self._metadata, self._peers, self._settings.inter_broker_listener or "")
         self._services = PrivateServices(
             service=self._metadata.service,
             shared_secrets=self.secrets,
@@ -91,11 +92,7 @@ class InterBroker:
 
     async def ask(self, node_id: NodeId, request: Message) -> Any:
         """Another broker's answer to a private API; raises PeerUnavailable and PeerDenied."""
-        node = self._metadata.state.nodes.get(node_id)
-        for endpoint in () if node is None else node.endpoints:
-            if self._peers is not None and endpoint.listener == self._settings.inter_broker_listener:
-                return await self._peers.call(f"{endpoint.host}:{endpoint.port}", request, _ASK_TIMEOUT_S)
-        raise PeerUnavailable(f"broker {node_id} listens nowhere for others")
+        return await self._calls.ask(node_id, request)
 
     def send_heartbeats(self, running: Running, clients: Server, supervisor: Supervisor) -> None:
         """The node is ACTIVE: say so, with its load, until it has stopped."""

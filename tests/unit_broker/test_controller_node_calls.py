@@ -1,0 +1,71 @@
+"""A call to a broker that has fallen silent ends when the metadata say so, not half a minute later."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from automq_broker.controller.node_calls import NodeCalls
+from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.commands import FenceNode, UnfenceNode
+from automq_broker.ports import PeerUnavailable
+from automq_broker.wire.apis.k20006_order_markers import OrderMarkersRequest
+from twins.moves_world import Cluster, in_cluster
+from twins.virtual_time import run_virtual
+
+ASKED, OTHER = NodeId(1), NodeId(2)
+
+
+class SlowPeers:
+    """Port Peers: every answer takes 20 s."""
+
+    async def call(self, endpoint: str, request: Any, timeout_s: float) -> str:
+        return await asyncio.sleep(20, "answer")
+
+    async def close(self) -> None:
+        """Nothing is open."""
+
+
+async def say(cluster: Cluster, command: type[FenceNode | UnfenceNode], node_id: NodeId) -> None:
+    epoch = cluster.control.state.nodes[node_id].broker_epoch
+    await cluster.control.submit(command(node_id=node_id, broker_epoch=epoch))
+
+
+async def under_way(cluster: Cluster, *, is_fenced: bool) -> "asyncio.Task[Any]":
+    await cluster.start(ASKED)
+    await cluster.start(OTHER)
+    if is_fenced:
+        await say(cluster, FenceNode, ASKED)
+    listener = cluster.control.state.nodes[ASKED].endpoints[0].listener
+    call = asyncio.create_task(NodeCalls(cluster.control, SlowPeers(), listener).ask(ASKED, OrderMarkersRequest()))
+    await asyncio.sleep(1)
+    return call
+
+
+@pytest.mark.parametrize(
+    ("is_fenced", "change"),
+    [
+        pytest.param(False, lambda cluster: say(cluster, FenceNode, ASKED), id="fenced"),
+        pytest.param(True, lambda cluster: cluster.take_over(ASKED), id="taken over"),
+    ],
+)
+def test_a_call_ends_when_its_broker_goes_out_of_service(
+    is_fenced: bool, change: Callable[[Cluster], Awaitable[object]]
+) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        call = await under_way(cluster, is_fenced=is_fenced)
+        await change(cluster)
+        with pytest.raises(PeerUnavailable):
+            await asyncio.wait_for(call, 1)
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_call_outlasts_the_return_of_its_broker_and_the_silence_of_another() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        call = await under_way(cluster, is_fenced=True)
+        await say(cluster, FenceNode, OTHER)
+        await say(cluster, UnfenceNode, ASKED)
+        assert await call == "answer"
+
+    run_virtual(in_cluster(scenario))
