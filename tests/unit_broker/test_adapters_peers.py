@@ -295,3 +295,20 @@ def test_a_secret_file_that_is_half_written_leaves_the_last_secrets_in_force(tmp
     before = files()
     (tmp_path / "a" / "secret").write_text("the")
     assert files() == before
+
+
+def test_hanging_up_ends_idle_connections_and_no_call():
+    async def scenario():
+        async with listening() as (endpoint, peers, service, server):
+            await peers.call(endpoint, commands(1), 5)
+            (kept,) = (row.id for row in server.connections())
+            tail = asyncio.create_task(peers.call(endpoint, TailMetadataRequest(after_seq=7), 5))
+            while sum(row.principal is not None for row in server.connections()) < 2:
+                await asyncio.sleep(0.01)
+            peers.hang_up(endpoint)
+            await peers.call(endpoint, commands(1), 5)
+            assert kept not in [row.id for row in server.connections()]
+            service.gate.set()
+            assert (await tail).seq == 7
+
+    asyncio.run(scenario())

@@ -19,6 +19,9 @@ ASKED, OTHER = NodeId(1), NodeId(2)
 class SlowPeers:
     """Port Peers: every answer takes 20 s."""
 
+    def __init__(self) -> None:
+        self.hung_up: list[str] = []
+
     async def call(self, endpoint: str, request: Any, timeout_s: float) -> str:
         return await asyncio.sleep(20, "answer")
 
@@ -31,13 +34,17 @@ async def say(cluster: Cluster, command: type[FenceNode | UnfenceNode], node_id:
     await cluster.control.submit(command(node_id=node_id, broker_epoch=epoch))
 
 
+def calls_of(cluster: Cluster, peers: SlowPeers) -> NodeCalls:
+    listener = cluster.control.state.nodes[ASKED].endpoints[0].listener
+    return NodeCalls(cluster.control, peers, peers.hung_up.append, listener)
+
+
 async def under_way(cluster: Cluster, *, is_fenced: bool) -> "asyncio.Task[Any]":
     await cluster.start(ASKED)
     await cluster.start(OTHER)
     if is_fenced:
         await say(cluster, FenceNode, ASKED)
-    listener = cluster.control.state.nodes[ASKED].endpoints[0].listener
-    call = asyncio.create_task(NodeCalls(cluster.control, SlowPeers(), listener).ask(ASKED, OrderMarkersRequest()))
+    call = asyncio.create_task(calls_of(cluster, SlowPeers()).ask(ASKED, OrderMarkersRequest()))
     await asyncio.sleep(1)
     return call
 
@@ -67,5 +74,19 @@ def test_a_call_outlasts_the_return_of_its_broker_and_the_silence_of_another() -
         await say(cluster, FenceNode, OTHER)
         await say(cluster, UnfenceNode, ASKED)
         assert await call == "answer"
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_connections_to_an_earlier_life_of_a_broker_are_not_kept() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        first, peers = await cluster.start(ASKED), SlowPeers()
+        calls_of(cluster, peers)
+        await first.die()
+        await say(cluster, FenceNode, ASKED)
+        assert peers.hung_up == []
+        await cluster.start(ASKED)
+        (endpoint,) = cluster.control.state.nodes[ASKED].endpoints
+        assert peers.hung_up == [f"{endpoint.host}:{endpoint.port}"]
 
     run_virtual(in_cluster(scenario))

@@ -67,6 +67,12 @@ class WirePeers:
             lane.calls -= 1
             self._close_surplus()
 
+    def hang_up(self, endpoint: str) -> None:
+        """End the connections to `endpoint` that carry no call; the next one connects anew."""
+        for (called, _), lane in self._lanes.items():
+            if called == endpoint and not lane.calls:
+                lane.close()
+
     async def close(self) -> None:
         """See Peers.close."""
         self._is_closed = True

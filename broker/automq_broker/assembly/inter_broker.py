@@ -73,7 +73,8 @@ class InterBroker:
         self._metadata = MetadataNode(
             bucket, self._clock, identity, self._peers, cluster_config(self._settings), rng=self._rng
         )
-        self._calls = NodeCalls(self._metadata, self._peers, self._settings.inter_broker_listener or "")
+        listener = self._settings.inter_broker_listener or ""
+        self._calls = NodeCalls(self._metadata, self._peers, self._peers.hang_up, listener)
         self._services = PrivateServices(
             service=self._metadata.service,
             shared_secrets=self.secrets,
