@@ -98,6 +98,8 @@ class Instance:
     """Its next pod has a machine already, and lacks only the volume."""
     wants_restart: bool = False
     """Its restart was requested."""
+    has_old_address: bool = False
+    """It sends clients to another address than it would after a restart."""
     leaving: str = ""
     """The platform announced that it will end it, and why, in its word."""
     restarts_in_place: bool = False

@@ -17,6 +17,8 @@ from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.contract import admin
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
 from automq_broker.settings import load_settings
+from automq_broker.settings.listeners import parse_addresses
+from automq_broker.settings import load_settings, variable_name
 from automq_operator import kube, names
 from automq_operator.broker_api import Figures, Metadata, NoAnswerError, NotUnderstoodError, RefusedError
 from automq_operator.kube import Object
@@ -58,8 +60,8 @@ class Node:
     rack: str = ""
     process: str = ""
     """Pod and container that it registered from."""
-    host: str = "elsewhere.example"
-    """Where other brokers reach it."""
+    advertised: str = "INTERNAL://elsewhere.example:9091"
+    """As its file had it when it started."""
 
 
 @dataclass(slots=True)
@@ -317,12 +319,18 @@ class KubeWorld:
             broker.status, broker.epoch, broker.rescue = admin.BrokerStatus.RECOVERING, self.epoch, None
             broker.process, broker.clean = process, False
             broker.rack = pod["metadata"]["labels"].get(names.ZONE_LABEL, "")
-            broker.host = self.file_of(pod).partition("advertised.listeners=INTERNAL://")[2].partition(":")[0]
+            broker.advertised = self._advertised(pod)
         elif (
             broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED)
             and pod["spec"]["nodeName"] not in self.controllers.frozen
         ):
             broker.status = admin.BrokerStatus.ACTIVE
+
+    def _advertised(self, pod: Object) -> str:
+        """A variable wins over the file."""
+        variables = {each["name"]: each.get("value") for each in pod["spec"]["containers"][0]["env"]}
+        in_file = self.file_of(pod).partition("advertised.listeners=")[2].partition("\n")[0]
+        return str(variables.get(variable_name("advertised.listeners")) or in_file)
 
     def _end(self, node_id: int, broker: Node, pod: Object | None) -> None:
         """An orderly stop empties the log and gives its partitions away; anything else leaves them open."""
@@ -507,7 +515,7 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         status=broker.status,
         broker_epoch=broker.epoch,
         rack=broker.rack,
-        endpoints=(admin.Endpoint(listener="INTERNAL", host=broker.host, port=1, security_protocol="PLAINTEXT"),),
+        endpoints=_endpoints(broker.advertised),
         volume_uuid=uuid5(_VOLUMES, str(node_id)),
         volume_handle="",
         is_clean=broker.clean,
@@ -516,6 +524,15 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         partitions_assigned=broker.assigned,
         partitions_open=broker.open,
         rescue=broker.rescue,
+    )
+
+
+def _endpoints(advertised: str) -> tuple[admin.Endpoint, ...]:
+    """Read by the broker's own code."""
+    found = parse_addresses("advertised.listeners", [each for each in advertised.split(",") if each])
+    return tuple(
+        admin.Endpoint(listener=each.name, host=each.host, port=each.port, security_protocol="PLAINTEXT")
+        for each in found
     )
 
 

@@ -39,7 +39,8 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
 
 
 def _is_due(world: World, instance: Instance) -> bool:
-    return instance.revision != world.revision or instance.wants_restart or _loses_volume(world, instance)
+    is_outdated = instance.revision != world.revision or instance.has_old_address
+    return is_outdated or instance.wants_restart or _loses_volume(world, instance)
 
 
 def _loses_volume(world: World, instance: Instance) -> bool:
@@ -170,6 +171,8 @@ def _next_steps(world: World, target: Instance, left: int) -> tuple[Step, ...]:
     reason = f"it is on revision {target.revision or 'unknown'}, wanted is {world.revision} ({left} left)"
     if target.revision == world.revision:
         reason = f"its restart is wanted ({left} left)"
+    if target.has_old_address:
+        reason = f"it sends clients to an address that it has no more ({left} left)"
     if _loses_volume(world, target):
         reason = f"its volume was deleted, and it gets another one ({left} left)"
     can_move = is_anybody_else_there(world, target.node_id)

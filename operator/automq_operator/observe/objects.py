@@ -25,8 +25,15 @@ def wanted_objects(look: Look, cluster: Cluster) -> list[Manifest]:
         return [each for each in found if each["kind"] == "StatefulSet" and each["metadata"]["name"] in alive]
     found += _older_configurations(look, cluster)
     if unknown_addresses(cluster):
-        return [each for each in found if each["kind"] != "StatefulSet"]
+        return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
     return found
+
+
+def _with_last_files(manifest: Manifest, look: Look) -> Manifest:
+    """A broker whose address is waited for keeps the file that it has: without one neither it nor its adopter could start."""
+    key = manifest["kind"], manifest["metadata"]["name"]
+    live: Object = next((each for each in look.objects if (each["kind"], each["metadata"]["name"]) == key), {})
+    return manifest | {"data": live["data"] | manifest["data"]} if live.get("data") else manifest
 
 
 def _older_configurations(look: Look, cluster: Cluster) -> list[Manifest]:

@@ -12,6 +12,7 @@ from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.observe import identity, pods, secret_rotation
 from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waits_for_volume
+from automq_operator.observe.addresses import with_old_address
 from automq_operator.observe.adopters import adopter
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
@@ -71,7 +72,7 @@ def world_of(
         is_metadata_known=metadata is not None,
         controller=metadata.cluster.controller.node_id if metadata else None,
         brokers=_brokers(look, metadata) if metadata else (),
-        instances=tuple(seen.instances[each] for each in sorted(seen.instances)),
+        instances=_instances(seen.instances, with_old_address(look, metadata)),
         volumes=volumes,
         disks=disks(look, memory.clean) if ends else (),
         hosts=_hosts(hosts(look.nodes, look.pods, taints, hosts_in_use(look)), volumes),
@@ -93,6 +94,14 @@ def world_of(
         mismatch=identity.mismatch(look, cluster),
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
+    )
+
+
+def _instances(found: Mapping[int, Instance], old_addresses: frozenset[int]) -> tuple[Instance, ...]:
+    """Of one that is not ready yet, the metadata may still have the addresses of the one before it."""
+    return tuple(
+        replace(each, has_old_address=True) if node_id in old_addresses and each.unready_since is None else each
+        for node_id, each in sorted(found.items())
     )
 
 

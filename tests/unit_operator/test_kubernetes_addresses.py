@@ -1,0 +1,104 @@
+"""Brokers read at their start where clients are to find them. Another address reaches them, though their pods' form stays."""
+
+import pytest
+from automq_operator import names
+from automq_operator.kube import Object
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_cannot_start import uids
+
+INSIDE = {"name": "public", "port": 9094}
+BALANCED = INSIDE | {"type": "LoadBalancer"}
+
+
+def named(template: str, **more: int) -> Object:
+    return BALANCED | {"advertised": {"hostTemplate": template, **more}}
+
+
+def running(listener: Object, **spec: object) -> tuple[KubeWorld, Reconciler]:
+    world = KubeWorld.of()
+    world.create(listeners=[listener], **spec)
+    reconciler = world.operator()
+    world.run(reconciler, 3)
+    give_addresses(world, "first")
+    world.settle(reconciler)
+    return world, reconciler
+
+
+def give_addresses(world: KubeWorld, domain: str) -> None:
+    """As a cloud does to load balancers that have none."""
+    for each in world.api.of("Service"):
+        node_id = each["metadata"]["labels"].get(names.NODE_LABEL, "any")
+        each.setdefault("status", {"loadBalancer": {"ingress": [{"hostname": f"lb{node_id}.{domain}"}]}})
+
+
+def told(world: KubeWorld) -> list[str]:
+    """Where brokers send clients."""
+    return [each.advertised.partition("PUBLIC://")[2] for _, each in sorted(world.brokers.items())]
+
+
+def roll(world: KubeWorld, reconciler: Reconciler) -> None:
+    """One at a time, and it comes to an end."""
+    for _ in range(60):
+        world.run(reconciler, 1)
+        assert sum(each.status != "ACTIVE" or each.cordoned for each in world.brokers.values()) <= 1
+    before = uids(world)
+    world.run(reconciler, 20)
+    assert (uids(world), world.condition("Progressing")["status"]) == (before, "False")
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+@pytest.mark.parametrize(
+    ("before", "after", "wanted"),
+    [
+        (named("b{nodeId}.exmaple.com"), named("B{nodeId}.example.com"), "B0.example.com:9094"),
+        (named("example.com", portBase=3000), named("example.com", portBase=30000), "example.com:30000"),
+        (INSIDE, named("b{nodeId}.example.com"), "b0.example.com:9094"),
+        (BALANCED, INSIDE, "orders-broker-0.orders-brokers.shop.svc:9094"),
+    ],
+    ids=["a mistyped host", "a mistyped port", "it is opened to the outside", "it is closed again"],
+)
+def test_another_address_in_the_resource(before: Object, after: Object, wanted: str, replicas: int) -> None:
+    world, reconciler = running(before, brokers={"replicas": replicas})
+    old = told(world)
+    world.change(listeners=[after])
+    roll(world, reconciler)
+    assert told(world)[0] == wanted
+    assert set(told(world)).isdisjoint(old)
+
+
+def test_a_deleted_service_that_comes_back_at_another_address_restarts_its_broker_alone() -> None:
+    world, _ = running(BALANCED)
+    before = uids(world)
+    world.api.remove(world.api.objects["Service", "shop", "orders-public-1"])
+    world.run(reconciler := world.operator(), 5)
+    give_addresses(world, "second")
+    roll(world, reconciler)
+    assert told(world) == ["lb0.first:9094", "lb1.second:9094", "lb2.first:9094"]
+    assert [node for node, uid in uids(world).items() if uid != before[node]] == [1]
+
+
+def test_an_address_that_does_not_reach_the_brokers_files_restarts_none() -> None:
+    world, reconciler = running(named("b{nodeId}.exmaple.com"))
+    before = uids(world)
+    world.api.denied = frozenset({("apply", "ConfigMap")})
+    world.change(listeners=[named("b{nodeId}.example.com")])
+    world.run(reconciler, 30)
+    assert uids(world) == before
+
+
+def test_addresses_that_a_variable_gives_restart_no_broker() -> None:
+    own = {"name": "AUTOMQ_ADVERTISED_LISTENERS", "value": "INTERNAL://inner:9091,PUBLIC://outer:9094"}
+    world, reconciler = running(INSIDE, brokers={"template": {"env": [own]}})
+    before = uids(world)
+    world.run(reconciler, 30)
+    assert uids(world) == before
+
+
+def test_while_a_load_balancer_is_waited_for_brokers_and_adopters_can_start_as_they_were() -> None:
+    world, reconciler = running(INSIDE)
+    before, files = uids(world), [world.file_of(each) for each in world.api.of("Pod")]
+    world.change(listeners=[BALANCED])
+    world.run(reconciler, 30)
+    assert "waits for addresses" in world.condition("Progressing")["message"]
+    assert (uids(world), [world.file_of(each) for each in world.api.of("Pod")]) == (before, files)
