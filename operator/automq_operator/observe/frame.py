@@ -16,7 +16,7 @@ from automq_operator.observe.pods import instance, is_outdated, node_id_of
 from automq_operator.shapes import brokers, config, zones
 from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Zone
 from automq_operator.shapes.manifests import Existing
-from automq_operator.shapes.pods import GRACE_S, grace_s, revision
+from automq_operator.shapes.pods import GRACE_S, account_digest, grace_s, revision
 from automq_operator.spec import AutoMQClusterSpec
 from automq_operator.spec.patterns import IN_WORDS
 
@@ -135,12 +135,20 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
 
 
 def _as_it_runs(cluster: Cluster, look: Look) -> Cluster:
-    """A new operator restarts no broker: new memory budgets and a longer grace wait for a rollout that has another cause."""
-    current = _configured(cluster, look)
+    """A new operator restarts no broker: new memory budgets, a longer grace and the note of the account wait for a rollout that
+    has another cause. Another account is one, and since earlier forms do not tell of it, the StatefulSets do."""
+    unnoted = _configured(cluster, look)
+    current = replace(unnoted, account=account_digest(cluster))
+    zones = {each.name for each in cluster.zones}
+    in_use = [each for each in look.stateful_sets if _zone(each) in zones]
+    if any(_annotations(each).get(names.ACCOUNT, current.account) != current.account for each in in_use):
+        return current
     budgeted = _configured(replace(cluster, counts_cleaner=False, has_fixed_grace=True), look)
     earlier = [budgeted] if config.common(budgeted) != config.common(current) else []
-    earlier += [replace(current, has_fixed_grace=True)] if grace_s(current) != GRACE_S else []
-    return next((each for each in earlier if _revisions(look) == {revision(each)}), current)
+    earlier += [replace(unnoted, has_fixed_grace=True)] if grace_s(current) != GRACE_S else []
+    earlier += [unnoted] if current.account else []
+    revisions = {_annotations(each["spec"]["template"]).get(names.REVISION) for each in in_use}
+    return next((each for each in earlier if revisions == {revision(each)}), current)
 
 
 def _published(look: Look, cluster: str) -> str:
@@ -149,9 +157,9 @@ def _published(look: Look, cluster: str) -> str:
     return str(maps.get(names.authorities(cluster), {}).get(names.CA_KEY, ""))
 
 
-def _revisions(look: Look) -> set[str | None]:
-    templates = (each["spec"]["template"] for each in look.stateful_sets)
-    return {each["metadata"].get("annotations", {}).get(names.REVISION) for each in templates}
+def _annotations(obj: Object) -> Mapping[str, str]:
+    found: Mapping[str, str] = obj["metadata"].get("annotations", {})
+    return found
 
 
 def _configured(cluster: Cluster, look: Look) -> Cluster:

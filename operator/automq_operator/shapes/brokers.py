@@ -4,7 +4,7 @@ from typing import Final
 
 from automq_operator import names
 from automq_operator.shapes.cluster import Cluster, Manifest, Zone
-from automq_operator.shapes.pods import broker_template
+from automq_operator.shapes.pods import account_digest, broker_template
 
 ABOVE_ALL: Final = 100_000
 """A partition that no ordinal reaches: a pod that comes back has the form that it had, until its turn has come."""
@@ -24,10 +24,11 @@ def statefulset(
     """Brokers of one zone. `claim_size` is that of the existing StatefulSet, which cannot be changed; claims grow alone."""
     labels = names.labels(cluster.name) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
     chosen = names.selector(cluster.name) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
+    noted = {"annotations": {names.ACCOUNT: account_digest(cluster)}}
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
-        "metadata": cluster.metadata(names.statefulset(cluster.name, zone.name), labels),
+        "metadata": cluster.metadata(names.statefulset(cluster.name, zone.name), labels) | noted,
         "spec": {
             "serviceName": names.headless_service(cluster.name),
             "replicas": zone.replicas,

@@ -41,9 +41,16 @@ def revision(cluster: Cluster) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:10]
 
 
+def account_digest(cluster: Cluster) -> str:
+    """Of the ServiceAccount's annotations; "" if it has none."""
+    annotations = cluster.spec.brokers.template.service_account.annotations
+    return config.digest(json.dumps(annotations, sort_keys=True)) if annotations else ""
+
+
 def _template(cluster: Cluster) -> Manifest:
     given = cluster.spec.brokers.template
     noted = {names.RESTART: cluster.restart} if cluster.restart else {}
+    noted |= {names.ACCOUNT: cluster.account} if cluster.account else {}
     noted |= {names.WAL_SIZE: cluster.spec.wal.size} if cluster.has_volumes else {}
     return {
         "metadata": {
@@ -209,6 +216,7 @@ def _apart(cluster: Cluster) -> Manifest:
 
 __all__ = [
     "GRACE_S",
+    "account_digest",
     "broker_template",
     "container_defaults",
     "environment",

@@ -758,6 +758,8 @@ metadata:
     uid: 0c8f6f0e-0000-4000-8000-000000000000
     controller: true
     blockOwnerDeletion: true
+  annotations:
+    automq.io/account: 8cd7c334
 spec:
   serviceName: orders-brokers
   replicas: 3
@@ -969,6 +971,8 @@ metadata:
     uid: 0c8f6f0e-0000-4000-8000-000000000000
     controller: true
     blockOwnerDeletion: true
+  annotations:
+    automq.io/account: 8cd7c334
 spec:
   serviceName: orders-brokers
   replicas: 2
