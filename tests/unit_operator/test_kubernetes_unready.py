@@ -133,6 +133,7 @@ def test_a_broker_that_cannot_empty_its_log_keeps_the_pod_that_holds_its_deleted
     world.run(reconciler, 80, seconds=5)
     assert renewed(world, before) == [1, 2]
     assert "its volume was deleted" in waits(world)
+    assert "delete its pod" in world.condition("VolumeDeleted")["message"]
 
 
 def test_a_lone_broker_whose_volume_was_deleted_is_restarted_only_when_another_has_its_partitions() -> None:
@@ -147,6 +148,27 @@ def test_a_lone_broker_whose_volume_was_deleted_is_restarted_only_when_another_h
     world.change(brokers={"replicas": 2})
     world.run(reconciler, 40, seconds=5)
     assert images(world) == {GOOD}
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+@pytest.mark.parametrize("image", [FIRST, GOOD], ids=["as it is", "another form is wanted"])
+def test_a_broker_that_crashes_keeps_the_pod_that_holds_its_deleted_volume(replicas: int, image: str) -> None:
+    world, reconciler = cluster(image=FIRST, brokers={"replicas": replicas})
+    world.settle(reconciler)
+    key = "PersistentVolumeClaim", "shop", "wal-orders-broker-0"
+    claim = world.api.objects[key]
+    world.controllers.crashing = {"orders-broker-0"}
+    world.pass_time()
+    world.controllers.delete_claim(key[2])
+    world.change(image=image)
+    world.run(reconciler, 40, seconds=5)
+    assert world.api.objects[key]["metadata"]["uid"] == claim["metadata"]["uid"]
+    assert "delete its pod" in world.condition("VolumeDeleted")["message"]
+    world.controllers.crashing = set()
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 80, seconds=5)
+    assert (images(world), world.condition("VolumeDeleted")) == ({image}, {})
+    assert world.condition("Ready")["status"] == "True"
 
 
 def test_brokers_that_start_while_the_bucket_is_away_do_not_get_the_form_at_which_a_rollout_halted() -> None:

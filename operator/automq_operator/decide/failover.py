@@ -21,7 +21,7 @@ from automq_operator.decide.proof import is_well
 from automq_operator.decide.rounds import Outcome, Round, round_of
 from automq_operator.decide.starting import is_down, release_unwanted, start_blindly, start_clean, wait_for_proof
 from automq_operator.decide.takeover import confirm, create_adopter, grant, watch_adopter
-from automq_operator.decide.unready import renew_unready
+from automq_operator.decide.unready import is_log_at_stake, renew_unready
 from automq_operator.decide.values import Deferral, FailoverPolicy, Plan
 from automq_operator.memory import Recovery, Stage
 from automq_operator.steps import DeleteAdopter, Step
@@ -66,6 +66,11 @@ def _why_stale(case: Case) -> str:
 
 
 # --- the table
+
+
+def _holds_deleted_log(case: Case) -> bool:
+    """SAFETY: an adopter and another form both need its pod gone, and the volume would go with that."""
+    return case.is_restarted_in_place and is_log_at_stake(case)
 
 
 def _is_unknown(case: Case) -> bool:
@@ -115,11 +120,18 @@ def _watch_start(case: Case, _: Round) -> Outcome:
     return Outcome(reason="waiting until the new broker is ready" if case.recovery else "")
 
 
+def _keep_pod(_: Case, __: Round) -> Outcome:
+    kept = "it has ended, and its pod is kept: its volume was deleted and may hold the only copy of records"
+    way_out = "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new claim of the same name"
+    return Outcome(gate="log at stake", reason=f"{kept}; {way_out}")
+
+
 def _nothing(_: Case, __: Round) -> Outcome:
     return Outcome()
 
 
 TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
+    (None, _holds_deleted_log, _keep_pod),
     (None, _is_unknown, start_blindly),
     (Stage.STREAMS_CLOSED, _is_closed, confirm),
     (Stage.DRAINING, _has_adopter, watch_adopter),

@@ -39,7 +39,7 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
     trouble = former if is_stranded else "it has not been ready"
     seen = f"{trouble} for {PATIENCE_S:.0f} s, and another form of it is wanted"
     if why_not:
-        return Outcome(gate="not ready", reason=f"{seen}, but {why_not}")
+        return Outcome(gate="log at stake" if is_log_at_stake(case) else "not ready", reason=f"{seen}, but {why_not}")
     this_round.has_restart |= may_serve
     return Outcome(StartBroker(node_id=case.node_id, reason=seen), reason=seen)
 

@@ -111,6 +111,7 @@ _GATES: Final = {
     "zone without survivor": ("WALUnavailable", "NoSurvivor"),
     "adopter without a machine": ("WALUnavailable", "Unschedulable"),
     "log out of reach": ("WALUnavailable", "OutOfReach"),
+    "log at stake": ("VolumeDeleted", "LogAtStake"),
     "volumes kept": ("WALRetained", "NotKnownToBeClean"),
     "old brokers": ("ConfigNotApplied", "BrokersTooOld"),
 }
@@ -126,7 +127,7 @@ def _while_they_hold(world: World, planned: Plan, failures: Mapping[Step, str]) 
         if each.subject == "rollout" and each.gate in _HALTS:
             found["RolloutHalted"] = Told("RolloutHalted", True, _HALTS[each.gate], each.reason)
     wanted = {slot.node_id for slot in world.slots}
-    found |= _losing_volumes(world)
+    found = _losing_volumes(world) | found
     kept = [
         each.node_id
         for each in world.volumes
