@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 from automq_operator import names
-from automq_operator.kube import ConflictError, UnavailableError
+from automq_operator.kube import ConflictError, Object, UnavailableError
 from automq_operator.observe import pods
 from twins.kube_world import S3, KubeWorld
 
@@ -260,6 +260,46 @@ def test_of_two_clusters_of_one_second_the_one_that_has_brokers_keeps_the_bucket
     assert not [each for each in world.api.of("StatefulSet") if each["metadata"]["name"].startswith("copy")]
     world.run(reconciler, 3)
     assert world.condition("Ready")["status"] == "True"
+
+
+def at(host: str) -> Object:
+    return {"s3": S3 | {"endpoint": f"http://{host}:9000"}}
+
+
+def why_held(world: KubeWorld, name: str) -> str:
+    world.run(world.operator(name), 5)
+    conditions = world.api.objects["AutoMQCluster", "shop", name]["status"]["conditions"]
+    return next(str(each["message"]) for each in conditions if each["type"] == "ReconciliationPaused")
+
+
+def test_an_older_cluster_that_is_pointed_at_the_bucket_of_one_that_runs_does_not_take_it() -> None:
+    world = KubeWorld.of()
+    world.controllers.dead_endpoints["stoer"] = 0.0
+    world.create(storage=at("stoer"))
+    assert why_held(world, "orders") == ""
+    world.create("retry", storage=at("store"))
+    assert why_held(world, "retry") == ""
+    world.change(storage=at("store"))
+    assert why_held(world, "orders") == "the bucket and prefix belong to shop/retry, whose brokers use them"
+    assert why_held(world, "retry") == ""
+
+
+def test_a_mistyped_endpoint_does_not_give_the_bucket_of_running_brokers_to_a_cluster_that_is_held() -> None:
+    world, _ = running(storage=at("store"))
+    world.create("copy", storage=at("store"))
+    world.controllers.dead_endpoints["stoer"] = 0.0
+    world.change(storage=at("stoer"))
+    world.run(world.operator(), 20)
+    assert "shop/orders" in why_held(world, "copy")
+    assert why_held(world, "orders") == ""
+
+
+def test_a_bucket_is_free_once_all_brokers_have_left_it() -> None:
+    world, reconciler = running(storage=at("store"))
+    world.change(storage=at("next"))
+    world.run(reconciler, 60)
+    world.create("copy", storage=at("store"))
+    assert why_held(world, "copy") == ""
 
 
 def test_load_above_the_watermark_adds_brokers_and_spec_is_not_written() -> None:

@@ -11,6 +11,7 @@ from automq_operator.kube import ForbiddenError, Kind, KubeApi, KubeError, NotFo
 from automq_operator.observe.autoscalers import target_of
 from automq_operator.observe.complaints import Complaints, explained, may_explain, newest
 from automq_operator.observe.internal_secret import unusable_keys
+from automq_operator.observe.stores import Place, buckets_of, used_places, wanted_places
 from automq_operator.world import Proof
 
 K = TypeVar("K")
@@ -26,7 +27,7 @@ class Look:
 
     resource: Object
     rivals: list[Object] = field(default_factory=list)
-    """Other resources on the same bucket that are older."""
+    """Other resources that had its bucket first."""
     stateful_sets: list[Object] = field(default_factory=list)
     pods: list[Object] = field(default_factory=list)
     """With what only Events tell of them (observe.complaints)."""
@@ -291,35 +292,33 @@ def _is_same(told: Object | None, known: Object) -> bool:
 
 
 async def _rivals(shared: Shared, resource: Object) -> list[Object]:
-    """Those that had its bucket first. Kubernetes tells ages in seconds: of one second, first is who has brokers."""
-    uid, places = resource["metadata"]["uid"], _places(resource)
-    everybody = await shared.all(kube.CLUSTER) or []
-    others = [each for each in everybody if each["metadata"]["uid"] != uid and _places(each) & places]
-    if not others:
+    """Those that had its bucket first: whose brokers use it, whatever their resource says by now; else the older ones."""
+    uid, places = resource["metadata"]["uid"], wanted_places(resource)
+    everybody = [each for each in await shared.all(kube.CLUSTER) or () if each["metadata"]["uid"] != uid]
+    namesakes = [each for each in everybody if buckets_of(wanted_places(each)) & buckets_of(places)]
+    if not namesakes:
         return []
-    own = await _seniority(shared, resource)
-    return [each for each in others if await _seniority(shared, each) < own]
+    is_there = bool(await _used_places(shared, resource) & places)
+    found = []
+    for each in namesakes:
+        wants = bool(wanted_places(each) & places)
+        if is_there and not wants:
+            # A cluster that runs does not depend on whether another namespace can be looked at.
+            continue
+        uses = bool(await _used_places(shared, each) & places)
+        if (wants or uses) and _seniority(each, uses=uses) < _seniority(resource, uses=is_there):
+            found.append(each)
+    return found
 
 
-async def _seniority(shared: Shared, resource: Object) -> tuple[str, bool, str]:
+def _seniority(resource: Object, *, uses: bool) -> tuple[bool, str, str]:
     metadata = resource["metadata"]
-    has_none = not await shared.views.of(kube.STATEFUL_SET, metadata["namespace"], metadata["name"])
-    return metadata.get("creationTimestamp", ""), has_none, metadata["uid"]
+    return not uses, metadata.get("creationTimestamp", ""), metadata["uid"]
 
 
-def _places(resource: Object) -> set[tuple[str, str, str]]:
-    """Where its data lie, and its logs if they lie in another bucket."""
-    spec = resource["spec"]
-    found = [spec.get("storage", {}).get("s3", {}), (spec.get("wal") or {}).get("s3")]
-    return {
-        (_store(each.get("endpoint", "")), each.get("bucket", ""), each.get("prefix", "")) for each in found if each
-    }
-
-
-def _store(endpoint: str) -> str:
-    """One spelling of it. SAFETY: a short name is one store in all namespaces, since their Services may lead to the same."""
-    scheme, _, address = endpoint.lower().rstrip("/").partition("://")
-    return address.removesuffix(":443" if scheme == "https" else ":80")
+async def _used_places(shared: Shared, resource: Object) -> set[Place]:
+    of = partial(shared.views.of, namespace=resource["metadata"]["namespace"], name=resource["metadata"]["name"])
+    return used_places(await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CONFIG_MAP))
 
 
 __all__ = ["Look", "Polled", "Shared", "Views", "ends_with_its_namespace", "look"]

@@ -36,7 +36,9 @@ def held(look: Look) -> str:
         return ""
     if look.rivals:
         first = min(look.rivals, key=lambda each: str(each["metadata"].get("creationTimestamp", "")))["metadata"]
-        return f"the bucket and prefix belong to {first['namespace']}/{first['name']}, which is older"
+        is_older = first.get("creationTimestamp", "") <= look.resource["metadata"].get("creationTimestamp", "")
+        why = "which is older" if is_older else "whose brokers use them"
+        return f"the bucket and prefix belong to {first['namespace']}/{first['name']}, {why}"
     if look.resource["spec"].get("paused"):
         return "spec.paused is true"
     return ""
