@@ -16,9 +16,8 @@ from automq_broker.admin.topic_actions import TopicActions, topics
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.contract import admin
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
-from automq_broker.settings import load_settings
-from automq_broker.settings.listeners import parse_addresses
 from automq_broker.settings import load_settings, variable_name
+from automq_broker.settings.listeners import parse_addresses
 from automq_operator import kube, names
 from automq_operator.broker_api import Figures, Metadata, NoAnswerError, NotUnderstoodError, RefusedError
 from automq_operator.kube import Object

@@ -122,7 +122,9 @@ def _watch_start(case: Case, _: Round) -> Outcome:
 
 def _keep_pod(_: Case, __: Round) -> Outcome:
     kept = "it has ended, and its pod is kept: its volume was deleted and may hold the only copy of records"
-    way_out = "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new claim of the same name"
+    way_out = (
+        "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new claim of the same name"
+    )
     return Outcome(gate="log at stake", reason=f"{kept}; {way_out}")
 
 

@@ -20,7 +20,7 @@ _VARIABLE: Final = "AUTOMQ_ADVERTISED_LISTENERS"
 
 
 def with_old_address(look: Look, metadata: Metadata | None) -> frozenset[int]:
-    """Those that would register another one if they started now. By their files and not by the spec, so that a restart helps."""
+    """Those that would register another one if they started now. By their files, not the spec: a restart must help."""
     files = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
     known = {each.node_id: each for each in metadata.brokers} if metadata else {}
     found = set()

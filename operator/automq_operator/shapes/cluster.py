@@ -62,7 +62,7 @@ class Cluster:
     has_fixed_grace: bool = False
     """True while pods keep the time for a stop of an operator that gave all brokers the same."""
     account: str = ""
-    """What pods note of their ServiceAccount; "" if it has no annotations, or they keep the form of an operator that noted none."""
+    """What pods note of their ServiceAccount; "" without annotations, and in the form of an operator that noted none."""
     config_parts: int = 1
     """Over how many ConfigMaps the brokers' files are spread."""
     authorities: str = ""
