@@ -315,7 +315,8 @@ spec:
                     == oldSelf.s3.prefix))
                 - message: wal.volumeMode cannot be changed
                   rule: self.volumeMode == oldSelf.volumeMode
-                - message: wal.storageClassName cannot be changed
+                - message: wal.storageClassName cannot be changed; where no volume could be made, delete the resource and
+                    apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
                 - message: wal.size may only grow
@@ -417,7 +418,8 @@ spec:
                     type: object
                     description: The bucket that holds everything.
                     x-kubernetes-validations:
-                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind'
+                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind; where no broker could start,
+                        delete the resource and apply it again'
                       rule: self.bucket == oldSelf.bucket
                     - message: 'storage.s3.prefix cannot be changed: the data would stay behind'
                       rule: self.prefix == oldSelf.prefix
@@ -1552,7 +1554,8 @@ spec:
                     == oldSelf.s3.prefix))
                 - message: wal.volumeMode cannot be changed
                   rule: self.volumeMode == oldSelf.volumeMode
-                - message: wal.storageClassName cannot be changed
+                - message: wal.storageClassName cannot be changed; where no volume could be made, delete the resource and
+                    apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
                 - message: wal.size may only grow
@@ -1654,7 +1657,8 @@ spec:
                     type: object
                     description: The bucket that holds everything.
                     x-kubernetes-validations:
-                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind'
+                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind; where no broker could start,
+                        delete the resource and apply it again'
                       rule: self.bucket == oldSelf.bucket
                     - message: 'storage.s3.prefix cannot be changed: the data would stay behind'
                       rule: self.prefix == oldSelf.prefix

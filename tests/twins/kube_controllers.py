@@ -55,7 +55,7 @@ class Controllers:
     missing_secrets: set[str] = field(default_factory=set)
     """Secrets that nobody made."""
     missing_classes: set[str] = field(default_factory=set)
-    """StorageClasses that are not there."""
+    """StorageClasses that are not there; "" is the default one."""
     has_driver: bool = True
     """Somebody makes the volumes that are asked for."""
     cores_max: int | None = None
@@ -288,9 +288,9 @@ class Controllers:
             return "", "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode"
         if claim is None or "deletionTimestamp" in claim["metadata"]:
             return "", "persistentvolumeclaim not found or being deleted"
-        if claim["spec"].get("storageClassName") in self.missing_classes and not claim["spec"].get("volumeName"):
-            lack = f'storageclass.storage.k8s.io "{claim["spec"]["storageClassName"]}" not found'
-            self.complain(claim, "ProvisioningFailed", lack)
+        if claim["spec"].get("storageClassName", "") in self.missing_classes and not claim["spec"].get("volumeName"):
+            if name := claim["spec"].get("storageClassName"):
+                self.complain(claim, "ProvisioningFailed", f'storageclass.storage.k8s.io "{name}" not found')
             return "", "pod has unbound immediate PersistentVolumeClaims"
         return self._node_for(pod, self._zone(claim))
 

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 from automq_operator import names
-from automq_operator.kube import Object
+from automq_operator.kube import InvalidError, Object
 from automq_operator.observe.feeds import Watched
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.report.serving import REACHABLE_S
@@ -59,6 +59,23 @@ def test_a_storage_class_that_is_not_there_is_gone_with_its_cluster() -> None:
     world.api.remove(world.resource)
     world.run(reconciler, 10)
     assert world.api.of("PersistentVolumeClaim") == []
+    world.create(wal={"storageClassName": "gp3"})
+    world.settle(world.operator())
+
+
+def test_without_a_default_storage_class_the_advice_is_one_that_can_be_followed() -> None:
+    world = KubeWorld.of()
+    world.controllers.missing_classes = {""}
+    world.create()
+    reconciler = world.operator()
+    world.run(reconciler, 10)
+    reason, message = told(world)
+    assert reason == "NoStorageClass"
+    assert "delete the resource and apply it again" in message
+    with pytest.raises(InvalidError, match="delete the resource and apply it again"):
+        world.change(wal={"storageClassName": "gp3"})
+    world.api.remove(world.resource)
+    world.run(reconciler, 10)
     world.create(wal={"storageClassName": "gp3"})
     world.settle(world.operator())
 

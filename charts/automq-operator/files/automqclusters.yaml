@@ -317,7 +317,8 @@ spec:
                     == oldSelf.s3.prefix))
                 - message: wal.volumeMode cannot be changed
                   rule: self.volumeMode == oldSelf.volumeMode
-                - message: wal.storageClassName cannot be changed
+                - message: wal.storageClassName cannot be changed; where no volume could be made, delete the resource and
+                    apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
                 - message: wal.size may only grow
@@ -419,7 +420,8 @@ spec:
                     type: object
                     description: The bucket that holds everything.
                     x-kubernetes-validations:
-                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind'
+                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind; where no broker could start,
+                        delete the resource and apply it again'
                       rule: self.bucket == oldSelf.bucket
                     - message: 'storage.s3.prefix cannot be changed: the data would stay behind'
                       rule: self.prefix == oldSelf.prefix
@@ -1554,7 +1556,8 @@ spec:
                     == oldSelf.s3.prefix))
                 - message: wal.volumeMode cannot be changed
                   rule: self.volumeMode == oldSelf.volumeMode
-                - message: wal.storageClassName cannot be changed
+                - message: wal.storageClassName cannot be changed; where no volume could be made, delete the resource and
+                    apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
                 - message: wal.size may only grow
@@ -1656,7 +1659,8 @@ spec:
                     type: object
                     description: The bucket that holds everything.
                     x-kubernetes-validations:
-                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind'
+                    - message: 'storage.s3.bucket cannot be changed: the data would stay behind; where no broker could start,
+                        delete the resource and apply it again'
                       rule: self.bucket == oldSelf.bucket
                     - message: 'storage.s3.prefix cannot be changed: the data would stay behind'
                       rule: self.prefix == oldSelf.prefix

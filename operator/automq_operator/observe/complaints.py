@@ -103,8 +103,9 @@ def _unbound_claims(pod: Object, claims: Sequence[Object]) -> list[Object]:
 def _why_unbound(claim: Object, scheduler: str, told: Complaints) -> tuple[str, str]:
     name = claim["metadata"]["name"]
     if not claim["spec"].get("storageClassName") and "unbound immediate" in scheduler:
-        lack = "names no StorageClass, and the Kubernetes cluster has no default one: give wal.storageClassName"
-        return "NoStorageClass", f"the volume claim {name} {lack}"
+        lack = "names no StorageClass, and the Kubernetes cluster has no default one"
+        way_out = "make one the default, or delete the resource and apply it again with wal.storageClassName"
+        return "NoStorageClass", f"the volume claim {name} {lack}: {way_out}"
     failed = told.get(("PersistentVolumeClaim", name, "ProvisioningFailed"))
     return ("ProvisioningFailed", f"the volume claim {name} has no volume: {failed.note}") if failed else ("", "")
 

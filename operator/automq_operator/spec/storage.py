@@ -39,7 +39,11 @@ class S3(Bucket):
     Pod Identity, the node's role)."""
 
     model_config = ruled(
-        ("self.bucket == oldSelf.bucket", "storage.s3.bucket cannot be changed: the data would stay behind"),
+        (
+            "self.bucket == oldSelf.bucket",
+            "storage.s3.bucket cannot be changed: the data would stay behind; "
+            "where no broker could start, delete the resource and apply it again",
+        ),
         ("self.prefix == oldSelf.prefix", "storage.s3.prefix cannot be changed: the data would stay behind"),
     )
 

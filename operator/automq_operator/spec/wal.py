@@ -56,7 +56,7 @@ class Wal(Part):
         (
             "has(self.storageClassName) == has(oldSelf.storageClassName) && "
             "(!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-            "wal.storageClassName cannot be changed",
+            "wal.storageClassName cannot be changed; where no volume could be made, delete the resource and apply it again",
         ),
         (
             "!quantity(self.size).isLessThan(quantity(oldSelf.size))",
