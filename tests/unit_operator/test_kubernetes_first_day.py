@@ -134,6 +134,29 @@ def test_a_machine_that_nobody_has() -> None:
     assert "0 nodes are available" in told(world)[1]
 
 
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [{"brokers": with_cores(200, replicas=5)}, {"brokers": with_cores(1)}],
+        [{"brokers": with_cores(200), "zones": ["a", "x"]}, {"brokers": with_cores(1), "zones": ["a"]}],
+        [{"brokers": with_cores(200), "zones": ["a", "x"]}, {"brokers": with_cores(1)}, {"zones": ["a"]}],
+    ],
+    ids=["fewer and smaller", "smaller and without a mistyped zone", "one after the other"],
+)
+def test_brokers_that_are_not_wanted_any_more_keep_no_correction_from_those_without_a_node(steps: list[Object]) -> None:
+    world = KubeWorld.of()
+    world.create(**steps[0])
+    reconciler = world.operator()
+    for each in steps[1:]:
+        for _ in range(8):
+            world.run(reconciler, 1)
+            world.pass_time()  # a StatefulSet makes a pod again before the operator has missed it
+        world.change(**each)
+    world.run(reconciler, 30)
+    assert world.condition("Ready")["status"] == "True"
+    assert [each["metadata"]["labels"][names.POD_INDEX] for each in world.api.of("Pod")] == ["0", "1", "2"]
+
+
 def test_a_log_whose_adopter_no_machine_takes() -> None:
     world = KubeWorld.of()
     world.create(failover={"restartGraceSeconds": 0})

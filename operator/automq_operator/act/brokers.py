@@ -30,8 +30,7 @@ async def _start(step: StartBroker, context: StepContext) -> None:
         await _make_in_new_form(step.node_id, absent, context)
         return
     if step.node_id in waiting:
-        outdated = [each for each, pod in waiting.items() if seen_pods.is_outdated(pod, context.world.revision)]
-        if step.node_id == max(outdated, default=None) and _is_new_form_well(context):
+        if _is_next(step.node_id, waiting, context) and _is_new_form_well(context):
             await _restart(step.node_id, waiting[step.node_id], context)
         return
     instance = context.world.instance(step.node_id)
@@ -67,6 +66,14 @@ def _waiting(context: StepContext) -> dict[int, Object]:
     return {node_id: pod for node_id, pod in found.items() if node_id is not None}
 
 
+def _is_next(node_id: int, waiting: dict[int, Object], context: StepContext) -> bool:
+    """Whether it is the highest that waits in an old form. No turn is kept for one that is not wanted: nothing may ever start
+    it, and its place goes only once a broker answers."""
+    world = context.world
+    outdated = [each for each, pod in waiting.items() if seen_pods.is_outdated(pod, world.revision)]
+    return node_id in outdated and not any(each > node_id and world.is_wanted(each) for each in outdated)
+
+
 def _is_new_form_well(context: StepContext) -> bool:
     """Whether each broker that has the wanted form serves. What waits for a node may still come as it was; so it is restarted
     only where that is no step into a rollout that halts."""
@@ -75,6 +82,8 @@ def _is_new_form_well(context: StepContext) -> bool:
         node_id = seen_pods.node_id_of(pod)
         if node_id is None or pod["metadata"].get("annotations", {}).get(names.REVISION) != world.revision:
             continue
+        if not world.is_wanted(node_id) and not pod["spec"].get("nodeName"):
+            continue  # it may wait for a zone that was mistyped
         broker = world.broker(node_id)
         if not is_well(world, world.instance(node_id)) or broker is None or broker.status is not Status.ACTIVE:
             return False
