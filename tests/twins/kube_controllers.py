@@ -424,11 +424,11 @@ class Controllers:
             return
         if status.get("phase") in ("Succeeded", "Failed"):
             return
-        image = pod["spec"]["containers"][0]["image"]
+        image, name = (pod["spec"]["containers"][0][key] for key in ("image", "name"))
         if image in self.missing_images and not running:
             message = f'Back-off pulling image "{image}": not found'
             waiting = {"waiting": {"reason": "ImagePullBackOff", "message": message}}
-            status["containerStatuses"] = [{"restartCount": 0, "state": waiting}]
+            status["containerStatuses"] = [{"name": name, "restartCount": 0, "state": waiting}]
             return
         secrets = {(each.get("secret") or {}).get("secretName") for each in pod["spec"]["volumes"]}
         for secret in sorted(secrets & self.missing_secrets):
@@ -436,7 +436,7 @@ class Controllers:
                 note = f'MountVolume.SetUp failed for volume "automq-aws" : secret "{secret}" not found'
                 self.complain(pod, "FailedMount", note)
                 status["containerStatuses"] = [
-                    {"restartCount": 0, "state": {"waiting": {"reason": "ContainerCreating"}}}
+                    {"name": name, "restartCount": 0, "state": {"waiting": {"reason": "ContainerCreating"}}}
                 ]
                 return
         is_denied = image in self.denied_images and not running and self._is_attached(pod, node)
@@ -459,7 +459,7 @@ class Controllers:
             status["phase"] = "Running"
             status["podIP"] = f"10.0.0.{pod['metadata']['uid'][1:]}"
             status["containerStatuses"] = [
-                {"restartCount": count, "state": {"running": {"startedAt": self.api.stamp()}}, **last}
+                {"name": name, "restartCount": count, "state": {"running": {"startedAt": self.api.stamp()}}, **last}
             ]
         if "running" in (status.get("containerStatuses") or [{"state": {}}])[0]["state"]:
             ready = next((each for each in status.get("conditions", ()) if each["type"] == "Ready"), None)
@@ -498,7 +498,8 @@ class Controllers:
         return [{"type": "DisruptionTarget", "status": "True", "reason": why}] if why else []
 
     def _end(self, pod: Object, code: int) -> None:
-        containers = pod["status"]["containerStatuses"] or [{"restartCount": 0, "state": {}}]
+        name = pod["spec"]["containers"][0]["name"]
+        containers = pod["status"]["containerStatuses"] or [{"name": name, "restartCount": 0, "state": {}}]
         started = containers[0]["state"].get("running", {}).get("startedAt", self.api.stamp())
         ended = {"exitCode": code, "startedAt": started, "finishedAt": self.api.stamp(), "reason": "Completed"}
         pod["status"]["containerStatuses"] = containers

@@ -281,6 +281,26 @@ def test_the_scale_selector_matches_brokers_of_all_zones() -> None:
             assert _matches(names.selector("orders"), each["spec"]["template"]["metadata"]["labels"])
 
 
+def test_an_adopter_has_the_variables_and_files_by_which_brokers_reach_their_bucket() -> None:
+    cores = {"resourceFieldRef": {"containerName": "broker", "resource": "limits.cpu"}}
+    template = {
+        "env": [{"name": "AWS_CA_BUNDLE", "value": "/ca/$(NODE_ID).crt"}, {"name": "CORES", "valueFrom": cores}],
+        "volumes": [
+            {"name": "ca", "configMap": {"name": "ca"}},
+            {"name": "dumps", "persistentVolumeClaim": {"claimName": "dumps"}},
+        ],
+        "volumeMounts": [{"name": "ca", "mountPath": "/ca"}, {"name": "dumps", "mountPath": "/dumps"}],
+    }
+    spec = AutoMQClusterSpec.model_validate(SPECS["small"] | {"brokers": {"template": template}})
+    pod = adopter(replace(cluster(), spec=spec), STEP, beside="", hosts=())["spec"]
+    (container,) = pod["containers"]
+    node_id, bundle, own_cores = container["env"]
+    assert (node_id, bundle) == ({"name": "NODE_ID", "value": "1001"}, template["env"][0])
+    assert own_cores["valueFrom"]["resourceFieldRef"]["containerName"] == container["name"]
+    for listed in (pod["volumes"], container["volumeMounts"]):
+        assert {"ca", "dumps"} & {each["name"] for each in listed} == {"ca"}, "the dead broker's node may hold a disk"
+
+
 def test_an_adopter_says_again_what_it_is_about() -> None:
     key, about = read_about(everything(cluster("full"))[-1])
     assert key == KEY

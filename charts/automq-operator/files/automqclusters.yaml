@@ -195,7 +195,7 @@ spec:
                       env:
                         type: array
                         maxItems: 100
-                        description: Environment of the broker's container, as in a pod.
+                        description: Environment of the broker's container, as in a pod; adopters have it too.
                         default: []
                         items:
                           type: object
@@ -203,7 +203,9 @@ spec:
                       volumes:
                         type: array
                         maxItems: 50
-                        description: Volumes of the pod, as in a pod; names that begin with automq- are the operator's.
+                        description: 'Volumes of the pod, as in a pod; names that begin with automq- are the operator''s.
+                          Adopters have those that hold files and are no disks: configMap, secret, projected, downwardAPI,
+                          csi, hostPath, emptyDir.'
                         default: []
                         items:
                           type: object
@@ -1434,7 +1436,7 @@ spec:
                       env:
                         type: array
                         maxItems: 100
-                        description: Environment of the broker's container, as in a pod.
+                        description: Environment of the broker's container, as in a pod; adopters have it too.
                         default: []
                         items:
                           type: object
@@ -1442,7 +1444,9 @@ spec:
                       volumes:
                         type: array
                         maxItems: 50
-                        description: Volumes of the pod, as in a pod; names that begin with automq- are the operator's.
+                        description: 'Volumes of the pod, as in a pod; names that begin with automq- are the operator''s.
+                          Adopters have those that hold files and are no disks: configMap, secret, projected, downwardAPI,
+                          csi, hostPath, emptyDir.'
                         default: []
                         items:
                           type: object

@@ -39,10 +39,19 @@ def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str
     )
 
 
+def _phase(pod: Object) -> str:
+    """As it would be without a sidecar, which keeps a pod running behind the adopter's end."""
+    phase = str(pod.get("status", {}).get("phase", ""))
+    end = container_status(pod).get("state", {}).get("terminated")
+    if phase == "Running" and end:
+        return "Succeeded" if end.get("exitCode") == 0 else "Failed"
+    return phase
+
+
 def _adopter_state(pod: Object) -> tuple[AdopterState, float, str]:
     status, created = pod.get("status", {}), seconds(pod["metadata"].get("creationTimestamp"))
     last = terminated(pod)
-    match status.get("phase"):
+    match _phase(pod):
         case "Succeeded":
             return AdopterState.SUCCEEDED, seconds(last.get("finishedAt")) or created, ""
         case "Failed":

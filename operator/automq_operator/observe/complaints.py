@@ -8,7 +8,9 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.observe.containers import container_status
 from automq_operator.observe.fields import seconds
 from automq_operator.observe.pods import node_id_of
 
@@ -70,16 +72,13 @@ def explained(pod: Object, claims: Sequence[Object], told: Complaints) -> Object
 
 def _unmounted(pod: Object, told: Complaints) -> Object:
     """Only of a container that never ran in this pod: what was mounted once stays so."""
-    containers = pod["status"].get("containerStatuses") or [{}]
-    first = containers[0]
-    has_run = (
-        first.get("restartCount") or first.get("lastState") or "waiting" not in first.get("state", {"waiting": {}})
-    )
+    own = container_status(pod) or {"name": names.CONTAINER}
+    has_run = own.get("restartCount") or own.get("lastState") or "waiting" not in own.get("state", {"waiting": {}})
     mount = told.get(("Pod", pod["metadata"]["name"], "FailedMount"))
     if has_run or mount is None or mount.uid != pod["metadata"]["uid"] or not _LACKS.search(mount.note):
         return {}
     message = mount.note.rpartition(" : ")[2]
-    return {"containerStatuses": [first | {"state": {"waiting": {"reason": "FailedMount", "message": message}}}]}
+    return {"containerStatuses": [own | {"state": {"waiting": {"reason": "FailedMount", "message": message}}}]}
 
 
 def _unplaced(pod: Object, claims: Sequence[Object], told: Complaints) -> Object:

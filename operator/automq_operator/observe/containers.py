@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe.fields import condition, is_ready, seconds
 from automq_operator.world import InstanceState
@@ -96,7 +97,9 @@ def quick_ends(pod: Object, last: Object) -> int:
 
 
 def container_status(pod: Object) -> Object:
-    return next(iter(pod.get("status", {}).get("containerStatuses") or ()), {})
+    """Of the broker or the adopter. The kubelet lists containers by name, and a webhook may have added others."""
+    statuses = pod.get("status", {}).get("containerStatuses") or ()
+    return next((each for each in statuses if each.get("name") in (names.CONTAINER, names.ADOPTER)), {})
 
 
 def terminated(pod: Object) -> Object:

@@ -18,6 +18,8 @@ _CPU: Final = "500m"
 """A busy node shares its cores by requests, and an adopter computes from its start to its end: as much as a default broker."""
 _LEAST_CPU: Final = "100m"
 """What fits on a node that is full, as a survivor's often is."""
+_FILES: Final = frozenset({"configMap", "secret", "projected", "downwardAPI", "csi", "hostPath", "emptyDir"})
+"""Kinds of volumes that are there on any node at once. A claim may be held by the dead broker's node."""
 
 
 def adopter(
@@ -55,7 +57,7 @@ def adopter(
             **({"priorityClassName": priority} if priority else {}),
             **({"affinity": _beside(beside, hosts)} if beside else {}),
             "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
-            "volumes": [*volumes(cluster), *_log(cluster, key.node_id)],
+            "volumes": [*volumes(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
         },
     }
 
@@ -68,6 +70,20 @@ def _log(cluster: Cluster, node_id: int) -> list[Manifest]:
     return [{"name": names.CLAIM, "persistentVolumeClaim": claim}]
 
 
+def _given_files(cluster: Cluster) -> list[Manifest]:
+    """Of the brokers' template: the way to the bucket may need its keys or authorities, and its variables name them."""
+    return [_for_adopter(each) for each in cluster.spec.brokers.template.volumes if _FILES & each.keys()]
+
+
+def _for_adopter(given: Any) -> Any:
+    """A reference to the resources of the broker's container would keep the pod from starting."""
+    if isinstance(given, list):
+        return [_for_adopter(each) for each in given]
+    if isinstance(given, dict):
+        return {key: names.ADOPTER if key == "containerName" else _for_adopter(each) for key, each in given.items()}
+    return given
+
+
 def read_about(pod: Manifest) -> tuple[RecoveryKey, dict[str, Any]]:
     """What an adopter is about, from its annotation. Raises KeyError or ValueError for a pod that is none of ours."""
     about = json.loads(pod["metadata"]["annotations"][names.RECOVERY])
@@ -76,7 +92,9 @@ def read_about(pod: Manifest) -> tuple[RecoveryKey, dict[str, Any]]:
 
 
 def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
-    node_id = step.key.node_id
+    node_id, given = step.key.node_id, cluster.spec.brokers.template
+    files, added = [each.get("name") for each in _given_files(cluster)], mounts(cluster)
+    added["volumeMounts"] += [each for each in given.volume_mounts if each.get("name") in files]
     return {
         "name": names.ADOPTER,
         **container_defaults(cluster),
@@ -91,9 +109,9 @@ def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
             "--report",
             "/dev/termination-log",
         ],
-        "env": environment(cluster),
+        "env": [{"name": "NODE_ID", "value": str(node_id)}, *environment(cluster), *_for_adopter(given.env)],
         "resources": {"requests": {"cpu": cpu, "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
-        **mounts(cluster),
+        **added,
     }
 
 

@@ -22,9 +22,10 @@ class Template(Part):
     annotations: Annotated[dict[str, str], Field(max_length=50)] = {}
     """Annotations of the pods."""
     env: Annotated[list[FreeForm], Field(max_length=100)] = []
-    """Environment of the broker's container, as in a pod."""
+    """Environment of the broker's container, as in a pod; adopters have it too."""
     volumes: Annotated[list[FreeForm], Field(max_length=50)] = []
-    """Volumes of the pod, as in a pod; names that begin with automq- are the operator's."""
+    """Volumes of the pod, as in a pod; names that begin with automq- are the operator's. Adopters have those that hold
+    files and are no disks: configMap, secret, projected, downwardAPI, csi, hostPath, emptyDir."""
     volume_mounts: Annotated[list[FreeForm], Field(max_length=50)] = []
     """Where the broker's container mounts them."""
     image_pull_secrets: Annotated[list[FreeForm], Field(max_length=20)] = []

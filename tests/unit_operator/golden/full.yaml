@@ -1255,8 +1255,12 @@ spec:
     - --report
     - /dev/termination-log
     env:
+    - name: NODE_ID
+      value: '1001'
     - name: AWS_SHARED_CREDENTIALS_FILE
       value: /etc/automq/aws/credentials
+    - name: AWS_REGION
+      value: eu-central-1
     resources:
       requests:
         cpu: 500m
@@ -1282,6 +1286,8 @@ spec:
       readOnly: true
     - name: wal
       mountPath: /var/lib/automq-wal
+    - name: extra
+      mountPath: /extra
   volumes:
   - name: automq-config
     configMap:
@@ -1306,6 +1312,8 @@ spec:
       items:
       - key: credentials
         path: credentials
+  - name: extra
+    emptyDir: {}
   - name: wal
     persistentVolumeClaim:
       claimName: wal-orders-broker-eu-central-1b-1001

@@ -749,7 +749,9 @@ spec:
     - '9'
     - --report
     - /dev/termination-log
-    env: []
+    env:
+    - name: NODE_ID
+      value: '1001'
     resources:
       requests:
         cpu: 500m

@@ -625,7 +625,9 @@ spec:
     - '9'
     - --report
     - /dev/termination-log
-    env: []
+    env:
+    - name: NODE_ID
+      value: '1'
     resources:
       requests:
         cpu: 500m
