@@ -55,3 +55,21 @@ def test_a_broker_that_died_empty_and_was_scaled_away_does_not_hold_the_levels_b
     world.run(reconciler, 3)
     assert (world.features_available, world.brokers[2].status, world.harmed) == ({}, "STOPPED", [])
     assert world.condition("WALRetained") == {}
+
+
+def test_an_empty_broker_that_left_no_claim_behind_is_named_with_the_way_out():
+    world = KubeWorld.of()
+    world.create()
+    reconciler = world.operator()
+    world.settle(reconciler)
+    world.brokers[2].cordoned = True
+    world.run(reconciler, 2)
+    world.controllers.kill_node(world.pod(2)["spec"]["nodeName"])
+    world.api.remove(world.api.of("PersistentVolumeClaim")[2])
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 2)
+    world.controllers.taint(world.pod(2)["spec"]["nodeName"], names.OUT_OF_SERVICE)
+    world.run(reconciler, 30, seconds=5.0)
+    assert (world.pod(2), world.brokers[2].status) == (None, "FENCED")
+    assert "automq cluster accept-wal-loss 2" in str(world.status["blocked"])
+    assert world.condition("Ready")["status"] == "True"
