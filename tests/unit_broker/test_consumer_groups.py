@@ -342,6 +342,22 @@ def test_a_conversion_that_the_log_refuses_leaves_the_classic_group_as_it_was() 
     assert bench.heartbeat(member, 1) is E.UNKNOWN_MEMBER_ID
 
 
+def test_an_id_whose_time_ran_out_during_a_refused_conversion_holds_up_no_rebalance() -> None:
+    bench = Coordinator()
+    (member,) = bench.classic("one")
+    protocols = (Protocol("range", SUBSCRIPTION),)
+    assert Bench.join(bench, client_id="dies", protocols=protocols).error is E.MEMBER_ID_REQUIRED
+    bench.advance(5000)
+    bench.holds = True
+    bench.join("new")
+    bench.advance(6000)
+    bench.refuses = E.COORDINATOR_NOT_AVAILABLE
+    bench.let_go()
+    bench.holds, bench.refuses = False, None
+    token = Bench.join(bench, member, protocols=protocols)
+    assert not isinstance(token, int), "the only member waits for the whole rebalance timeout"
+
+
 def test_an_empty_group_is_what_its_next_member_makes_of_it() -> None:
     bench = Coordinator()
     bench.join("m")

@@ -44,6 +44,8 @@ def prepare(turn: Turn, group: Group) -> None:
 def resume(turn: Turn, group: Group) -> None:
     """A classic group takes the place of another kind, or takes it back: its deadlines begin anew."""
     turn.replace(group)
+    # Ids whose deadline passed while the other kind had the place would be waited for in every rebalance.
+    group.pending_joins = {each for each in group.pending_joins if turn.is_armed(group, TimerKind.SESSION, each)}
     for member in group.members.values():
         turn.heard_of(group, member)
     if group.state is GroupState.PREPARING_REBALANCE:
