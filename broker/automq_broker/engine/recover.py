@@ -12,29 +12,20 @@ from typing import TypeVar
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.open_close import Recovered
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.recovered_batches import RecoveredBatch, RecoveredBatches
 from automq_broker.kernel.errors import Retry
-from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset, StreamId
+from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamId
 from automq_broker.ports import Clock, WalDevice
 from automq_broker.wal import recovery
 from automq_broker.wal.ring import ReadAt
 from automq_broker.wal.superblock import SUPERBLOCK_BYTES, Superblock, claimed, encode_superblock
 from automq_broker.wire import records
-from automq_broker.wire.markers import Marker, read_marker
+from automq_broker.wire.markers import read_marker
 
 T = TypeVar("T")
 
 _BATCHES_PER_MS = 100
 """The log keeps no times. Dated back at this pace, its batches still tell which producers were silent longest."""
-
-
-@dataclass(frozen=True, slots=True)
-class WalRecord:
-    """One batch that the ring holds: where it lies, whose it is, its header, and how it ends a transaction if it does."""
-
-    lsn: Lsn
-    stream_id: StreamId
-    header: records.BatchHeader
-    marker: Marker | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +36,7 @@ class WalContents:
     """
 
     scan: recovery.Recovered
-    records: list[WalRecord]
+    records: RecoveredBatches
     ends: dict[StreamId, Recovered]
     last_ends: dict[StreamId, Offset]
 
@@ -105,7 +96,7 @@ async def read_wal(
     `committed_end` may lag behind the truth: committed ends only grow, so what it drops is droppable for ever. Makes
     the device durable first, so that nothing counts that a power cut could still take back. Raises Corrupt on damage.
     """
-    kept: list[WalRecord] = []
+    kept = RecoveredBatches()
     ends: dict[StreamId, Recovered] = {}
     last_ends: dict[StreamId, Offset] = {}
 
@@ -119,7 +110,7 @@ async def read_wal(
                 continue
             header = _header(record)
             marker = read_marker(b"".join(record.segments)) if header.is_control else None
-            kept.append(WalRecord(record.lsn, stream_id, header, marker))
+            kept.add(RecoveredBatch(record.lsn, stream_id, header, marker))
             ends[stream_id] = Recovered(end)
 
     await device.sync()
@@ -134,15 +125,11 @@ def replay(
 
     Filtered by the committed end that the open was answered with. A record that overlaps it was uploaded
     before the crash and its commit confirmed meanwhile. `contents.records` is empty afterwards.
-
-    COST: records are let go one by one, so that a million of them and their index are not in memory together.
     """
     replayed = 0
     now_ms = clock.now_ms()
     records_left = contents.records
-    records_left.reverse()
-    while records_left:
-        record = records_left.pop()
+    for record in records_left.drain():
         partition = partition_of(record.stream_id)
         if partition is None or record.header.last_offset < partition.log.end_offset:
             continue
@@ -181,7 +168,6 @@ async def _drive(scan: Generator[ReadAt, memoryview, T], device: WalDevice) -> T
 
 __all__ = [
     "WalContents",
-    "WalRecord",
     "claim_wal",
     "read_superblock",
     "read_wal",
