@@ -1,8 +1,11 @@
 """A state from rows alone: what a rescue builds from objects."""
 
 from dataclasses import replace
+from uuid import UUID
 
 import pytest
+from automq_broker.metadata import orphans
+from automq_broker.metadata.commands import TakeOverNode
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.rebuilding import build_state
 from automq_broker.metadata.rows import StreamStatus
@@ -54,8 +57,8 @@ def test_life_goes_on_above_every_number_that_was_ever_given():
     world.state = rebuilt(*rows_of(world))
     assert world.start(0, wal_epoch_found=140) == 141
     opened = world.open(1, log_end=45)
-    assert (opened.stream_epoch, opened.committed_end) == (1, 30)
-    assert world.state.stream(1).opens[-1] == (1, 45)
+    assert (opened.stream_epoch, opened.committed_end) == (2, 30)  # the registration took epoch 1
+    assert world.state.stream(1).opens[-1] == (2, 45)
     assert world.topic("new").partitions[0].stream_id == 50
     assert world.append(1).object_id == 60
     world.check()
@@ -66,3 +69,33 @@ def test_an_open_stream_cannot_be_rebuilt():
     streams[0] = replace(streams[0], status=StreamStatus.OPEN)
     with pytest.raises(ValueError, match="no broker can have it open"):
         rebuilt(topics, streams, objects)
+
+
+def rescued_on_its_old_log():
+    """Node 0 has registered with the log that it had, and not opened anything yet; node 1 serves."""
+    world = closed_world()
+    world.state = rebuilt(*rows_of(world))
+    world.start(1)
+    return world, world.register(0, wal_epoch_found=7)
+
+
+def test_no_broker_inherits_from_one_that_still_reads_the_log_of_before_a_rescue():
+    """The newest records are there, and an heir would give their offsets to others."""
+    world, _ = rescued_on_its_old_log()
+    assert orphans.reassign(world.state, 0, orphans.SERVING, calls_off=False) == ()
+    world.start(0, wal_epoch_found=7)
+    assert world.open(1, log_end=45).committed_end == 30
+    world.check()
+
+
+def test_an_adopter_gets_what_a_broker_was_to_recover_after_a_rescue():
+    world, epoch = rescued_on_its_old_log()
+    world.do(TakeOverNode(node_id=0, expected_epoch=epoch, takeover=UUID(int=1)))
+    assert [stream.stream_id for stream in world.state.open_streams_of(0)] == [1, 2]
+
+
+def test_a_broker_that_comes_with_an_empty_log_after_a_rescue_holds_nothing_back():
+    world = closed_world()
+    world.state = rebuilt(*rows_of(world))
+    world.register(0)
+    assert world.state.open_streams_of(0) == []

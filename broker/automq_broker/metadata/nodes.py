@@ -32,6 +32,7 @@ from automq_broker.metadata.records import (
     NodeTakenOver,
     Record,
     StreamClosed,
+    StreamOpened,
     VolumeGivenUp,
     WalConfirmed,
     join_endpoints,
@@ -106,7 +107,28 @@ def register(state: "State", command: RegisterNode) -> Decision[Registered]:
         endpoints=join_endpoints(command.endpoints),
     )
     lost = state.open_streams_of(command.node_id) if loses_wal else []
-    return Decision((record, *_given_up(state, lost)), Registered(broker_epoch=epoch))
+    held = _held_after_rescue(state, record) if node is None and command.wal_epoch_found else ()
+    return Decision((record, *_given_up(state, lost), *held), Registered(broker_epoch=epoch))
+
+
+def _held_after_rescue(state: "State", node: NodeRegistered) -> tuple[Record, ...]:
+    """Open what a rescue left to a node that it does not know, and that comes with a used log.
+
+    SAFETY: that log may hold their newest records. Closed streams would go to heirs if the start is slow or fails.
+    """
+    if not state.partition_counts.get(NodeId(node.node_id)):
+        return ()
+    return tuple(
+        StreamOpened(
+            stream_id=stream.stream_id,
+            epoch=stream.epoch + 1,
+            node_id=node.node_id,
+            broker_epoch=node.broker_epoch,
+            first_offset=stream.committed_end,
+        )
+        for stream in sorted(state.streams.values(), key=lambda each: each.stream_id)
+        if stream.assigned == node.node_id and not stream.is_open
+    )
 
 
 def _given_up(state: "State", streams: list[Stream]) -> tuple[Record, ...]:
