@@ -10,7 +10,7 @@ import pytest
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.ids import NodeId, ObjectId
 from automq_broker.metadata import features
-from automq_broker.metadata.commands import AssignStreams
+from automq_broker.metadata.commands import AssignStreams, ForgetNode, NodeStopped
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.topic_configs import value_of
 from automq_broker.objects.keys import data_key
@@ -119,3 +119,15 @@ def test_metadata_that_are_newer_than_its_objects_say_who_has_a_partition(is_lea
         world.do(AssignStreams(stream_ids=(3,), node_id=NodeId(0)))
     plan = planned(objects=one_object("orders"), older=Older(state=world.state, seq=1, source="a snapshot"))
     assert plan.streams[3].owner == 2
+
+
+def test_a_broker_that_was_forgotten_may_have_come_back_since() -> None:
+    """Older metadata know neither the partitions that it got, nor the epoch at which its log is now."""
+    world = MetaWorld(nodes=2)
+    world.do(NodeStopped(node_id=NodeId(1), broker_epoch=world.epochs[1], clean=True))
+    volume = world.state.nodes[1].volume
+    world.do(ForgetNode(node_id=NodeId(1)))
+    plan = planned(objects=one_object("orders"), older=Older(state=world.state, seq=1, source="a snapshot"))
+    _, world.state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
+    world.start(1, volume_uuid=volume.uuid, volume_handle=volume.handle, wal_epoch_found=4)
+    assert world.open(3).committed_end == 5

@@ -105,8 +105,8 @@ def _entry(row: ObjectRow, live_ranges: int) -> bytes:
 
 
 _REBUILT: Final = frozenset({
-    "nodes", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries", "blocks",
-    "config_rows", "partition_counts",
+    "nodes", "forgotten", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries",
+    "blocks", "config_rows", "partition_counts",
 })  # fmt: skip
 
 __all__ = ["build_state"]
