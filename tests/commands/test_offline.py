@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from automq_broker.commands.settings_options import settings_from
 from automq_broker.commands.wal_place import broker_settings
+from automq_broker.contract.local import properties_file
 from automq_operator.platforms.local.layout import lay_out
 from commands.world import automq, consume, data_objects, produce, started
 from process.refusals import refusal
@@ -166,6 +167,51 @@ def test_rescue_reads_the_logs_of_the_other_brokers_too(tmp_path: Path, wal: str
     broker = started(tmp_path, **settings)
     assert consume(broker, unnamed) == {0: "never uploaded"}
     broker.stop()
+
+
+def test_rescue_is_not_misled_by_the_log_of_another_cluster(left: Path) -> None:
+    """It lies in the data directory of the machine at hand. A head for its cluster would make every object an orphan."""
+    trial = started(left / "trial")
+    produce(trial, "tried", ["not of this cluster"])
+    trial.kill()
+    shutil.rmtree(left / "data/bucket/meta")
+    here = ("rescue", *data(left / "trial"), "--bucket", left / "data/bucket", "--json")
+    named = automq(*here, "--wal", left / "trial/data/wal/wal.bin")
+    assert (named.code, "give the right --wal" in named.err) == (1, True)
+    ended = automq(*here)
+    assert ([topic["topic"] for topic in ended.json["topics"]], ended.json["unseen_logs"]) == (["orders"], [1])
+    assert "passed over, of cluster " in ended.json["wal"]
+    assert restarted(left) == ALL
+
+
+def test_rescue_takes_nothing_from_the_head_of_another_cluster(left: Path) -> None:
+    """Its metadata have no row for these streams, which would pass for deleted."""
+    trial = started(left / "trial")
+    produce(trial, "tried", ["not of this cluster"])
+    trial.stop()
+    shutil.copy(left / "trial/data/bucket/meta/head", left / "data/bucket/meta/head")
+    assert automq("rescue", *data(left), "--replace-head").code == 0
+    assert restarted(left) == ALL
+
+
+def test_rescue_goes_on_without_a_log_that_it_only_found_and_cannot_read(left: Path) -> None:
+    """Here it is what a broker left in the bucket long ago."""
+    shutil.rmtree(left / "data/bucket/meta")
+    (left / "data/bucket/wal/0000000007").mkdir(parents=True)
+    (left / "data/bucket/wal/0000000007/claim").write_bytes(b"")
+    ended = automq("rescue", *data(left), "--wal", "s3", "--json")
+    assert (ended.code, ended.json["unseen_logs"]) == (0, [1, 7])
+    assert "node 7: cannot be read" in ended.json["wal"]
+
+
+def test_rescue_reads_the_log_that_it_is_given_also_on_the_data_of_automq_up(left: Path) -> None:
+    """Its brokers have never written one."""
+    (left / "up/brokers/1").mkdir(parents=True)
+    properties_file(left / "up", 1).write_text(f"automq.data.dir={left / 'up/brokers/1'}\n")
+    places = ("--data", left / "up", "--bucket", left / "data/bucket", "--wal", left / "data/wal/wal.bin")
+    ended = automq("rescue", *places, "--dry-run", "--json")
+    assert ended.code == 0, ended.err
+    assert f"{left / 'data/wal/wal.bin'}: 0 streams" in ended.json["wal"]
 
 
 def test_rescue_goes_around_damaged_and_missing_objects_and_says_what_is_lost(left: Path) -> None:

@@ -7,13 +7,13 @@ import click
 
 from automq_broker.commands.offline import opened_bucket, run_offline
 from automq_broker.commands.output import Bar, print_json, print_table, progress
-from automq_broker.commands.rescue_logs import see_logs
+from automq_broker.commands.rescue_logs import SeenLogs, see_logs
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
 if TYPE_CHECKING:
-    from automq_broker.offline.rebuild_plan import RescuePlan, WalTail
+    from automq_broker.offline.rebuild_plan import RescuePlan
     from automq_broker.offline.survey import SeenHead, Survey
     from automq_broker.ports import Bucket
 
@@ -58,15 +58,10 @@ def command(
     Exit codes: 0 rescued, or plan shown; 1 refused, and nothing has changed.
     """
     logs = see_logs(settings, others)
-    wal_cluster, wal_note = logs.cluster_id, "; ".join(logs.notes)
     with progress("reading indexes", is_shown=not as_json, unit_is_bytes=False) as bar:
-        plan, survey = run_offline(_plan(settings, logs.tails, cluster_id or wal_cluster, not objects_only, bar))
-    if wal_cluster and plan.cluster_id != wal_cluster and cluster_id is None:
-        raise Refused(
-            f"the WAL belongs to cluster {wal_cluster}, what is left in the bucket to {plan.cluster_id}: "
-            "give the right --wal, or --cluster-id"
-        )
-    unseen = sorted(survey.brokers(plan.cluster_id) - logs.nodes)
+        plan, survey = run_offline(_plan(settings, logs, cluster_id, not objects_only, bar))
+    wal_note = logs.describe(plan.cluster_id)
+    unseen = sorted((survey.brokers(plan.cluster_id) | logs.unreadable) - logs.nodes(plan.cluster_id))
     answer = {**_as_json(plan, survey), "wal": wal_note, "unseen_logs": unseen, "is_done": False}
     if not as_json:
         _print_plan(plan, survey, wal_note)
@@ -104,7 +99,7 @@ def _warn_of_unseen(brokers: list[int], *, dry_run: bool) -> None:
 
 
 async def _plan(
-    settings: Settings, tails: "list[WalTail]", cluster_id: str | None, use_metadata: bool, bar: Bar
+    settings: Settings, logs: SeenLogs, cluster_id: str | None, use_metadata: bool, bar: Bar
 ) -> "tuple[RescuePlan, Survey]":
     import time  # noqa: PLC0415 - commands start fast
     import uuid  # noqa: PLC0415
@@ -119,11 +114,14 @@ async def _plan(
         bar.advance(1)
 
     async with opened_bucket(settings) as bucket:
-        seen = await survey(bucket, Random(), use_metadata=use_metadata, cluster_id=cluster_id, advance=advance)
+        seen = await survey(
+            bucket, Random(), use_metadata=use_metadata, cluster_id=cluster_id, advance=advance, of_logs=logs.clusters()
+        )
+    logs.check(seen.cluster_id, is_told=cluster_id is not None)
     plan = plan_rescue(
         seen,
-        cluster_id=cluster_id,
-        wal_tails=tails,
+        cluster_id=seen.cluster_id or None,
+        wal_tails=logs.tails(seen.cluster_id),
         node_id=NodeId(settings.node.node_id),
         partitions_of={
             "__consumer_offsets": settings.groups.offsets_topic_num_partitions,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from automq_broker.commands.offline import bucket_at, run_offline
 from automq_broker.commands.wal_place import WalPlace, wal_place
 from automq_broker.contract.local import broker_directory, properties_file
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.settings import Settings
 
 if TYPE_CHECKING:
@@ -15,49 +15,94 @@ if TYPE_CHECKING:
     from automq_broker.wal.inspect import WalReport
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Log:
+    where: str
+    report: "WalReport"
+    is_named: bool = False
+    is_in_use: bool = False
+
+    @property
+    def cluster_id(self) -> str:
+        return self.report.newest.cluster_id
+
+
 @dataclass(slots=True)
 class SeenLogs:
-    """What the logs hold, whose they are, and what to say of each."""
+    """The logs that could be read, what to say of the others, and the nodes whose logs in the bucket are among those."""
 
-    cluster_id: str | None = None
-    nodes: set[int] = field(default_factory=set)
-    tails: "list[WalTail]" = field(default_factory=list)
+    logs: list[_Log] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    unreadable: set[int] = field(default_factory=set)
 
-    def add(self, report: "WalReport", where: str) -> None:
-        """One more log. Raises Refused if it is another cluster's than those before."""
+    def clusters(self) -> list[str]:
+        """Whose the logs are, in the order in which they were found."""
+        return [log.cluster_id for log in self.logs]
+
+    def check(self, cluster_id: str, *, is_told: bool) -> None:
+        """Raises Refused if a log of this cluster is in use, or another's was named and the cluster was not."""
+        for log in self.logs:
+            if log.cluster_id == cluster_id and log.is_in_use:
+                raise _in_use(log.where)
+            if log.cluster_id != cluster_id and log.is_named and not is_told:
+                raise Refused(
+                    f"the WAL {log.where} belongs to cluster {log.cluster_id}, what is left in the bucket to "
+                    f"{cluster_id}: give the right --wal, or --cluster-id"
+                )
+
+    def nodes(self, cluster_id: str) -> set[int]:
+        """The brokers of this cluster whose logs were read."""
+        return {log.report.newest.node_id for log in self.logs if log.cluster_id == cluster_id}
+
+    def tails(self, cluster_id: str) -> "list[WalTail]":
+        """What the logs of this cluster hold. SAFETY: every cluster gives the same stream ids."""
         from automq_broker.offline.rebuild_plan import WalTail  # noqa: PLC0415 - commands start fast
 
-        owner = report.newest
-        if self.cluster_id not in (None, owner.cluster_id):
-            raise Refused(f"the WAL {where} belongs to cluster {owner.cluster_id}, another one to {self.cluster_id}")
-        self.cluster_id = owner.cluster_id
-        self.nodes.add(owner.node_id)
-        self.tails += [
+        return [
             WalTail(
-                node_id=owner.node_id,
+                node_id=log.report.newest.node_id,
                 stream_id=each.stream_id,
                 stream_epoch=each.stream_epoch,
                 first_offset=each.first_offset,
                 end_offset=each.end_offset,
             )
-            for each in report.streams
+            for log in self.logs
+            if log.cluster_id == cluster_id
+            for each in log.report.streams
         ]
-        note = f"{where}: {len(report.streams)} streams"
-        self.notes.append(note if report.damage is None else f"{note}, then damage: {report.damage}")
+
+    def describe(self, cluster_id: str) -> str:
+        """All logs in one line."""
+        return "; ".join([*(_describe(log, cluster_id) for log in self.logs), *self.notes])
+
+
+def _describe(log: _Log, cluster_id: str) -> str:
+    if log.cluster_id != cluster_id:
+        return f"{log.where}: passed over, of cluster {log.cluster_id}"
+    note = f"{log.where}: {len(log.report.streams)} streams"
+    return note if log.report.damage is None else f"{note}, then damage: {log.report.damage}"
+
+
+def _in_use(path: str) -> Refused:
+    return Refused(f"a broker uses the WAL {path}: stop it first")
 
 
 def see_logs(settings: Settings, others: Sequence[str]) -> SeenLogs:
-    """This node's log or those of `automq up`, all that lie in the bucket, and `others`. Raises Refused for one in use."""
+    """This node's log, `others`, those of `automq up`, and all that lie in the bucket.
+
+    Raises Refused or Corrupt for this node's or one of `others`; what was only found may be anything, and ends no rescue.
+    """
     logs = SeenLogs()
-    places = _places_of_up(settings) or [wal_place(None, settings.node.node_id, settings)]
-    for place in places:
-        if place.node_id is None:
-            _see_disk(logs, place.uri, is_named=bool(settings.wal.path))
+    of_up = _places_of_up(settings)
+    if settings.wal_bucket_uri is None and (settings.wal.path or not of_up):
+        _see_own(logs, settings.wal_uri, is_named=bool(settings.wal.path))
     for uri in others:
-        _see_disk(logs, uri, is_named=True)
-    for uri in sorted({place.uri for place in places if place.node_id is not None}):
-        run_offline(_see_bucket(logs, uri))
+        _see_own(logs, uri, is_named=True)
+    for uri in (place.uri for place in of_up if place.node_id is None):
+        _see_found(logs, uri)
+    buckets = {place.uri for place in of_up if place.node_id is not None} | {settings.wal_bucket_uri}
+    for uri in sorted(filter(None, buckets)):
+        run_offline(_see_bucket(logs, uri, settings.node.node_id if uri == settings.wal_bucket_uri else None))
     return logs
 
 
@@ -69,12 +114,9 @@ def _places_of_up(settings: Settings) -> list[WalPlace]:
     ]
 
 
-def _see_disk(logs: SeenLogs, uri: str, *, is_named: bool) -> None:
-    from automq_broker.adapters.wal_open import is_in_use, open_wal_device, parse_wal_uri  # noqa: PLC0415
-    from automq_broker.commands.wal import drive  # noqa: PLC0415
-    from automq_broker.wal.inspect import NeverWritten, inspect  # noqa: PLC0415
+def _see_own(logs: SeenLogs, uri: str, *, is_named: bool) -> None:
+    from automq_broker.adapters.wal_open import is_in_use, parse_wal_uri  # noqa: PLC0415
 
-    _, path, _ = parse_wal_uri(uri)
     try:
         is_running = is_in_use(uri)
     except Refused as error:
@@ -83,26 +125,53 @@ def _see_disk(logs: SeenLogs, uri: str, *, is_named: bool) -> None:
         logs.notes.append(f"not looked at ({error})")
         return
     if is_running:
-        raise Refused(f"a broker uses the WAL {path}: stop it first")
+        raise _in_use(parse_wal_uri(uri)[1])
+    _read_disk(logs, uri, is_named=is_named, is_in_use=False)
+
+
+def _see_found(logs: SeenLogs, uri: str) -> None:
+    from automq_broker.adapters.wal_open import is_in_use  # noqa: PLC0415
+
+    try:
+        _read_disk(logs, uri, is_named=False, is_in_use=is_in_use(uri))
+    except (Corrupt, Refused) as error:
+        logs.notes.append(f"{uri}: not looked at ({error})")
+
+
+def _read_disk(logs: SeenLogs, uri: str, *, is_named: bool, is_in_use: bool) -> None:
+    from automq_broker.adapters.wal_open import open_wal_device, parse_wal_uri  # noqa: PLC0415
+    from automq_broker.commands.wal import drive  # noqa: PLC0415
+    from automq_broker.wal.inspect import NeverWritten, inspect  # noqa: PLC0415
+
+    _, path, _ = parse_wal_uri(uri)
     device = open_wal_device(uri, is_read_only=True)
     try:
-        logs.add(drive(inspect(), device.read_blocking), path)
+        report = drive(inspect(), device.read_blocking)
+        logs.logs.append(_Log(where=path, report=report, is_named=is_named, is_in_use=is_in_use))
     except NeverWritten as error:
         logs.notes.append(f"{path}: {error}")
     finally:
         device.release()
 
 
-async def _see_bucket(logs: SeenLogs, uri: str) -> None:
+async def _see_bucket(logs: SeenLogs, uri: str, own_id: int | None) -> None:
     from automq_broker.commands.wal_bulks import inspect_bulks  # noqa: PLC0415
     from automq_broker.objects.keys import WAL_PREFIX  # noqa: PLC0415
     from automq_broker.offline.survey import list_all  # noqa: PLC0415
 
     async with bucket_at(uri) as bucket:
-        claims = [stat.key async for stat in list_all(bucket, WAL_PREFIX) if stat.key.endswith("/claim")]
-    for node_id in (int(key.split("/")[1]) for key in claims):
-        report, _ = await inspect_bulks(uri, node_id)
-        logs.add(report, f"in the bucket, node {node_id}")
+        names = [stat.key.split("/")[1] async for stat in list_all(bucket, WAL_PREFIX) if stat.key.endswith("/claim")]
+    for node_id in sorted({int(name) for name in names if name.isdecimal()}, key=lambda each: (each != own_id, each)):
+        where = f"in the bucket, node {node_id}"
+        try:
+            report, _ = await inspect_bulks(uri, node_id)
+        except Corrupt as error:
+            if node_id == own_id:
+                raise
+            logs.unreadable.add(node_id)
+            logs.notes.append(f"{where}: cannot be read ({error})")
+        else:
+            logs.logs.append(_Log(where=where, report=report))
 
 
 __all__ = ["SeenLogs", "see_logs"]

@@ -4,7 +4,8 @@ Reads only. Nothing here decides anything; `rebuild_planner` does.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -66,17 +67,22 @@ class Older:
     state: State
     seq: int
     source: str
+    is_of_head: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Survey:
-    """Everything that a plan is made of. `next_object_id` lies above every key, readable or not."""
+    """Everything that a plan is made of. `next_object_id` lies above every key, readable or not.
+
+    `cluster_id` is empty where nothing tells it.
+    """
 
     head: SeenHead | None
     older: Older | None
     objects: tuple[tuple[str, ObjectIndex, int], ...]
     unreadable: tuple[LeftOut, ...]
     next_object_id: ObjectId
+    cluster_id: str = ""
 
     @property
     def is_newborn(self) -> bool:
@@ -87,24 +93,35 @@ class Survey:
     def brokers(self, cluster_id: str) -> set[int]:
         """Those that have left a trace, and whose logs may hold records that are nowhere else."""
         nodes = self.older.state.nodes.values() if self.older else ()
-        if self.older is not None and self.head is not None and not self.head.trouble:
+        if self.older is not None and self.older.is_of_head:
             return {node.node_id for node in nodes if not node.is_clean}
         writers = {index.header.node_id for _, index, _ in self.objects if index.header.cluster_id == cluster_id}
         return {*writers, *(node.node_id for node in nodes)}
 
 
 async def survey(
-    bucket: Bucket, rng: Random, *, use_metadata: bool, cluster_id: str | None, advance: Callable[[int], None]
+    bucket: Bucket,
+    rng: Random,
+    *,
+    use_metadata: bool,
+    cluster_id: str | None,
+    advance: Callable[[int], None],
+    of_logs: Sequence[str] = (),
 ) -> Survey:
-    """Look at everything; `advance(total)` hears of every object that was read. Raises Refused for a newer format."""
+    """Look at everything; `advance(total)` hears of every object that was read. Raises Refused for a newer format.
+
+    `of_logs` are the clusters of the write-ahead logs at hand.
+    """
     head, state = await _see_head(bucket, rng)
     listed = [stat async for stat in list_all(bucket, DATA_PREFIX)]
     objects, unreadable = await _read_indexes(bucket, listed, advance)
+    of_head = head.head.cluster_id if head and head.head else ""
+    name = cluster_id or _cluster_of(of_head, objects, of_logs)
     older = None
-    if use_metadata:
-        name = cluster_id or (head.head.cluster_id if head and head.head else "") or _cluster_of(objects)
+    # SAFETY: in the metadata of another cluster, the streams of this one would pass for deleted.
+    if use_metadata and of_head in ("", name):
         if state is not None and head is not None and head.head is not None:
-            older = Older(state=state, seq=head.head.seq, source="the head and all that it names")
+            older = Older(state=state, seq=head.head.seq, source="the head and all that it names", is_of_head=True)
         else:
             older = await _newest_metadata(bucket, name)
     ids = [number for stat in listed if (number := parse_data_key(stat.key)) is not None]
@@ -114,6 +131,7 @@ async def survey(
         objects=tuple(objects),
         unreadable=tuple(unreadable),
         next_object_id=ObjectId(max(ids, default=0) + 1),
+        cluster_id=name,
     )
 
 
@@ -204,9 +222,11 @@ async def _read_indexes(
     return found, sorted(unreadable, key=lambda one: one.subject)
 
 
-def _cluster_of(objects: Iterable[tuple[str, ObjectIndex, int]]) -> str:
-    names = sorted(index.header.cluster_id for _, index, _ in objects)
-    return max(names, key=names.count, default="")
+def _cluster_of(of_head: str, objects: Iterable[tuple[str, ObjectIndex, int]], of_logs: Sequence[str]) -> str:
+    """SAFETY: a log decides only among the clusters that the bucket knows, if it knows any: it may be any other's."""
+    counts = Counter(sorted(index.header.cluster_id for _, index, _ in objects))
+    known = [*filter(None, [of_head]), *(name for name, _ in counts.most_common())]
+    return next(iter([*(name for name in of_logs if name in known), *known, *of_logs]), "")
 
 
 async def _newest_metadata(bucket: Bucket, cluster_id: str) -> Older | None:
