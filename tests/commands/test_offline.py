@@ -214,6 +214,21 @@ def test_rescue_reads_the_log_that_it_is_given_also_on_the_data_of_automq_up(lef
     assert f"{left / 'data/wal/wal.bin'}: 0 streams" in ended.json["wal"]
 
 
+def test_verify_finds_nothing_later_after_a_second_rescue(tmp_path: Path) -> None:
+    """No object tells of the epoch that the broker got after the first: only its log does."""
+    broker = started(tmp_path, **{"s3.wal.path": "s3"})
+    produce(broker, "orders", ["uploaded"])
+    broker.stop()
+    for value in ("one", "two"):
+        broker = started(tmp_path, **{"s3.wal.path": "s3"})
+        produce(broker, "orders", [value])
+        broker.kill()
+        shutil.rmtree(tmp_path / "data/bucket/meta")
+        assert automq("rescue", *data(tmp_path), "--wal", "s3").code == 0
+        ended = automq("verify", *data(tmp_path))
+        assert ended.code == 0, ended.out
+
+
 def test_rescue_goes_around_damaged_and_missing_objects_and_says_what_is_lost(left: Path) -> None:
     _, second, _ = data_objects(left)
     second.write_bytes(second.read_bytes()[:-1])

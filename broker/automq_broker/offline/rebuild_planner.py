@@ -110,11 +110,15 @@ class _Planner:
             left_out=tuple(self._left_out),
             losses=tuple(self._losses),
             notes=tuple(self._notes),
-            last_epoch=max(self._rescued.next_epoch, self._older.last_epoch if self._older else 0) + EPOCH_MARGIN,
+            last_epoch=self._last_epoch() + EPOCH_MARGIN,
             next_stream_id=self._fresh_stream_id,
             next_object_id=self._next_object_id() + ID_MARGIN,
             has_new_levels=has_new_levels,
         )
+
+    def _last_epoch(self) -> int:
+        older = self._older.last_epoch if self._older else 0
+        return max(self._rescued.next_epoch, self._survey.last_bulk_epoch, older)
 
     def _next_object_id(self) -> int:
         older = self._older.next_object_id if self._older else 0

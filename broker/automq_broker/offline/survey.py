@@ -28,9 +28,11 @@ from automq_broker.objects.keys import (
     DELTA_PREFIX,
     HEAD_KEY,
     SNAPSHOT_PREFIX,
+    WAL_PREFIX,
     data_key,
     parse_data_key,
     parse_meta_key,
+    parse_wal_bulk_key,
 )
 from automq_broker.objects.objects import ObjectIndex
 from automq_broker.objects.rebuild import LeftOut
@@ -83,6 +85,8 @@ class Survey:
     unreadable: tuple[LeftOut, ...]
     next_object_id: ObjectId
     cluster_id: str = ""
+    last_bulk_epoch: int = 0
+    """The highest broker epoch that a log in this bucket was written at."""
 
     @property
     def is_newborn(self) -> bool:
@@ -132,7 +136,13 @@ async def survey(
         unreadable=tuple(unreadable),
         next_object_id=ObjectId(max(ids, default=0) + 1),
         cluster_id=name,
+        last_bulk_epoch=await _last_bulk_epoch(bucket),
     )
+
+
+async def _last_bulk_epoch(bucket: Bucket) -> int:
+    places = [parse_wal_bulk_key(stat.key) async for stat in list_all(bucket, WAL_PREFIX)]
+    return max((epoch for epoch, _ in filter(None, places)), default=0)
 
 
 async def list_all(bucket: Bucket, prefix: str) -> AsyncIterator[ObjectStat]:
