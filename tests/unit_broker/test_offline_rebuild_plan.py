@@ -85,6 +85,12 @@ def test_a_topic_whose_configs_are_lost_keeps_its_records() -> None:
     assert any("prices" in note and "cleanup.policy" in note for note in plan.notes)
 
 
+def test_a_plan_from_older_metadata_says_how_to_start_without_their_retention() -> None:
+    """It may have been raised since, and the first check comes sooner than a person."""
+    plan = planned(older=Older(state=MetaWorld(nodes=1).state, seq=1, source="a snapshot"))
+    assert any("log.retention.check.interval.ms=" in note for note in plan.notes)
+
+
 def tail(first: int, end: int) -> WalTail:
     """What the log of node 0 holds of the stream of `one_object`."""
     return WalTail(node_id=0, stream_id=3, stream_epoch=2, first_offset=first, end_offset=end)

@@ -27,6 +27,11 @@ ID_MARGIN = 1_000_000
 
 UNNAMED_TOPIC = "rescued-stream-{}"
 
+_OLD_CLEANUP = (
+    "an old retention or cleanup.policy deletes records that were to be kept: until the configs are checked, start brokers "
+    "with log.retention.check.interval.ms=31536000000 and log.cleaner.enable=false"
+)
+
 
 def plan_rescue(
     survey: Survey,
@@ -312,6 +317,7 @@ class _Planner:
                 f"configs, ACLs, credentials, quotas, trims and deletions are those of commit "
                 f"{self._survey.older.seq if self._survey.older else 0} ({source}): later ones are lost"
             )
+            self._notes.append(_OLD_CLEANUP)
         else:
             self._notes += [
                 "objects do not know configs of topics and brokers, ACLs, credentials and quotas: set them again",
