@@ -283,6 +283,17 @@ def test_rescue_beside_a_running_broker_is_refused(running: BrokerProcess) -> No
     assert (ended.code, ended.err) == (1, f"automq: a broker uses the WAL {wal}: stop it first\n")
 
 
+def test_a_running_broker_of_automq_up_stops_only_the_rescue_of_its_own_cluster(
+    running: BrokerProcess, original: Path
+) -> None:
+    up = running.directory / "up"
+    (up / "brokers/1").mkdir(parents=True)
+    properties_file(up, 1).write_text(f"automq.data.dir={running.directory / 'data'}\n")
+    own = automq("rescue", "--data", up, "--bucket", running.directory / "data/bucket", "--dry-run")
+    assert (own.code, "a broker uses the WAL" in own.err) == (1, True)
+    assert automq("rescue", "--data", up, "--bucket", original / "data/bucket", "--dry-run").code == 0
+
+
 @pytest.mark.parametrize("damaged", [b"", b"rubbish"])
 def test_rescue_of_a_damaged_head_replaces_it_when_told(left: Path, damaged: bytes) -> None:
     head = left / "data/bucket/meta/head"
