@@ -5,11 +5,16 @@ import time
 from pathlib import Path
 
 import pytest
+from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
+from automq_broker.wire.apis.k03_metadata import MetadataRequest
 from clients.confluent import create_topic, read_partition
+from clients.differential.world import World
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from twins.brokers import cluster_processes
 from twins.child_process import wait_until
+from twins.producing import batch
 
 PARTITIONS = 6
 
@@ -63,6 +68,24 @@ def test_any_broker_creates_produces_and_consumes_for_all(brokers):
         for partition in range(PARTITIONS):
             values += [int(m.value()) for m in read_partition(brokers[2].bootstrap, f"topic-{number}", partition)]
     assert sorted(values) == list(range(600))
+
+
+def test_a_refusal_names_the_leader_exactly_as_metadata_does(brokers):
+    """To Java's consumer a broker whose rack is "" here and null there is two, and it drops the records of both."""
+    create_topic(brokers[0].bootstrap, "t", partitions=1)
+    anyone = World(host="127.0.0.1", port=brokers[0].port)
+    told = anyone.aside(MetadataRequest(topics=None), 12)
+    (topic,) = told.topics
+    (leader,) = [each for each in told.brokers if each.node_id == topic.partitions[0].leader_id]
+    other = World(host="127.0.0.1", port=next(each.port for each in told.brokers if each is not leader))
+    fetch = FetchRequest(topics=[FetchTopic(topic_id=topic.topic_id, partitions=[FetchPartition(partition=0)])])
+    rows = [PartitionProduceData(index=0, records=[memoryview(batch(0))])]
+    produce = ProduceRequest(acks=-1, timeout_ms=5000, topic_data=[TopicProduceData(name="t", partition_data=rows)])
+    wait_until(lambda: other.aside(fetch, 16).node_endpoints, 10, "the other broker knows the leader")
+    named = [*other.aside(fetch, 16).node_endpoints, *other.aside(produce, 10).node_endpoints]
+    assert [(each.node_id, each.host, each.port, each.rack) for each in named] == [
+        (leader.node_id, leader.host, leader.port, leader.rack)
+    ] * 2
 
 
 def test_when_the_controller_is_killed_the_next_topic_is_made_in_time_and_producers_see_no_error(brokers):

@@ -54,8 +54,10 @@ def reached(state: State, led: Leadership, listener: str) -> Leader | None:
         return None
     for endpoint in node.endpoints:
         if endpoint.listener == listener:
+            # Null as in Metadata: Java's consumer takes a broker with two racks for two, and drops the records of both.
+            rack = node.rack or None
             return Leader(
-                node_id=led.node_id, leader_epoch=led.epoch, host=endpoint.host, port=endpoint.port, rack=node.rack
+                node_id=led.node_id, leader_epoch=led.epoch, host=endpoint.host, port=endpoint.port, rack=rack
             )
     return None
 
