@@ -1,6 +1,8 @@
 """The WAL's file is deleted under a running broker: it would take records that no later start finds."""
 
+import os
 import shutil
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,5 +39,13 @@ def test_what_it_held_is_uploaded_and_a_new_one_takes_its_place(broker: BrokerPr
 
 def test_without_the_bucket_nobody_is_told_that_the_records_are_safe(broker: BrokerProcess, tmp_path: Path) -> None:
     (tmp_path / "data" / "bucket").rename(tmp_path / "away")
+    shutil.rmtree(tmp_path / "data" / "wal")
+    assert "their WAL was deleted, and only a copy has them" in last_words(broker)
+
+
+def test_nor_when_it_is_deleted_while_the_broker_stops(broker: BrokerProcess, tmp_path: Path) -> None:
+    (tmp_path / "data" / "bucket").rename(tmp_path / "away")
+    os.kill(broker.process.pid, signal.SIGTERM)
+    wait_until(lambda: "flushing" in broker.process.log(), 20, "the stop is under way")
     shutil.rmtree(tmp_path / "data" / "wal")
     assert "their WAL was deleted, and only a copy has them" in last_words(broker)

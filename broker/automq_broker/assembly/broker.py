@@ -88,7 +88,6 @@ class Broker:
         self._inter_broker = InterBroker(settings, self._clock, self._rng) if settings.inter_broker_listener else None
         self.endpoints: tuple[Endpoint, ...] = ()
         self.server: Server
-        self.is_log_deleted = False
 
     async def start(self, stack: contextlib.AsyncExitStack) -> None:
         """Come up and accept clients; raises Refused, Corrupt or Fenced. `stack` closes bucket and device at the end."""
@@ -219,11 +218,15 @@ class Broker:
             raise Bug("the controller was asked for before the start")
         return self._control
 
+    @property
+    def is_log_deleted(self) -> bool:
+        """Whether the WAL is a file that was deleted, by itself or by a move of its directory to another disk."""
+        return isinstance(self._device, FileWal) and self._device.is_deleted()
+
     async def wait_log_deleted(self) -> None:
-        """Until the WAL is a file that was deleted, by itself or by a move of its directory to another disk."""
+        """Until `is_log_deleted`."""
         while not self.is_log_deleted:
             await asyncio.sleep(_LOOK_AT_LOG_S)
-            self.is_log_deleted = isinstance(self._device, FileWal) and self._device.is_deleted()
 
     async def stop(self) -> None:
         """Hand partitions over, unless all brokers stop; let clients go, flush, close, mark clean."""
