@@ -17,14 +17,13 @@ from automq_operator.decide.values import Plan
 from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory, RecoveryKey
 from automq_operator.platforms.local.fleet import Fleet
-from automq_operator.platforms.local.layout import Layout, lay_out
+from automq_operator.platforms.local.layout import Layout, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
 from automq_operator.steps import CreateAdopter, DeleteAdopter, StartBroker, StopBroker
 from automq_operator.world import Broker, Status
-from click import ClickException
 from twins.virtual_time import run_virtual
 
 SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
@@ -246,7 +245,7 @@ def test_brokers_that_run_on_are_not_said_to_have_another_bucket(tmp_path: Path,
     async def body(bench: Bench) -> None:
         process = await bench.broker(2)
         before = bench.layout.properties_file(2).read_text()
-        with pytest.raises(ClickException, match=f"s3.data.buckets={tmp_path}/bucket.*kill {process.mark.pid}"):
+        with pytest.raises(RunsElsewhereError, match=f"s3.data.buckets={tmp_path}/bucket.*kill {process.mark.pid}"):
             lay_out(tmp_path, brokers=brokers, bucket="s3://other", port=None, settings=())
         assert bench.layout.properties_file(2).read_text() == before
         lay_out(tmp_path, brokers=brokers, bucket=f"{tmp_path}/./bucket/", port=None, settings=())
@@ -259,7 +258,7 @@ def test_brokers_that_run_on_are_not_said_to_have_another_bucket(tmp_path: Path,
 def test_brokers_that_run_on_are_not_said_to_have_another_log(tmp_path: Path) -> None:
     async def body(bench: Bench) -> None:
         await bench.broker(2)
-        with pytest.raises(ClickException, match=f"s3.wal.path={bench.layout.log(2)}"):
+        with pytest.raises(RunsElsewhereError, match=f"s3.wal.path={bench.layout.log(2)}"):
             lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("s3.wal.path=s3",))
 
     on_a_bench(tmp_path, body)

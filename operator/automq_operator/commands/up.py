@@ -20,8 +20,9 @@ from automq_operator.broker_api import BrokerApi
 from automq_operator.decide.values import FailoverPolicy, Policy
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
-from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, lay_out, split_setting
+from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
+from automq_operator.platforms.local.properties import split_setting
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
 
@@ -109,7 +110,7 @@ def command(
                 internal_port=internal_port,
                 admin_port=admin_port,
             )
-        except PortTakenError as error:
+        except (PortTakenError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
         if settings:
             _check_settings(layout)

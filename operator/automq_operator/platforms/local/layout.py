@@ -10,7 +10,6 @@ import hashlib
 import json
 import os
 import random
-import re
 import secrets
 import socket
 from collections.abc import Mapping
@@ -18,10 +17,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import click
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 
 from automq_operator import stop_limit
+from automq_operator.platforms.local import properties
 from automq_operator.platforms.local.processes import LockedProcess, find
 
 DEFAULT_PORT: Final = 9092
@@ -29,27 +28,13 @@ _ADMIN_PORT: Final = 9644
 _INTERNAL_PORT: Final = 19092
 _PORTS_ELSEWHERE: Final = (12_000, 32_000)
 """Below the usual ephemeral range: a client that reconnects to a dead broker's port must not be able to take it."""
-_LOG: Final = "s3.wal.path"
-_PLACES: Final = ("s3.data.buckets", _LOG)
-_OWN: Final = "# For this broker alone:"
-"""In its properties file; what follows is kept while it is left out."""
-
-_SETTING: Final = re.compile(r"(?:(?P<node>[0-9]+):)?(?P<setting>[^:=]+=.*)", re.DOTALL)
-
-
-def split_setting(text: str) -> tuple[int | None, str]:
-    """N:KEY=VALUE as N and KEY=VALUE; None for what is every broker's. Raises ValueError for neither."""
-    parts = _SETTING.fullmatch(text)
-    if parts is None:
-        raise ValueError(f"{text!r} is neither KEY=VALUE nor N:KEY=VALUE")
-    return int(parts["node"]) if parts["node"] else None, parts["setting"]
 
 
 class PortTakenError(Exception):
     """Clients know a broker by its port, and another process has it."""
 
 
-class RunsElsewhereError(click.ClickException):
+class RunsElsewhereError(Exception):
     """Brokers of an earlier run go on, with their records in another place than this run names."""
 
 
@@ -79,11 +64,11 @@ class Layout:
 
     def settings_for(self, node_id: int | None) -> list[str]:
         """What was set for this broker alone; with None, for all."""
-        return [each for whose, each in map(split_setting, self.settings) if whose == node_id]
+        return [each for whose, each in map(properties.split_setting, self.settings) if whose == node_id]
 
     def setting_of(self, node_id: int, key: str) -> str:
         """The value that was set for this broker; empty if none was."""
-        return _value_of(key, self.settings_of(node_id))
+        return properties.value_of(key, self.settings_of(node_id))
 
     def stop_limit_s(self, node_id: int) -> float | None:
         """How long a broker that is started now may take for its stop; None if nobody said so, or said nonsense.
@@ -204,8 +189,8 @@ def _refuse_other_places(layout: Layout, texts: Mapping[int, str]) -> None:
     for node_id in running:
         path = layout.properties_file(node_id)
         before = path.read_text().splitlines() if path.is_file() else []
-        for key in _PLACES:
-            old, new = _value_of(key, before), _value_of(key, texts[node_id].splitlines())
+        for key in properties.PLACES:
+            old, new = properties.value_of(key, before), properties.value_of(key, texts[node_id].splitlines())
             if old and os.path.realpath(old) != os.path.realpath(new):
                 pids = " ".join(str(each.mark.pid) for each in running.values() if each.mark.pid)
                 raise RunsElsewhereError(
@@ -214,28 +199,15 @@ def _refuse_other_places(layout: Layout, texts: Mapping[int, str]) -> None:
                 )
 
 
-def _value_of(key: str, settings: list[str]) -> str:
-    """The last one wins; empty if there is none."""
-    pairs = (each.partition("=") for each in reversed(settings))
-    return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
-
-
 def _renewed(layout: Layout, node_id: int) -> str:
     """The properties of a broker that is left out.
 
     Its adopter needs this run's bucket and directory, not those of a run that was mistyped or lay elsewhere.
     Only the place of its log and its own settings stay: nobody can give them for a broker that is not asked for.
     """
-    before = layout.properties_file(node_id).read_text().splitlines()
-    own = before[before.index(_OWN) + 1 :] if _OWN in before else []
-    if not any(map(_is_about_log, own)):
-        own += [each for each in before if _is_about_log(each)][1:]  # the first is the default
-    common = [each for each in layout.settings_for(None) if not _is_about_log(each)]
+    own = properties.kept(layout.properties_file(node_id).read_text())
+    common = [each for each in layout.settings_for(None) if not properties.is_about_log(each)]
     return _properties(layout, node_id, common, own)
-
-
-def _is_about_log(setting: str) -> bool:
-    return setting.partition("=")[0].strip() == _LOG
 
 
 def _properties(layout: Layout, node_id: int, common: list[str], own: list[str]) -> str:
@@ -249,11 +221,10 @@ def _properties(layout: Layout, node_id: int, common: list[str], own: list[str])
         "admin.listener": f"127.0.0.1:{ports.admin}",
         "automq.admin.token.file": layout.token_file,
         "automq.data.dir": layout.broker(node_id),
-        "s3.data.buckets": layout.bucket,
-        _LOG: layout.log(node_id),
+        properties.BUCKET: layout.bucket,
+        properties.LOG: layout.log(node_id),
     }
-    lines = [f"{key}={value}" for key, value in given.items()]
-    return "\n".join(("# Written by automq up at each start.", *lines, *common, _OWN, *own)) + "\n"
+    return properties.text_of(given, common, own)
 
 
 class _First(NamedTuple):
@@ -392,6 +363,5 @@ __all__ = [
     "Ports",
     "RunsElsewhereError",
     "lay_out",
-    "split_setting",
     "write_whole",
 ]
