@@ -76,6 +76,8 @@ def command(
     chosen = tuple((columns or "").split(",")) if columns else ()
     if unknown := [name for name in chosen if name not in _COLUMNS]:
         raise click.UsageError(f"--with {unknown[0]!r}: there are {', '.join(_COLUMNS)}")
+    if from_beginning:
+        cluster = cluster.having(auto_offset_reset="earliest")
     reader = _Reader(cluster, topic, group, "earliest" if from_beginning else "latest")
     with ending_in_order() if group else nullcontext(()) as signals, closing(reader):
         if group:
@@ -106,10 +108,13 @@ class _Reader:
         self._ends: dict[int, int] | None = None
         self._next: dict[int, int] = {}
         self._stable_ends: dict[int, int] = {}
-        settings = {"enable_auto_commit": False, "auto_offset_reset": start, "enable_partition_eof": True}
-        settings |= MEMBER_SETTINGS if group else {}
+        # The file may be an application's: a look at a topic must not move the offsets of that group.
+        fixed = {**MEMBER_SETTINGS, "group_id": group} if group else {"enable_auto_commit": False}
+        settings = cluster.having(enable_partition_eof=True, **fixed).config(
+            group_id="automq-consume", auto_offset_reset=start
+        )
         with answers(cluster):
-            self._consumer = self._kafka.Consumer(cluster.config(group_id=group or "automq-consume", **settings))
+            self._consumer = self._kafka.Consumer(settings)
         self._member: Membership | None = None
 
     def subscribe(self) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from automq_broker.kernel.errors import Refused
 
@@ -42,9 +43,14 @@ class Cluster:
     properties: Mapping[str, str]
 
     def config(self, **more: Any) -> dict[str, Any]:
-        """A client's configuration; `more` names have underscores where properties have dots."""
+        """A client's configuration; `more` are defaults, with underscores where properties have dots."""
         own = {name.replace("_", "."): value for name, value in more.items()}
         return {"bootstrap.servers": self.bootstrap, "log_level": _QUIET, **own, **self.properties}
+
+    def having(self, **settings: Any) -> "Cluster":
+        """With settings that win over the file: what a person named as an option, or what a command relies on."""
+        named = {name.replace("_", "."): str(value) for name, value in settings.items()}
+        return Cluster(self.bootstrap, {**self.properties, **named})
 
     def admin(self) -> "AdminClient":
         """An admin client that has seen a broker. Raises Refused when none answers, or lets it in."""
@@ -117,8 +123,16 @@ def _default_bootstrap() -> str:
 
 
 def cluster_of(bootstrap: str, properties: Path | None) -> Cluster:
-    """Brokers by their addresses, and a file of client properties."""
-    return Cluster(bootstrap, _properties(properties))
+    """Brokers by their addresses, and a file of client properties; its brokers count unless --bootstrap-server is given."""
+    given = _properties(properties)
+    in_file = given.pop("bootstrap.servers", "")
+    return Cluster(in_file if in_file and not is_given("bootstrap_server") else bootstrap, given)
+
+
+def is_given(parameter: str) -> bool:
+    """Whether the command line names this option of the running command."""
+    context = click.get_current_context(silent=True)
+    return context is not None and context.get_parameter_source(parameter) is ParameterSource.COMMANDLINE
 
 
 def library() -> Any:
@@ -223,6 +237,7 @@ __all__ = [
     "cluster_of",
     "cluster_options",
     "explain",
+    "is_given",
     "is_silence",
     "lacks_leader",
     "library",

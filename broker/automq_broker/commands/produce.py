@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import click
 
-from automq_broker.commands.kafka_client import Cluster, answers, cluster_options, explain, library, pairs
+from automq_broker.commands.kafka_client import Cluster, answers, cluster_options, explain, is_given, library, pairs
 from automq_broker.commands.output import Bar, print_json, progress, size_text
 from automq_broker.kernel.errors import Refused
 
@@ -52,6 +52,10 @@ def command(
     wanted = pairs(headers, "--header")
     if key_separator == "":
         raise click.UsageError("--key-separator must not be empty")
+    if is_given("acks"):
+        cluster = cluster.having(acks=acks)
+    if is_given("compression"):
+        cluster = cluster.having(compression_type=compression)
     sender = _Sender(cluster, topic, partition, wanted, acks, compression)
     separator = None if key_separator is None else key_separator.encode()
     with _opened(path) as (lines, size), progress(f"sending to {topic}") as bar:

@@ -1,0 +1,69 @@
+"""What `automq consume` and `produce` must not miss: by a file of client properties, or by a topic that changes."""
+
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from commands.world import Ended, automq, produce, started
+from twins.broker_process import BrokerProcess
+
+VALUES = [str(number) for number in range(10)]
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    running = started(tmp_path_factory.mktemp("broker"), **{"group.initial.rebalance.delay.ms": "0"})
+    yield running
+    running.stop()
+
+
+@pytest.fixture
+def topic(broker: BrokerProcess) -> str:
+    """With VALUES in the first of its two partitions."""
+    name = f"topic-{uuid.uuid4().hex[:8]}"
+    produce(broker, name, VALUES)
+    return name
+
+
+def run(broker: BrokerProcess, *arguments: object, text: str = "") -> Ended:
+    return automq(*arguments, "--bootstrap-server", broker.bootstrap, text=text)
+
+
+def printed(broker: BrokerProcess, topic: str, count: int, *options: object) -> list[str]:
+    return run(broker, "consume", topic, "--max-messages", count, "--timeout", 15, *options).out.split()
+
+
+def file_of(directory: Path, *lines: str) -> tuple[str, Path]:
+    path = directory / "client.properties"
+    path.write_text("\n".join(lines))
+    return "--command-config", path
+
+
+def test_options_win_over_the_file_of_a_consumer(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
+    file = file_of(tmp_path, f"group.id={topic}", "auto.offset.reset=latest")
+    for group in ("a", "b"):
+        assert printed(broker, topic, 10, "--group", f"{topic}-{group}", "--from-beginning", *file) == VALUES
+
+
+def test_a_look_with_the_file_of_an_application_moves_none_of_its_offsets(
+    broker: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    assert printed(broker, topic, 4, "--group", topic, "--from-beginning") == VALUES[:4]
+    file = file_of(tmp_path, f"group.id={topic}", "enable.auto.commit=true")
+    assert printed(broker, topic, 10, "--from-beginning", *file) == VALUES
+    assert printed(broker, topic, 6, "--group", topic) == VALUES[4:]
+
+
+def test_the_option_for_brokers_wins_over_the_file_and_that_over_the_default(
+    broker: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    assert topic in automq("topic", "list", *file_of(tmp_path, f"bootstrap.servers={broker.bootstrap}")).out
+    assert topic in run(broker, "topic", "list", *file_of(tmp_path, "bootstrap.servers=127.0.0.1:1")).out
+
+
+def test_options_win_over_the_file_of_a_producer(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
+    assert run(broker, "topic", "configs", topic, "--set", "max.message.bytes=500").code == 0
+    file = file_of(tmp_path, "compression.type=none", "acks=0")
+    ended = run(broker, "produce", topic, "--compression", "gzip", "--acks", "all", *file, text="x" * 5000)
+    assert ended.code == 0, ended.err
