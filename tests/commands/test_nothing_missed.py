@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 from commands.world import Ended, automq, produce, started
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
 from twins.broker_process import BrokerProcess
 
 VALUES = [str(number) for number in range(10)]
@@ -67,3 +69,23 @@ def test_options_win_over_the_file_of_a_producer(broker: BrokerProcess, topic: s
     file = file_of(tmp_path, "compression.type=none", "acks=0")
     ended = run(broker, "produce", topic, "--compression", "gzip", "--acks", "all", *file, text="x" * 5000)
     assert ended.code == 0, ended.err
+
+
+def test_a_reader_whose_place_was_deleted_goes_on_with_the_oldest_record(broker: BrokerProcess, topic: str) -> None:
+    assert printed(broker, topic, 2, "--group", topic, "--from-beginning") == VALUES[:2]
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    for each in admin.delete_records([TopicPartition(topic, 0, 5)]).values():
+        each.result(20)
+    assert printed(broker, topic, 5, "--partition", 0, "--offset", 0, "--until-end") == VALUES[5:]
+    assert printed(broker, topic, 5, "--group", topic) == VALUES[5:]
+
+
+def test_an_offset_behind_the_end_prints_nothing_old(broker: BrokerProcess, topic: str) -> None:
+    assert run(broker, "consume", topic, "--partition", 0, "--offset", 99, "--timeout", 2)[:2] == (0, "")
+
+
+def test_a_group_misses_nothing_of_a_partition_that_was_added(broker: BrokerProcess, topic: str) -> None:
+    assert printed(broker, topic, 10, "--group", topic, "--from-beginning") == VALUES
+    assert run(broker, "topic", "alter", topic, "--partitions", 3).code == 0
+    produce(broker, topic, ["new"], partition=2)
+    assert printed(broker, topic, 1, "--group", topic) == ["new"]

@@ -110,8 +110,9 @@ class _Reader:
         self._stable_ends: dict[int, int] = {}
         # The file may be an application's: a look at a topic must not move the offsets of that group.
         fixed = {**MEMBER_SETTINGS, "group_id": group} if group else {"enable_auto_commit": False}
+        # Every start is named, so the reset is for a place that was deleted: "latest" would skip all that is left.
         settings = cluster.having(enable_partition_eof=True, **fixed).config(
-            group_id="automq-consume", auto_offset_reset=start
+            group_id="automq-consume", auto_offset_reset="earliest"
         )
         with answers(cluster):
             self._consumer = self._kafka.Consumer(settings)
@@ -122,7 +123,7 @@ class _Reader:
         reset = self._cluster.properties.get("auto.offset.reset", self._start)
         start = "earliest" if reset in ("earliest", "smallest", "beginning") else "latest"
         self._member = Membership(self._cluster, self._admin, self._consumer, self._topic, start)
-        self._member.join(self._print_pending)
+        self._member.join(self._partitions, self._print_pending)
 
     def assign(self, partition: int | None, offset: int | None, until_end: bool) -> None:
         """Without a group: all partitions, or one. Raises Refused for a partition that does not exist."""
@@ -131,7 +132,8 @@ class _Reader:
         wanted = list(self._partitions) if partition is None else [partition]
         starts = offsets_at(self._cluster, self._admin, self._topic, wanted, self._start)
         if offset is not None and partition is not None:
-            starts = {partition: offset}
+            end = offsets_at(self._cluster, self._admin, self._topic, wanted, "latest")[partition]
+            starts = {partition: min(offset, end)}
         self._next = dict(starts)
         if until_end:
             ends = offsets_at(self._cluster, self._admin, self._topic, wanted, "latest")

@@ -2,14 +2,15 @@
 
 import signal
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from automq_broker.commands.kafka_client import Cluster, answers, library
 from automq_broker.commands.patience import patiently
 from automq_broker.commands.topic import offsets_at
 from automq_broker.contract import stop_signals
+from automq_broker.kernel.errors import Refused
 
 MEMBER_SETTINGS: Final = {
     "enable_auto_commit": True,
@@ -17,6 +18,7 @@ MEMBER_SETTINGS: Final = {
     "enable_auto_offset_store": False,
 }
 """The library commits what `Membership.note` gave it and nothing else: every second, at a rebalance, and at the end."""
+_FIRST_LOOK_S: Final = 10.0
 
 
 class Membership:
@@ -30,14 +32,19 @@ class Membership:
         self._topic = topic
         self._start = start
         self._own: set[int] = set()
+        self._first_added = 0
+        """Partitions from this one on are younger than the group, so none of their records is from before its start."""
 
-    def join(self, print_pending: Callable[[], None]) -> None:
+    def join(self, partitions: Collection[int], print_pending: Callable[[], None]) -> None:
         """`print_pending` is called before partitions go to another member, which would print their records again."""
 
-        def revoked(_consumer: Any, partitions: list[Any]) -> None:
+        def revoked(_consumer: Any, taken: list[Any]) -> None:
             print_pending()
-            self._own -= {each.partition for each in partitions}
+            self._own -= {each.partition for each in taken}
 
+        self._first_added = len(partitions)
+        with suppress(Refused):  # a member outwaits a coordinator that is away, and the join tells any other cause
+            self._first_added = self._behind_known(partitions)
         with answers(self._cluster):
             self._consumer.subscribe([self._topic], on_assign=self._assigned, on_revoke=revoked)
 
@@ -56,6 +63,16 @@ class Membership:
             except self._kafka.KafkaException as error:
                 if error.args[0].code() != self._kafka.KafkaError._NO_OFFSET:
                     raise
+
+    def _behind_known(self, partitions: Collection[int]) -> int:
+        """The number behind the last partition that the group has an offset of; for a new group, behind all.
+
+        ORDER: before the join, after which the other members of a new group commit their starts.
+        """
+        asked = [self._kafka.TopicPartition(self._topic, each) for each in partitions]
+        with answers(self._cluster):
+            found = self._consumer.committed(asked, _FIRST_LOOK_S)
+        return 1 + max([each.partition for each in found if each.offset >= 0] or partitions)
 
     def _assigned(self, _consumer: Any, partitions: list[Any]) -> None:
         """A partition without an offset gets one at once: else the next run begins at its end, behind what came meanwhile."""
@@ -80,7 +97,13 @@ class Membership:
             return {}
         found = patiently(self._cluster, self._admin, lambda timeout_s: self._consumer.committed(partitions, timeout_s))
         new = [each.partition for each in found if each.offset < 0 and each.error is None]
-        return offsets_at(self._cluster, self._admin, self._topic, new, self._start) if new else {}
+        added = [each for each in new if each >= self._first_added]
+        return self._offsets([each for each in new if each not in added], self._start) | self._offsets(
+            added, "earliest"
+        )
+
+    def _offsets(self, partitions: list[int], where: str) -> dict[int, int]:
+        return offsets_at(self._cluster, self._admin, self._topic, partitions, where) if partitions else {}
 
 
 @contextmanager
