@@ -1,5 +1,7 @@
 """What `automq consume` and `produce` must not miss: by a file of client properties, or by a topic that changes."""
 
+import subprocess
+import sys
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
@@ -89,3 +91,15 @@ def test_a_group_misses_nothing_of_a_partition_that_was_added(broker: BrokerProc
     assert run(broker, "topic", "alter", topic, "--partitions", 3).code == 0
     produce(broker, topic, ["new"], partition=2)
     assert printed(broker, topic, 1, "--group", topic) == ["new"]
+
+
+def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(
+    broker: BrokerProcess, topic: str
+) -> None:
+    command = [sys.executable, "-m", "automq_broker", "consume", topic, "--group", topic, "--from-beginning"]
+    with subprocess.Popen([*command, "--bootstrap-server", broker.bootstrap], stdout=subprocess.PIPE) as killed:
+        assert killed.stdout is not None
+        killed.stdout.readline()
+        killed.kill()
+    ended = run(broker, "consume", topic, "--group", topic, "--timeout", 1)
+    assert (ended.code, "before the group gave out its partitions" in ended.err) == (0, True)

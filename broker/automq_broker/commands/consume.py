@@ -22,6 +22,10 @@ _STILL_S = 10.0
 """So long nothing may come before the end until that is told: clients ask again for what a broker cannot read, for ever."""
 _HELD = "an open transaction holds back the rest: `kafka-transactions describe-producers` shows its producer"
 _UNREADABLE = "the brokers' logs and `automq verify` tell what cannot be read"
+_NOT_JOINED = (
+    "--timeout came before the group gave out its partitions, so records may wait: "
+    "a member that was killed keeps them for its session.timeout.ms, 45 s by default"
+)
 _COLUMNS = ("partition", "offset", "timestamp", "key", "headers")
 
 
@@ -177,6 +181,8 @@ class _Reader:
                     is_told = True
                     click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
             is_quiet = timeout_s is not None and time.monotonic() - quiet_since >= timeout_s
+            if is_quiet and self._member is not None and not self._member.has_joined:
+                click.echo(_NOT_JOINED, err=True)
             if is_quiet or self._printed == max_messages:
                 return
 

@@ -32,6 +32,7 @@ class Membership:
         self._topic = topic
         self._start = start
         self._own: set[int] = set()
+        self.has_joined = False
         self._first_added = 0
         """Partitions from this one on are younger than the group, so none of their records is from before its start."""
 
@@ -82,6 +83,7 @@ class Membership:
         assign = self._consumer.incremental_assign if self._is_incremental() else self._consumer.assign
         with answers(self._cluster):
             assign(partitions)
+        self.has_joined = True
         self._own |= {each.partition for each in partitions}
         self.note(starts)
 
