@@ -5,8 +5,10 @@ import socket
 from pathlib import Path
 
 import pytest
+from automq_broker.settings import load_settings
 from automq_operator.platforms.local.layout import Layout, RunsElsewhereError
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
+from twins.child_process import free_port_range
 
 up = importlib.import_module("automq_operator.commands.up")  # the package has the command under this name
 
@@ -33,3 +35,23 @@ def test_brokers_that_run_elsewhere_are_told_in_one_line(tmp_path: Path, monkeyp
     monkeypatch.setattr(up, "lay_out", lay_out)
     result = CliRunner().invoke(up.command, ["--data", str(tmp_path)])
     assert (result.exit_code, result.output) == (1, "Error: broker 2 still runs\n")
+
+
+def _up(monkeypatch: pytest.MonkeyPatch, data: Path, *options: str) -> tuple[Result, list[Layout]]:
+    """Up to where brokers would start; with the layout if it came so far."""
+    layouts: list[Layout] = []
+
+    async def run(layout: Layout) -> int:
+        layouts.append(layout)
+        return 0
+
+    monkeypatch.setattr(up, "_run", run)
+    monkeypatch.setattr(up, "_check_settings", lambda _: None)
+    return CliRunner().invoke(up.command, ["--data", str(data), "--port", str(free_port_range(3)), *options]), layouts
+
+
+@pytest.mark.parametrize("name", ["back\\slash", "my\\users\\", "two\nlines"])
+def test_brokers_read_the_directory_as_it_was_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    _, (layout,) = _up(monkeypatch, tmp_path / name)
+    settings = load_settings(config_file=layout.properties_file(1))
+    assert (settings.admin_token_file, settings.bucket_uri) == (layout.token_file, layout.bucket)

@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from automq_operator.shapes.config import escaped
+
 BUCKET: Final = "s3.data.buckets"
 LOG: Final = "s3.wal.path"
 PLACES: Final = (BUCKET, LOG)
@@ -30,7 +32,7 @@ def value_of(key: str, settings: list[str]) -> str:
 
 def text_of(given: Mapping[str, object], common: list[str], own: list[str]) -> str:
     """A broker's file: what `automq up` gives it, what was set for all, and what was set for it alone."""
-    lines = [f"{key}={value}" for key, value in given.items()]
+    lines = [f"{key}={escaped(str(value))}" for key, value in given.items()]
     return "\n".join(("# Written by automq up at each start.", *lines, *common, _OWN, *own)) + "\n"
 
 
