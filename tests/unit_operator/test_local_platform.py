@@ -214,7 +214,7 @@ def test_a_stop_gives_brokers_the_time_that_they_were_started_with(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, settings: tuple[str, ...], variable: str | None, waited_s: int
 ) -> None:
     async def body(bench: Bench) -> None:
-        async def start(_: object, *, lock: Path, log: Path, about: dict[str, object]) -> LockedProcess:
+        async def start(_: object, *, lock: Path, about: dict[str, object], **__: object) -> LockedProcess:
             return await bench.leave(lock, f"import signal; signal.signal(15, signal.SIG_IGN); {SLEEPER}", about)
 
         async def stop(fleet: Fleet) -> float:
@@ -337,3 +337,20 @@ def test_brokers_do_not_go_on_without_their_directory(tmp_path: Path, is_replace
         assert fleet.alive() == [1]
 
     on_a_bench(data, body)
+
+
+def test_a_broker_gets_no_variable_for_a_bucket_that_was_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def body(bench: Bench) -> None:
+        async def teller(_: Sequence[str], **where: Any) -> LockedProcess:
+            program = "import os; print(os.getenv('AUTOMQ_S3_DATA_BUCKETS'), os.getenv('AUTOMQ_LOG_LEVEL'))"
+            return await spawn([sys.executable, "-c", program], **where)
+
+        monkeypatch.setattr("automq_operator.platforms.local.fleet.spawn", teller)
+        fleet = Fleet(replace(bench.layout, named=frozenset({"s3.data.buckets"})), Pages(), asyncio.Event())
+        await fleet.start_broker(1)
+        await fleet.brokers[1].wait()
+        assert fleet.brokers[1].last_line() == "None debug"
+
+    monkeypatch.setenv("AUTOMQ_S3_DATA_BUCKETS", "s3://forgotten")
+    monkeypatch.setenv("AUTOMQ_LOG_LEVEL", "debug")
+    on_a_bench(tmp_path, body)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from automq_broker.settings import load_settings
+from automq_broker.settings.sources import variable_name
 from automq_operator.platforms.local.layout import Layout, RunsElsewhereError
 from click.testing import CliRunner, Result
 from twins.child_process import free_port_range
@@ -55,3 +56,34 @@ def test_brokers_read_the_directory_as_it_was_named(tmp_path: Path, monkeypatch:
     _, (layout,) = _up(monkeypatch, tmp_path / name)
     settings = load_settings(config_file=layout.properties_file(1))
     assert (settings.admin_token_file, settings.bucket_uri) == (layout.token_file, layout.bucket)
+
+
+@pytest.mark.parametrize(
+    ("key", "options"),
+    [
+        ("s3.data.buckets", ("--bucket", "/named")),
+        ("s3.data.buckets", ("--set", "s3.data.buckets=/named")),
+        ("s3.wal.path", ("--wal", "s3")),
+        ("s3.wal.path", ("--wal", "file")),
+    ],
+)
+def test_the_command_line_says_where_records_are_and_tells_of_a_variable_that_differs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str, options: tuple[str, ...]
+) -> None:
+    monkeypatch.setenv(variable_name(key), "s3://forgotten")
+    result, (layout,) = _up(monkeypatch, tmp_path, *options)
+    assert f"{variable_name(key)} is left aside" in result.output
+    assert variable_name(key) not in layout.environment(1)
+
+
+def test_a_variable_names_the_bucket_where_no_option_does(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AUTOMQ_S3_DATA_BUCKETS", "s3://meant")
+    result, (layout,) = _up(monkeypatch, tmp_path)
+    assert "AUTOMQ_" not in result.output
+    assert layout.environment(1)["AUTOMQ_S3_DATA_BUCKETS"] == "s3://meant"
+
+
+@pytest.mark.parametrize("key", ["automq.log.level", "num.partitions"])
+def test_a_variable_that_wins_over_set_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str) -> None:
+    monkeypatch.setenv(variable_name(key), "1")
+    assert f"{variable_name(key)} wins over --set {key}" in _up(monkeypatch, tmp_path, "--set", f"{key}=2")[0].output

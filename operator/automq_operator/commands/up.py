@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import fcntl
+import os
 import re
 import signal
 import subprocess
@@ -14,6 +15,7 @@ from typing import Final
 import click
 from automq_broker.contract import stop_signals
 from automq_broker.contract.local import UP_LOCK_FILE
+from click.core import ParameterSource
 
 from automq_operator import loop
 from automq_operator.broker_api import BrokerApi
@@ -22,7 +24,7 @@ from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
-from automq_operator.platforms.local.properties import split_setting
+from automq_operator.platforms.local.properties import BUCKET, LOG, PLACES, key_of, split_setting, variable_of
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
 
@@ -109,9 +111,11 @@ def command(
                 settings=(*kind, *settings),
                 internal_port=internal_port,
                 admin_port=admin_port,
+                named=_named_places(bucket),
             )
         except (PortTakenError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
+        _tell_variables(layout)
         if settings:
             _check_settings(layout)
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
@@ -119,6 +123,21 @@ def command(
         code = asyncio.run(_run(layout))
     drop_unsaid()
     raise SystemExit(code)
+
+
+def _named_places(bucket: str | None) -> frozenset[str]:
+    has_wal = click.get_current_context().get_parameter_source("wal") is ParameterSource.COMMANDLINE
+    return frozenset(key for key, is_named in ((BUCKET, bucket), (LOG, has_wal)) if is_named)
+
+
+def _tell_variables(layout: Layout) -> None:
+    """One that was exported long ago is forgotten by now."""
+    keys = layout.named | {key_of(split_setting(each)[1]) for each in layout.settings}
+    for key in sorted(each for each in keys if variable_of(each) in os.environ):
+        if key in PLACES:
+            say(f"{variable_of(key)} is left aside: the command line gives {key}")
+        else:
+            say(f"{variable_of(key)} wins over --set {key}: unset it if that is not meant")
 
 
 def _check_setting(setting: str, brokers: int) -> None:
@@ -133,10 +152,16 @@ def _check_setting(setting: str, brokers: int) -> None:
 def _check_settings(layout: Layout) -> None:
     """Ask the brokers' own program, before one after the other is started and ends at once. Raises ClickException."""
     command = [sys.executable, "-m", "automq_broker", "config", "--config"]
-    different = {tuple(layout.settings_of(node_id)): layout.properties_file(node_id) for node_id in layout.ports}
+    different = {tuple(layout.settings_of(node_id)): node_id for node_id in layout.ports}
     asked = [
-        subprocess.Popen([*command, str(file)], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
-        for file in different.values()
+        subprocess.Popen(
+            [*command, str(layout.properties_file(node_id))],
+            env=layout.environment(node_id),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        for node_id in different.values()
     ]
     said = [process.communicate()[1].strip() for process in asked]
     for process, line in zip(asked, said, strict=True):

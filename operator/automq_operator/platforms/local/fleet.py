@@ -152,7 +152,13 @@ class Fleet:
         ]
         # With the process, since the next `automq up` may have other settings than it runs with.
         about = {"stop_limit_s": self._layout.stop_limit_s(node_id), "settings": self._layout.settings_digest(node_id)}
-        started = await spawn(command, lock=folder / "process.lock", log=folder / "broker.log", about=about)
+        started = await spawn(
+            command,
+            lock=folder / "process.lock",
+            log=folder / "broker.log",
+            about=about,
+            environment=self._layout.environment(node_id),
+        )
         self.brokers[node_id] = started
         health = self._health.setdefault(node_id, _Health(heard_at=0.0))
         health.heard_at, health.is_silent = clock.now() + _START_GRACE_S, False
@@ -181,7 +187,13 @@ class Fleet:
             "attempt": step.attempt,
         }
         try:
-            process = await spawn(command, lock=lock, log=lock.with_suffix(".log"), about=about)
+            process = await spawn(
+                command,
+                lock=lock,
+                log=lock.with_suffix(".log"),
+                about=about,
+                environment=self._layout.environment(key.node_id),
+            )
         except OSError:
             # Else this attempt would be taken for one that was started.
             lock.unlink(missing_ok=True)

@@ -49,7 +49,7 @@ class Ports:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
-    """Where everything is. `settings` are KEY=VALUE for every broker, or N:KEY=VALUE for broker N alone; they win."""
+    """Where everything is. `settings` are KEY=VALUE for every broker, or N:KEY=VALUE for broker N alone."""
 
     data: Path
     bucket: str
@@ -57,6 +57,8 @@ class Layout:
     settings: tuple[str, ...] = ()
     left_out: Mapping[int, Ports] = field(default_factory=dict)
     """Brokers of an earlier run that this one does not ask for; they may still run."""
+    named: frozenset[str] = frozenset()
+    """Keys that an option other than --set has given."""
 
     def settings_of(self, node_id: int) -> list[str]:
         """What was set for this broker; its own come last and win."""
@@ -69,6 +71,12 @@ class Layout:
     def setting_of(self, node_id: int, key: str) -> str:
         """The value that was set for this broker; empty if none was."""
         return properties.value_of(key, self.settings_of(node_id))
+
+    def environment(self, node_id: int) -> dict[str, str]:
+        """For this broker and its adopters. Variables win over its file, so those go that would put records elsewhere."""
+        named = self.named | set(map(properties.key_of, self.settings_of(node_id)))
+        aside = {properties.variable_of(key) for key in properties.PLACES if key in named}
+        return {name: value for name, value in os.environ.items() if name not in aside}
 
     def stop_limit_s(self, node_id: int) -> float | None:
         """How long a broker that is started now may take for its stop; None if nobody said so, or said nonsense.
@@ -143,6 +151,7 @@ def lay_out(
     settings: tuple[str, ...],
     internal_port: int | None = None,
     admin_port: int | None = None,
+    named: frozenset[str] = frozenset(),
 ) -> Layout:
     """Choose ports, make secrets once, write every broker's settings.
 
@@ -159,6 +168,7 @@ def lay_out(
         bucket=bucket or str(data / "bucket"),
         ports=ports,
         settings=settings,
+        named=named,
         left_out={node_id: each for node_id, each in known.items() if node_id not in ports},
     )
     for path in (layout.token_file, layout.secret_file):

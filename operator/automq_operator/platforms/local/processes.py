@@ -9,7 +9,7 @@ import fcntl
 import json
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -119,7 +119,14 @@ class LockedProcess:
             await asyncio.sleep(0.2)
 
 
-async def spawn(command: Sequence[str], *, lock: Path, log: Path, about: dict[str, Any]) -> LockedProcess:
+async def spawn(
+    command: Sequence[str],
+    *,
+    lock: Path,
+    log: Path,
+    about: dict[str, Any],
+    environment: Mapping[str, str] | None = None,
+) -> LockedProcess:
     """Start a program under this lock. Raises BlockingIOError if a process lives under it already, or another OSError."""
     with _opened(lock) as file, log.open("ab") as output:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -129,6 +136,7 @@ async def spawn(command: Sequence[str], *, lock: Path, log: Path, about: dict[st
             stdin=asyncio.subprocess.DEVNULL,
             stdout=output,
             stderr=output,
+            env=environment,
             pass_fds=(file.fileno(),),
             start_new_session=True,
         )

@@ -30,6 +30,16 @@ def value_of(key: str, settings: list[str]) -> str:
     return next((value.strip() for name, _, value in pairs if name.strip() == key), "")
 
 
+def key_of(setting: str) -> str:
+    """Of KEY=VALUE."""
+    return setting.partition("=")[0].strip()
+
+
+def variable_of(key: str) -> str:
+    """The environment variable that a broker prefers to this key in its file."""
+    return "AUTOMQ_" + re.sub(r"[.-]", "_", key.removeprefix("automq.")).upper()
+
+
 def text_of(given: Mapping[str, object], common: list[str], own: list[str]) -> str:
     """A broker's file: what `automq up` gives it, what was set for all, and what was set for it alone."""
     lines = [f"{key}={escaped(str(value))}" for key, value in given.items()]
@@ -47,7 +57,18 @@ def kept(text: str) -> list[str]:
 
 def is_about_log(setting: str) -> bool:
     """Whether this KEY=VALUE says where the write-ahead log is."""
-    return setting.partition("=")[0].strip() == LOG
+    return key_of(setting) == LOG
 
 
-__all__ = ["BUCKET", "LOG", "PLACES", "is_about_log", "kept", "split_setting", "text_of", "value_of"]
+__all__ = [
+    "BUCKET",
+    "LOG",
+    "PLACES",
+    "is_about_log",
+    "kept",
+    "key_of",
+    "split_setting",
+    "text_of",
+    "value_of",
+    "variable_of",
+]

@@ -92,7 +92,7 @@ class Stop:
         command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json"]
         command += ["--config", str(self._layout.properties_file(node_id))]
         try:
-            return bool(json.loads(await _output_of(command))["newest"]["is_clean"])
+            return bool(json.loads(await _output_of(command, self._layout.environment(node_id)))["newest"]["is_clean"])
         except (OSError, ValueError):
             return False
 
@@ -111,11 +111,11 @@ def _may_have_records(broker: Broker) -> bool:
     return broker.partitions_open > 0 or broker.status is Status.ACTIVE
 
 
-async def _output_of(command: list[str]) -> bytes:
+async def _output_of(command: list[str], environment: dict[str, str]) -> bytes:
     """In a session of its own, where the terminal's signals do not reach it."""
     nothing = asyncio.subprocess.DEVNULL
     child = await asyncio.create_subprocess_exec(
-        *command, stdin=nothing, stdout=asyncio.subprocess.PIPE, stderr=nothing, start_new_session=True
+        *command, stdin=nothing, stdout=asyncio.subprocess.PIPE, stderr=nothing, env=environment, start_new_session=True
     )
     try:
         return (await child.communicate())[0]
