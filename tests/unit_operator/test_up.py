@@ -87,3 +87,26 @@ def test_a_variable_names_the_bucket_where_no_option_does(tmp_path: Path, monkey
 def test_a_variable_that_wins_over_set_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str) -> None:
     monkeypatch.setenv(variable_name(key), "1")
     assert f"{variable_name(key)} wins over --set {key}" in _up(monkeypatch, tmp_path, "--set", f"{key}=2")[0].output
+
+
+@pytest.mark.parametrize(
+    "setting",
+    ["node.id=1", "admin.listener=127.0.0.1:9644", "listeners=PLAINTEXT://:9092", "s3.wal.path=/mnt/wal.bin"],
+)
+def test_what_only_one_broker_can_have_is_refused_for_several(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    key, _, value = setting.partition("=")
+    result, layouts = _up(monkeypatch, tmp_path, "--set", setting)
+    assert (result.exit_code, layouts, f"--set N:{key}=" in result.output) == (1, [], True)
+    assert not (tmp_path / "brokers").exists()
+    assert _up(monkeypatch, tmp_path, "--set", f"1:{setting}")[0].exit_code == 0
+    assert _up(monkeypatch, tmp_path / "one", "--set", setting, "--brokers", "1")[0].exit_code == 0
+    monkeypatch.setenv(variable_name(key), value)
+    result, layouts = _up(monkeypatch, tmp_path)
+    assert (result.exit_code, layouts, f"unset {variable_name(key)}" in result.output) == (1, [], True)
+
+
+@pytest.mark.parametrize("setting", ["s3.wal.path=s3", "s3.wal.path=0@s3://logs", "admin.listener=127.0.0.1:0"])
+def test_what_brokers_can_share_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str) -> None:
+    assert _up(monkeypatch, tmp_path, "--set", setting)[0].exit_code == 0

@@ -24,7 +24,16 @@ from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
-from automq_operator.platforms.local.properties import BUCKET, LOG, PLACES, key_of, split_setting, variable_of
+from automq_operator.platforms.local.properties import (
+    BUCKET,
+    LOG,
+    PERSONAL,
+    PLACES,
+    is_for_one,
+    key_of,
+    split_setting,
+    variable_of,
+)
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
 
@@ -99,9 +108,11 @@ def command(
     """
     for setting in settings:
         _check_setting(setting, brokers)
+    kind = ("s3.wal.path=s3",) if wal == "s3" else ()
+    named = _named_places(bucket)
+    _refuse_shared(Layout(data=data, bucket="", ports={}, settings=(*kind, *settings), named=named), brokers)
     data.mkdir(parents=True, exist_ok=True)
     with _only_one(data):
-        kind = ("s3.wal.path=s3",) if wal == "s3" else ()
         try:
             layout = lay_out(
                 data,
@@ -111,7 +122,7 @@ def command(
                 settings=(*kind, *settings),
                 internal_port=internal_port,
                 admin_port=admin_port,
-                named=_named_places(bucket),
+                named=named,
             )
         except (PortTakenError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
@@ -147,6 +158,18 @@ def _check_setting(setting: str, brokers: int) -> None:
         raise click.BadParameter(str(error), param_hint="--set") from None
     if node_id is not None and not 1 <= node_id <= brokers:
         raise click.BadParameter(f"{setting!r} is for broker {node_id}; there are 1 to {brokers}", param_hint="--set")
+
+
+def _refuse_shared(wish: Layout, brokers: int) -> None:
+    """All brokers but one would end at each start, or fence each other. Before anything is written; raises ClickException."""
+    for key in PERSONAL:
+        variable, holders = variable_of(key), dict[str, int]()
+        for node_id in range(1, brokers + 1):
+            inherited = wish.environment(node_id).get(variable)
+            value = inherited or wish.setting_of(node_id, key)
+            if is_for_one(key, value) and (first := holders.setdefault(value, node_id)) != node_id:
+                way = f"unset {variable}" if inherited else f"leave it out, or give each its own with --set N:{key}=..."
+                raise click.ClickException(f"brokers {first} and {node_id} cannot both have {key}={value}: {way}")
 
 
 def _check_settings(layout: Layout) -> None:

@@ -10,6 +10,10 @@ BUCKET: Final = "s3.data.buckets"
 LOG: Final = "s3.wal.path"
 PLACES: Final = (BUCKET, LOG)
 """They say where records are."""
+PERSONAL: Final = ("node.id", "listeners", "admin.listener", LOG)
+"""Each broker gets its own value of these."""
+_IN_A_BUCKET: Final = re.compile(r"(-?[0-9]+@)?s3($|://)")
+_FIXED_PORT: Final = re.compile(r":[1-9][0-9]* *(,|$)")
 _OWN: Final = "# For this broker alone:"
 """What follows is kept while the broker is left out."""
 
@@ -40,6 +44,13 @@ def variable_of(key: str) -> str:
     return "AUTOMQ_" + re.sub(r"[.-]", "_", key.removeprefix("automq.")).upper()
 
 
+def is_for_one(key: str, value: str) -> bool:
+    """Whether no two brokers of one machine can have this value: an id, a fixed port, a log on a disk."""
+    if key == LOG:
+        return bool(value) and not _IN_A_BUCKET.match(value)
+    return bool(value) if key == "node.id" else bool(_FIXED_PORT.search(value))
+
+
 def text_of(given: Mapping[str, object], common: list[str], own: list[str]) -> str:
     """A broker's file: what `automq up` gives it, what was set for all, and what was set for it alone."""
     lines = [f"{key}={escaped(str(value))}" for key, value in given.items()]
@@ -63,8 +74,10 @@ def is_about_log(setting: str) -> bool:
 __all__ = [
     "BUCKET",
     "LOG",
+    "PERSONAL",
     "PLACES",
     "is_about_log",
+    "is_for_one",
     "kept",
     "key_of",
     "split_setting",
