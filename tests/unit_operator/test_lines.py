@@ -7,6 +7,7 @@ from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy
 from automq_operator.report.lines import Changes
 from automq_operator.report.screen import PlainReport
+from automq_operator.steps import StartBroker, Step
 from automq_operator.world import InstanceState, Status
 from twins.operator_world import ClusterTwin
 
@@ -92,3 +93,22 @@ def test_one_late_answer_is_no_reason_to_say_again_that_all_serve(capsys: pytest
         twin.instances[2] = replace(twin.instances[2], unready_since=unready_since)
         report.decided(twin.world(), Plan())
     assert capsys.readouterr().out.count("3 of 3 brokers serve") == 1
+
+
+def test_a_step_that_keeps_failing_is_told_once_for_each_cause_and_when_it_is_done(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    world, report = ClusterTwin.of(3).world(), PlainReport()
+    for second, cause in enumerate(("disk full", "disk full", "disk full", "read-only", "read-only", "", "disk full")):
+        step = StartBroker(node_id=2, reason=f"away for {second} s")
+        failures: dict[Step, str] = {step: cause} if cause else {}
+        report.decided(world, Plan(steps=(step,)))
+        report.reconciled(world, Plan(steps=(step,)), failures)
+    assert [line.partition(" ")[2] for line in capsys.readouterr().out.splitlines() if "start" in line] == [
+        "start broker 2: away for 0 s",
+        "start broker 2 -- not done: disk full",
+        "start broker 2 -- not done: read-only",
+        "start broker 2 -- done now",
+        "start broker 2: away for 6 s",
+        "start broker 2 -- not done: disk full",
+    ]

@@ -6,6 +6,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import TextIO
 
 from rich.console import Console, Group
@@ -16,7 +17,7 @@ from rich.text import Text
 from automq_operator.broker_api import Figures
 from automq_operator.decide.values import Plan
 from automq_operator.memory import Recovery
-from automq_operator.report.lines import Changes
+from automq_operator.report.lines import Changes, describe
 from automq_operator.steps import Step
 from automq_operator.world import Broker, Instance, InstanceState, Status, World
 
@@ -39,16 +40,37 @@ def drop_unsaid() -> None:
             os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
+class _News(Changes):
+    """A step that fails is planned again every second; told each time, it would push out all else."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._failing: dict[str, str] = {}
+        """Causes by what is done, since a step's reason may count seconds."""
+
+    def decided(self, world: World, planned: Plan) -> list[str]:
+        """What is new in a plan."""
+        steps = tuple(step for step in planned.steps if describe(step) not in self._failing)
+        return self.of(world, replace(planned, steps=steps), {})
+
+    def reconciled(self, planned: Plan, failures: dict[Step, str]) -> list[str]:
+        """Steps that fail for a new cause, and those that no longer do."""
+        before, self._failing = self._failing, {describe(step): cause for step, cause in failures.items()}
+        new = {step: cause for step, cause in failures.items() if before.get(describe(step)) != cause}
+        done = [describe(step) for step in planned.steps if step not in failures]
+        return self.failed(new) + [f"{each} -- done now" for each in done if each in before]
+
+
 class PlainReport:
     """Lines with a time, for logs and pipes."""
 
     def __init__(self) -> None:
-        self._changes = Changes()
+        self._changes = _News()
         self._all_serve = False
 
     def decided(self, world: World, planned: Plan) -> None:
         """See loop.Reporter. That all is well is seen on a screen; here it is told."""
-        for line in self._changes.of(world, planned, {}):
+        for line in self._changes.decided(world, planned):
             self.say(line)
         if not _all_run(world):
             self._all_serve = False
@@ -58,7 +80,7 @@ class PlainReport:
 
     def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
         """See loop.Reporter."""
-        for line in self._changes.failed(failures):
+        for line in self._changes.reconciled(planned, failures):
             self.say(line)
 
     def failed(self, error: Exception) -> None:
@@ -81,7 +103,7 @@ class ScreenReport:
         self._now = now
         self._figures = figures
         self._before: dict[int, tuple[float, Figures]] = {}
-        self._changes = Changes()
+        self._changes = _News()
         self._events: deque[str] = deque(maxlen=_EVENTS_SHOWN)
         self._live = Live(console=Console(), auto_refresh=False)
 
@@ -96,13 +118,13 @@ class ScreenReport:
 
     def decided(self, world: World, planned: Plan) -> None:
         """See loop.Reporter."""
-        self._note(self._changes.of(world, planned, {}))
+        self._note(self._changes.decided(world, planned))
         self._draw(world, planned)
 
     def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
         """See loop.Reporter. What was decided is on the screen already."""
-        if failures:
-            self._note(self._changes.failed(failures))
+        if lines := self._changes.reconciled(planned, failures):
+            self._note(lines)
             self._draw(world, planned)
 
     def failed(self, error: Exception) -> None:
