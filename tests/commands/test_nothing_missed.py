@@ -4,11 +4,15 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
+from automq_broker import cli
 from commands.world import Ended, automq, produce, started
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from twins.broker_process import BrokerProcess
 
@@ -34,8 +38,8 @@ def run(broker: BrokerProcess, *arguments: object, text: str = "") -> Ended:
     return automq(*arguments, "--bootstrap-server", broker.bootstrap, text=text)
 
 
-def printed(broker: BrokerProcess, topic: str, count: int, *options: object) -> list[str]:
-    return run(broker, "consume", topic, "--max-messages", count, "--timeout", 15, *options).out.split()
+def printed(broker: BrokerProcess, topic: str, most: int, *options: object) -> list[str]:
+    return run(broker, "consume", topic, "--max-messages", most, "--timeout", 15, *options).out.split()
 
 
 def file_of(directory: Path, *lines: str) -> tuple[str, Path]:
@@ -103,3 +107,40 @@ def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(
         killed.kill()
     ended = run(broker, "consume", topic, "--group", topic, "--timeout", 1)
     assert (ended.code, "before the group gave out its partitions" in ended.err) == (0, True)
+
+
+def _fail_offsets(monkeypatch: pytest.MonkeyPatch, code: int, times: int) -> None:
+    """As long as a command's patience lasts, so many times."""
+    list_offsets, left = AdminClient.list_offsets, [code] * times
+
+    def failing(admin: AdminClient, wanted: Any) -> Any:
+        if left:
+            raise KafkaException(KafkaError(left.pop()))
+        return list_offsets(admin, wanted)
+
+    clock = SimpleNamespace(monotonic=count(step=60).__next__, sleep=lambda _: None)
+    monkeypatch.setattr(AdminClient, "list_offsets", failing)
+    monkeypatch.setattr("automq_broker.commands.patience.time", clock)
+
+
+@pytest.mark.parametrize("code", [KafkaError.LEADER_NOT_AVAILABLE, KafkaError.FENCED_LEADER_EPOCH])
+def test_a_member_that_joins_during_a_takeover_outwaits_it(
+    broker: BrokerProcess, topic: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], code: int
+) -> None:
+    _fail_offsets(monkeypatch, code, 2)
+    command = ["consume", topic, "--group", topic, "--from-beginning", "--max-messages", "10"]
+    assert cli.run([*command, "--bootstrap-server", broker.bootstrap]) == 0
+    said = capfd.readouterr()
+    assert (said.out.split(), said.err.count("still waiting")) == (VALUES, 1)
+
+
+@pytest.mark.parametrize(
+    ("code", "options"),
+    [(KafkaError.TOPIC_AUTHORIZATION_FAILED, ()), (KafkaError.LEADER_NOT_AVAILABLE, ("--timeout", "20"))],
+)
+def test_a_member_outwaits_neither_a_refusal_nor_its_timeout(
+    broker: BrokerProcess, topic: str, monkeypatch: pytest.MonkeyPatch, code: int, options: tuple[str, ...]
+) -> None:
+    _fail_offsets(monkeypatch, code, 1)
+    command = ["consume", topic, "--group", topic, "--from-beginning", "--max-messages", "10", *options]
+    assert cli.run([*command, "--bootstrap-server", broker.bootstrap]) == 1

@@ -4,7 +4,7 @@ import base64
 import json
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext
 from typing import Any
 
@@ -85,7 +85,7 @@ def command(
     reader = _Reader(cluster, topic, group, "earliest" if from_beginning else "latest")
     with ending_in_order() if group else nullcontext(()) as signals, closing(reader):
         if group:
-            reader.subscribe()
+            reader.subscribe(gives_up=lambda: timeout is not None or bool(signals))
         else:
             reader.assign(partition, offset, until_end)
         count = reader.run(max_messages, timeout, lambda message: _line(message, form, chosen), signals)
@@ -122,12 +122,12 @@ class _Reader:
             self._consumer = self._kafka.Consumer(settings)
         self._member: Membership | None = None
 
-    def subscribe(self) -> None:
+    def subscribe(self, gives_up: Callable[[], bool]) -> None:
         """As a member of the group."""
         reset = self._cluster.properties.get("auto.offset.reset", self._start)
         start = "earliest" if reset in ("earliest", "smallest", "beginning") else "latest"
         self._member = Membership(self._cluster, self._admin, self._consumer, self._topic, start)
-        self._member.join(self._partitions, self._print_pending)
+        self._member.join(self._partitions, self._print_pending, gives_up)
 
     def assign(self, partition: int | None, offset: int | None, until_end: bool) -> None:
         """Without a group: all partitions, or one. Raises Refused for a partition that does not exist."""

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from automq_broker.commands.kafka_client import Cluster, answers, library
-from automq_broker.commands.patience import patiently
+from automq_broker.commands.patience import outwaiting, patiently
 from automq_broker.commands.topic import offsets_at
 from automq_broker.contract import stop_signals
 from automq_broker.kernel.errors import Refused
@@ -36,8 +36,16 @@ class Membership:
         self._first_added = 0
         """Partitions from this one on are younger than the group, so none of their records is from before its start."""
 
-    def join(self, partitions: Collection[int], print_pending: Callable[[], None]) -> None:
-        """`print_pending` is called before partitions go to another member, which would print their records again."""
+    def join(
+        self, partitions: Collection[int], print_pending: Callable[[], None], gives_up: Callable[[], bool]
+    ) -> None:
+        """`print_pending` is called before partitions go to another member, which would print their records again.
+
+        Until `gives_up` says so, a partition without a leader is waited for.
+        """
+
+        def assigned(_consumer: Any, given: list[Any]) -> None:
+            self._assign(given, outwaiting(lambda: self._starts_of_new(given), gives_up))
 
         def revoked(_consumer: Any, taken: list[Any]) -> None:
             print_pending()
@@ -47,7 +55,7 @@ class Membership:
         with suppress(Refused):  # a member outwaits a coordinator that is away, and the join tells any other cause
             self._first_added = self._behind_known(partitions)
         with answers(self._cluster):
-            self._consumer.subscribe([self._topic], on_assign=self._assigned, on_revoke=revoked)
+            self._consumer.subscribe([self._topic], on_assign=assigned, on_revoke=revoked)
 
     def note(self, next_offsets: Mapping[int, int]) -> None:
         """Everything before these offsets has left this process."""
@@ -75,9 +83,8 @@ class Membership:
             found = self._consumer.committed(asked, _FIRST_LOOK_S)
         return 1 + max([each.partition for each in found if each.offset >= 0] or partitions)
 
-    def _assigned(self, _consumer: Any, partitions: list[Any]) -> None:
+    def _assign(self, partitions: list[Any], starts: Mapping[int, int]) -> None:
         """A partition without an offset gets one at once: else the next run begins at its end, behind what came meanwhile."""
-        starts = self._starts_of_new(partitions)
         for each in partitions:
             each.offset = starts.get(each.partition, each.offset)
         assign = self._consumer.incremental_assign if self._is_incremental() else self._consumer.assign

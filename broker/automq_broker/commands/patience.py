@@ -9,7 +9,10 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import click
+
 from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, is_silence, lacks_leader, library
+from automq_broker.kernel.errors import Refused
 
 T = TypeVar("T")
 
@@ -19,6 +22,8 @@ _PASSING = (
     "NOT_COORDINATOR",
     "COORDINATOR_NOT_AVAILABLE",
     "COORDINATOR_LOAD_IN_PROGRESS",
+    "FENCED_LEADER_EPOCH",
+    "UNKNOWN_LEADER_EPOCH",
     "_PARTIAL",
     "_DESTROY_BROKER",
 )
@@ -44,9 +49,30 @@ def patiently(
         return ask(TIMEOUT_S)  # the broker may be merely slow
 
 
+def outwaiting(ask: Callable[[], T], gives_up: Callable[[], bool]) -> T:
+    """The answer of `ask`, however long a takeover or restart takes: for a command that runs until it is ended."""
+    is_told = False
+    while True:
+        try:
+            return ask()
+        except Refused as refused:
+            if gives_up() or not _is_passing(refused.__cause__):
+                raise
+            if not is_told:
+                is_told = True
+                click.echo(f"still waiting: {refused}", err=True)
+        time.sleep(_PAUSE_S)
+
+
+def _is_passing(cause: BaseException | None) -> bool:
+    if isinstance(cause, library().KafkaException):
+        return may_pass(cause.args[0])
+    return isinstance(cause, TimeoutError)
+
+
 def may_pass(error: Any) -> bool:
     """Whether an error of the client library is one that a move or a takeover causes."""
     return lacks_leader(error) or is_silence(error.code()) or error.name() in _PASSING
 
 
-__all__ = ["may_pass", "patiently"]
+__all__ = ["may_pass", "outwaiting", "patiently"]
