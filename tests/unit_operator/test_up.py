@@ -110,3 +110,8 @@ def test_what_only_one_broker_can_have_is_refused_for_several(
 @pytest.mark.parametrize("setting", ["s3.wal.path=s3", "s3.wal.path=0@s3://logs", "admin.listener=127.0.0.1:0"])
 def test_what_brokers_can_share_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str) -> None:
     assert _up(monkeypatch, tmp_path, "--set", setting)[0].exit_code == 0
+
+
+def test_a_run_with_wrong_options_does_not_ask_for_the_same_again(capsys: pytest.CaptureFixture[str]) -> None:
+    up._tell_unflushed([2], Path("data"))
+    assert "--wal and --set under which the broker last served" in capsys.readouterr().err

@@ -264,7 +264,8 @@ def _tell_unflushed(node_ids: list[int], data: Path) -> None:
     for node_id in node_ids:
         say(
             f"automq: the log of broker {node_id} is not flushed, and may hold records that are nowhere else: "
-            f"keep it, and run `automq up` on {data} again with the same --bucket, --wal and --set, which recovers it",
+            f"keep it, and run `automq up` on {data} again with the --bucket, --wal and --set under which the broker "
+            "last served, which recovers it",
             sys.stderr,
         )
 
