@@ -136,16 +136,22 @@ def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) ->
 
     def listed(timeout_s: float) -> tuple[dict[str, Any], bool]:
         # Each broker lists what it coordinates now: none tells of the groups that are between two.
-        topic = admin.list_topics(timeout=TIMEOUT_S).topics.get(GROUPS_TOPIC)
-        is_led = topic is None or all(each.leader >= 0 for each in topic.partitions.values())
+        before = _coordinators(admin)
         found = admin.list_consumer_groups().result(timeout_s)
         groups = {each.group_id: each for each in found.valid}
+        is_led = min(before.values(), default=0) >= 0 and _coordinators(admin) == before
         return groups, wanted in groups or (is_led and not any(map(may_pass, found.errors or ())))
 
     groups, is_enough = patiently(cluster, admin, listed, itemgetter(1))
     if not is_enough:
         click.echo("automq: groups may be missing: a coordinator is away; see `automq cluster status`", err=True)
     return groups
+
+
+def _coordinators(admin: Any) -> dict[int, int]:
+    """The leader of each partition that groups are kept in; -1 where there is none."""
+    topic = admin.list_topics(timeout=TIMEOUT_S).topics.get(GROUPS_TOPIC)
+    return {} if topic is None else {number: each.leader for number, each in topic.partitions.items()}
 
 
 __all__ = ["OTHER", "all_names", "committed", "description", "start_offsets", "summaries"]
