@@ -220,8 +220,9 @@ def test_too_few_records_in_time_is_exit_code_1(shell: Shell, topic: str) -> Non
 
 
 def _as_in_a_terminal() -> None:
-    """A shell's background job ignores SIGINT, and its children inherit that: tests may run in one."""
+    """A shell's background job ignores SIGINT, nohup SIGHUP, and children inherit that: tests may run in either."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 
 def test_ctrl_c_ends_a_member_quietly_and_commits_what_it_printed(shell: Shell, topic: str) -> None:
