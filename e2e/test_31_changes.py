@@ -18,6 +18,9 @@ from e2e.pods import uid_of
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
+QUIET_SECONDS = 20.0
+"""Behind a rollout: time enough for the operator to begin another."""
+
 
 def test_another_image_is_rolled_out_one_broker_at_a_time(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, platform: Platform
@@ -41,6 +44,20 @@ def test_after_a_scale_in_every_broker_is_renewed(
     clients = load(orders(brokers={"replicas": 4}))
     scale(kubectl, 3)
     roll(kubectl, clients, {"brokers": {"config": {"num.partitions": "3"}}}, "setting changed after a scale-in", figure)
+
+
+def test_a_corrected_address_restarts_every_broker_once(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    def listeners(domain: str) -> list[dict[str, Any]]:
+        advertised = {"hostTemplate": f"b{{nodeId}}.{domain}"}
+        return [{"name": "plain"}, {"name": "outside", "type": "NodePort", "port": 9094, "advertised": advertised}]
+
+    clients = load(orders(listeners=listeners("mistyped.invalid")))
+    roll(kubectl, clients, {"listeners": listeners("kafka.invalid")}, "address corrected", figure)
+    after = starts(kubectl)
+    time.sleep(QUIET_SECONDS)
+    assert (starts(kubectl), condition(kubectl, "Progressing")) == (after, "False")
 
 
 def test_a_setting_that_brokers_take_at_run_time_restarts_none(
