@@ -15,6 +15,7 @@ hears of it once, and whoever opens it later hears nothing, unless nobody has be
 import errno
 import os
 import stat
+import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -50,6 +51,8 @@ class VolatileDisk:
         self._data: dict[int, bytes] = {}
         self._heard: dict[int, int] = {}
         self._held: list[int] = []
+        self._names = threading.Lock()
+        """As in the kernel, a name changes before or behind a sync of its directory."""
 
     def fail_write_back(self, directory: Path) -> None:
         """What is dirty in a directory could not be written; the kernel drops it."""
@@ -89,11 +92,12 @@ class VolatileDisk:
                 return
             step = name, str(paths[-1].relative_to(self.top))
             self.before(*step)
-            self._real[name](*arguments, **options)
-            for path in paths:
-                self._directories[path.parent.stat().st_ino].dirty.add(path.name)
-            if name == "mkdir":
-                self._directories[self._hold(paths[0])] = _Directory()
+            with self._names:
+                self._real[name](*arguments, **options)
+                for path in paths:
+                    self._directories[path.parent.stat().st_ino].dirty.add(path.name)
+                if name == "mkdir":
+                    self._directories[self._hold(paths[0])] = _Directory()
             self.after(*step)
 
         return change
@@ -119,11 +123,12 @@ class VolatileDisk:
         if self._heard[descriptor] < found.failures:
             self._heard[descriptor], found.is_told = found.failures, True
             raise OSError(errno.EIO, os.strerror(errno.EIO))
-        for name in found.dirty:
-            found.synced.pop(name, None)
-            with suppress(FileNotFoundError):
-                found.synced[name] = os.stat(name, dir_fd=descriptor).st_ino
-        found.dirty.clear()
+        with self._names:
+            for name in found.dirty:
+                found.synced.pop(name, None)
+                with suppress(FileNotFoundError):
+                    found.synced[name] = os.stat(name, dir_fd=descriptor).st_ino
+            found.dirty.clear()
 
     def _hold(self, path: Path) -> int:
         """Keep the inode, so that no later file gets its number."""
