@@ -153,6 +153,7 @@ def test_an_upgrade_from_the_previous_chart_restarts_no_broker(
     kubectl.apply(manifest("client"))
     values = operator_values(platform, str(kubectl.namespace))
     helm.put("automq", PREVIOUS, values)
+    kubectl.run("api-resources", "--api-group=automq.io")  # else kubectl asks for a later version that it remembers
     bootstrap = orders()
     kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
     produce(kubectl, bootstrap, range(100))
