@@ -106,10 +106,9 @@ class Membership:
             return {}
         found = patiently(self._cluster, self._admin, lambda timeout_s: self._consumer.committed(partitions, timeout_s))
         new = [each.partition for each in found if each.offset < 0 and each.error is None]
+        older = [each for each in new if each < self._first_added]
         added = [each for each in new if each >= self._first_added]
-        return self._offsets([each for each in new if each not in added], self._start) | self._offsets(
-            added, "earliest"
-        )
+        return self._offsets(older, self._start) | self._offsets(added, "earliest")
 
     def _offsets(self, partitions: list[int], where: str) -> dict[int, int]:
         return offsets_at(self._cluster, self._admin, self._topic, partitions, where) if partitions else {}

@@ -29,7 +29,7 @@ class _Log:
 
 @dataclass(slots=True)
 class SeenLogs:
-    """The logs that could be read, what to say of the others, and the nodes whose logs in the bucket are among those."""
+    """The logs that could be read, what to say of the others, and the nodes whose logs in the bucket could not be read."""
 
     logs: list[_Log] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -156,12 +156,12 @@ def _read_disk(logs: SeenLogs, uri: str, *, is_named: bool, is_in_use: bool) -> 
 
 async def _see_bucket(logs: SeenLogs, uri: str, own_id: int | None) -> None:
     from automq_broker.commands.wal_bulks import inspect_bulks  # noqa: PLC0415
-    from automq_broker.objects.keys import WAL_PREFIX  # noqa: PLC0415
+    from automq_broker.objects.keys import WAL_PREFIX, parse_wal_claim_key  # noqa: PLC0415
     from automq_broker.offline.survey import list_all  # noqa: PLC0415
 
     async with bucket_at(uri) as bucket:
-        names = [stat.key.split("/")[1] async for stat in list_all(bucket, WAL_PREFIX) if stat.key.endswith("/claim")]
-    for node_id in sorted({int(name) for name in names if name.isdecimal()}, key=lambda each: (each != own_id, each)):
+        claims = {parse_wal_claim_key(stat.key) async for stat in list_all(bucket, WAL_PREFIX)}
+    for node_id in sorted((each for each in claims if each is not None), key=lambda each: (each != own_id, each)):
         where = f"in the bucket, node {node_id}"
         try:
             report, _ = await inspect_bulks(uri, node_id)

@@ -22,6 +22,7 @@ SELFTEST_PREFIX = "selftest/"
 
 _META_KEY = re.compile(r"meta/(delta|snapshot)/(\d{20})-([0-9A-Za-z]{1,64})")
 _DATA_KEY = re.compile(r"data/[0-9a-f]{2}/(\d{20})")
+_WAL_CLAIM_KEY = re.compile(r"wal/(\d{10})/claim")
 _WAL_KEY = re.compile(r"wal/(\d{10})/(\d{20})/(\d{20})")
 
 
@@ -89,6 +90,12 @@ def wal_claim_key(node_id: NodeId) -> str:
     return f"{wal_node_prefix(node_id)}claim"
 
 
+def parse_wal_claim_key(key: str) -> NodeId | None:
+    """Whose claim it is; None for anything else."""
+    found = _WAL_CLAIM_KEY.fullmatch(key)
+    return None if found is None else NodeId(int(found[1]))
+
+
 def wal_prefix(node_id: NodeId, epoch: BrokerEpoch) -> str:
     """Prefix of the bulks that one incarnation of a node writes when its WAL lives in the bucket."""
     return f"{wal_node_prefix(node_id)}{epoch:020d}/"
@@ -119,6 +126,7 @@ __all__ = [
     "parse_data_key",
     "parse_meta_key",
     "parse_wal_bulk_key",
+    "parse_wal_claim_key",
     "producers_key",
     "snapshot_key",
     "wal_bulk_key",

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from automq_broker.contract.config_rows import ConfigSource
+from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.text import utf8_of
 from automq_broker.settings.properties import parse_properties
 
-ENVIRONMENT_PREFIX = "AUTOMQ_"
 CONFIG_FILE_VARIABLE = "AUTOMQ_CONFIG"
 
 # Kubernetes gives every pod such variables for each Service of its namespace, also for one named "automq".
@@ -60,11 +60,6 @@ def from_environment(environment: Mapping[str, str], known: Iterable[str]) -> li
         guessed = key or variable.removeprefix(ENVIRONMENT_PREFIX).lower().replace("_", ".")
         found.append(Given(key=guessed, value=environment[variable], origin=f"environment {variable}"))
     return found
-
-
-def variable_name(key: str) -> str:
-    """The environment variable of a setting: node.id is AUTOMQ_NODE_ID, automq.log.level is AUTOMQ_LOG_LEVEL."""
-    return ENVIRONMENT_PREFIX + re.sub(r"[.-]", "_", key.removeprefix("automq.")).upper()
 
 
 def from_assignments(assignments: Iterable[str], origin: str = "--set") -> list[Given]:

@@ -14,6 +14,7 @@ from typing import Final
 
 import click
 from automq_broker.contract import stop_signals
+from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import UP_LOCK_FILE
 from click.core import ParameterSource
 
@@ -24,16 +25,7 @@ from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
-from automq_operator.platforms.local.properties import (
-    BUCKET,
-    LOG,
-    PERSONAL,
-    PLACES,
-    is_for_one,
-    key_of,
-    split_setting,
-    variable_of,
-)
+from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
 
@@ -144,11 +136,11 @@ def _named_places(bucket: str | None) -> frozenset[str]:
 def _tell_variables(layout: Layout) -> None:
     """One that was exported long ago is forgotten by now."""
     keys = layout.named | {key_of(split_setting(each)[1]) for each in layout.settings}
-    for key in sorted(each for each in keys if variable_of(each) in os.environ):
+    for key in sorted(each for each in keys if variable_name(each) in os.environ):
         if key in PLACES:
-            say(f"{variable_of(key)} is left aside: the command line gives {key}")
+            say(f"{variable_name(key)} is left aside: the command line gives {key}")
         else:
-            say(f"{variable_of(key)} wins over --set {key}: unset it if that is not meant")
+            say(f"{variable_name(key)} wins over --set {key}: unset it if that is not meant")
 
 
 def _check_setting(setting: str, brokers: int) -> None:
@@ -163,7 +155,7 @@ def _check_setting(setting: str, brokers: int) -> None:
 def _refuse_shared(wish: Layout, brokers: int) -> None:
     """All brokers but one would end at each start, or fence each other. Before anything is written; raises ClickException."""
     for key in PERSONAL:
-        variable, holders = variable_of(key), dict[str, int]()
+        variable, holders = variable_name(key), dict[str, int]()
         for node_id in range(1, brokers + 1):
             inherited = wish.environment(node_id).get(variable)
             value = inherited or wish.setting_of(node_id, key)

@@ -7,6 +7,7 @@ change with a Service as well as with the resource.
 from typing import Final
 
 from automq_broker.contract import admin
+from automq_broker.contract.environment import variable_name
 
 from automq_operator import names
 from automq_operator.broker_api import Metadata
@@ -15,8 +16,8 @@ from automq_operator.observe.look import Look
 from automq_operator.observe.pods import node_id_of
 from automq_operator.shapes import config
 
-_SETTING: Final = "advertised.listeners="
-_VARIABLE: Final = "AUTOMQ_ADVERTISED_LISTENERS"
+_SETTING: Final = "advertised.listeners"
+_VARIABLE: Final = variable_name(_SETTING)
 
 
 def with_old_address(look: Look, metadata: Metadata | None) -> frozenset[int]:
@@ -40,7 +41,7 @@ def _has_own_addresses(pod: Object) -> bool:
 
 
 def _differs(text: str, broker: admin.Broker) -> bool:
-    entries = text.partition(f"\n{_SETTING}")[2].partition("\n")[0].split(",")
+    entries = text.partition(f"\n{_SETTING}=")[2].partition("\n")[0].split(",")
     given = {name: address for name, _, address in (each.partition("://") for each in entries)}
     told = {each.listener: f"{each.host}:{each.port}" for each in broker.endpoints}
     return any(given[name] != told[name] for name in given.keys() & told.keys())

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 
 from automq_operator import stop_limit
@@ -75,7 +76,7 @@ class Layout:
     def environment(self, node_id: int) -> dict[str, str]:
         """For this broker and its adopters. Variables win over its file, so those go that would put records elsewhere."""
         named = self.named | set(map(properties.key_of, self.settings_of(node_id)))
-        aside = {properties.variable_of(key) for key in properties.PLACES if key in named}
+        aside = {variable_name(key) for key in properties.PLACES if key in named}
         return {name: value for name, value in os.environ.items() if name not in aside}
 
     def stop_limit_s(self, node_id: int) -> float | None:

@@ -39,11 +39,6 @@ def key_of(setting: str) -> str:
     return setting.partition("=")[0].strip()
 
 
-def variable_of(key: str) -> str:
-    """The environment variable that a broker prefers to this key in its file."""
-    return "AUTOMQ_" + re.sub(r"[.-]", "_", key.removeprefix("automq.")).upper()
-
-
 def is_for_one(key: str, value: str) -> bool:
     """Whether no two brokers of one machine can have this value: an id, a fixed port, a log on a disk."""
     if key == LOG:
@@ -83,5 +78,4 @@ __all__ = [
     "split_setting",
     "text_of",
     "value_of",
-    "variable_of",
 ]
