@@ -255,6 +255,16 @@ def test_brokers_that_run_on_are_not_said_to_have_another_bucket(tmp_path: Path,
     on_a_bench(tmp_path, body)
 
 
+def test_keys_that_were_pasted_into_another_bucket_are_not_repeated(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(2)
+        with pytest.raises(RunsElsewhereError) as refused:
+            lay_out(tmp_path, brokers=2, bucket="s3://other?secretKey=hush", port=None, settings=())
+        assert "hush" not in str(refused.value)
+
+    on_a_bench(tmp_path, body)
+
+
 def test_brokers_that_run_on_are_not_said_to_have_another_log(tmp_path: Path) -> None:
     async def body(bench: Bench) -> None:
         await bench.broker(2)

@@ -204,8 +204,8 @@ def _refuse_other_places(layout: Layout, texts: Mapping[int, str]) -> None:
             old, new = properties.value_of(key, before), properties.value_of(key, texts[node_id].splitlines())
             if old and os.path.realpath(old) != os.path.realpath(new):
                 pids = " ".join(str(each.mark.pid) for each in running.values() if each.mark.pid)
-                raise RunsElsewhereError(
-                    f"broker {node_id} of an earlier `automq up` still runs, with {key}={old} and not {new}: "
+                raise RunsElsewhereError(  # without the new value: no broker has judged it, and it may hold keys
+                    f"broker {node_id} of an earlier `automq up` still runs, with {key}={old}: "
                     f"name the same, or stop the brokers first with `kill {pids}`"
                 )
 
