@@ -11,7 +11,12 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.later import Later
 from automq_broker.log.admission import LogSettings
 from automq_broker.wire import records
-from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from automq_broker.wire.apis.k00_produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    TopicProduceData,
+    TopicProduceResponse,
+)
 from automq_broker.wire.codes import ErrorCode as E
 from twins.engine_world import World
 from twins.handler_context import context_of
@@ -189,7 +194,7 @@ def test_the_oldest_refusals_are_forgotten(monkeypatch):
 )
 def test_a_late_refusal_explains_the_gap_behind_it_in_its_own_partition_only(code):
     def position(sequence, topic_id=1, index=0):
-        topic = TopicProduceData(topic_id=uuid.UUID(int=topic_id))
+        topic = TopicProduceResponse(topic_id=uuid.UUID(int=topic_id))
         return refused_batches.position_of(1, topic, index, batch(sequence, producer=0))
 
     refused = refused_batches.RefusedBatches()

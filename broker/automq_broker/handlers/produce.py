@@ -94,12 +94,13 @@ def handle(request: ProduceRequest, context: RequestContext) -> Later | ProduceR
         if not topic.partition_data:
             continue  # as in Kafka, nothing asked is nothing answered
         rows: list[PartitionProduceResponse] = []
-        response.responses.append(response_topic(topic, rows))
+        answered = response_topic(topic, rows)
+        response.responses.append(answered)
         name = _permitted(topic, context)
         for data in topic.partition_data:
             row = response_row(data.index)
             rows.append(row)
-            _produce(name, data, row, pending, request, topic)
+            _produce(name, data, row, pending, request, answered)
     pending.arrived()
     answer = _finish(request, context, response)
     return answer if pending.is_done else pending
@@ -143,9 +144,12 @@ def _produce(
     row: PartitionProduceResponse,
     pending: _Pending,
     request: ProduceRequest,
-    topic: TopicProduceData,
+    topic: TopicProduceResponse,
 ) -> None:
-    """Append one partition's batch, and fill its row when it is durable or refused."""
+    """Append one partition's batch, and fill its row when it is durable or refused.
+
+    COST: `done` refers to nothing of the request, whose buffer is then free for the next one.
+    """
     context = pending.context
     refused = context.services.refused_batches
     position = position_of(context.connection_id, topic, data.index, data.records)
@@ -231,7 +235,7 @@ def _refuse(row: PartitionProduceResponse, fault: ClientFault, judge: Partition 
 
 
 def _point_to_leader(
-    row: PartitionProduceResponse, response: ProduceResponse, topic: TopicProduceData, context: RequestContext
+    row: PartitionProduceResponse, response: ProduceResponse, topic: TopicProduceResponse, context: RequestContext
 ) -> None:
     """From v10 on a NOT_LEADER answer names the new leader and its endpoint (KIP-951)."""
     if row.error_code != ErrorCode.NOT_LEADER_OR_FOLLOWER or context.api_version < 10:

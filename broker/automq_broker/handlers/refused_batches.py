@@ -15,7 +15,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.producer import SEQUENCE_MAX
 from automq_broker.metadata.topics import NAME_LENGTH_MAX
 from automq_broker.ports import Buffer
-from automq_broker.wire.apis.k00_produce import TopicProduceData
+from automq_broker.wire.apis.k00_produce import TopicProduceResponse
 from automq_broker.wire.batches import BATCH_HEADER_BYTES
 from automq_broker.wire.codes import ErrorCode
 
@@ -43,7 +43,7 @@ Position = tuple[_Pipeline, int, int]
 """Of a batch: its pipeline, its first sequence, and the first sequence of the batch behind it."""
 
 
-def position_of(connection_id: int, topic: TopicProduceData, index: int, batch: Buffer | None) -> Position | None:
+def position_of(connection_id: int, topic: TopicProduceResponse, index: int, batch: Buffer | None) -> Position | None:
     """None for what has no sequence."""
     if batch is None or len(batch) < BATCH_HEADER_BYTES:
         return None

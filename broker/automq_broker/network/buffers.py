@@ -6,7 +6,8 @@ requests (they become immutable bytes, which any number of views may hold), and 
 buffer, into which the rest is then received directly.
 
 Large buffers are reused, because fresh pages cost as much as the copy they would save; but only when no view refers to
-them.
+them. That is long before the answer where a batch was copied into the WAL's memory, so a producer with many requests in
+flight gets the same buffer for each, and finds it in the CPU's cache.
 """
 
 import mmap
@@ -39,6 +40,7 @@ class Buffers:
         """Handed out while memory is short, so that connections about to wait keep little."""
 
         self._stock: dict[int, list[mmap.mmap]] = {}
+        self._served: FrameBuffer | None = None
         self._idle_bytes_max = idle_bytes_max
         self.idle_bytes = 0
         self.reused_total = 0
@@ -47,25 +49,35 @@ class Buffers:
         """A buffer for a request of `size` bytes, with any old content."""
         if size <= SLAB_BYTES:
             return FrameBuffer(bytearray(size), size)
+        self.served(None)
         capacity = size_class(size)
         stock = self._stock.get(capacity)
         if stock:
             self.idle_bytes -= capacity
             self.reused_total += 1
             return FrameBuffer(stock.pop(), size)
-        return FrameBuffer(mmap.mmap(-1, capacity), size)
+        return FrameBuffer(mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE), size)
+
+    def served(self, buffer: FrameBuffer | None) -> None:
+        """Its request was handed on, and may need it no more. That shows only after this read: the loop has a view till then."""
+        before, self._served = self._served, buffer
+        if before is not None:
+            self.give_back(before)
 
     def give_back(self, buffer: FrameBuffer) -> bool:
         """Keep the buffer for another request if it is large, no view of it is left and there is room; True if kept.
 
-        A view that is still held stays valid: the buffer then is not reused, and lives as long as the view.
+        A view that is still held stays valid: the buffer then is not reused, and may be given back again later.
         """
         buffer.view = None
         memory, buffer.memory = buffer.memory, None
         if not isinstance(memory, mmap.mmap):
             return False
+        if sys.getrefcount(memory) > _UNSEEN_REFERENCES:
+            buffer.memory = memory
+            return False
         capacity = len(memory)
-        if sys.getrefcount(memory) > _UNSEEN_REFERENCES or self.idle_bytes + capacity > self._idle_bytes_max:
+        if self.idle_bytes + capacity > self._idle_bytes_max:
             return False
         self._stock.setdefault(capacity, []).append(memory)
         self.idle_bytes += capacity

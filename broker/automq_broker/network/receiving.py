@@ -228,9 +228,9 @@ class Receiver(asyncio.BufferedProtocol):
             self._serve(slot, frame)
         if self._buffer is not None and not self._target and not self._block:
             buffer, self._buffer, self._target = self._buffer, None, None
-            frame_view = buffer.view
-            assert frame_view is not None
-            self._serve(Slot(self, self._shared, self.active_at, self._frame_size, self._pool, buffer), frame_view)
+            assert buffer.view is not None
+            self._serve(Slot(self, self._shared, self.active_at, self._frame_size, self._pool, buffer), buffer.view)
+            self._shared.buffers.served(buffer)
         if self._block or not self._rest or self._buffer is not None:
             return None
         rest, self._rest = self._rest, b""
