@@ -1,8 +1,10 @@
 """One connection on a real socket, on both loops: close-or-answer rules, order, limits."""
 
 import asyncio
+import inspect
 import socket
 import struct
+import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -40,8 +42,8 @@ def run(request: pytest.FixtureRequest) -> Run:
     return asyncio.run if request.param == "asyncio" else uvloop.run
 
 
-def _produce(size: int, acks: int = -1) -> ProduceRequest:
-    data = PartitionProduceData(index=0, records=b"r" * size)
+def _produce(size: int, acks: int = -1, filler: int = ord("r")) -> ProduceRequest:
+    data = PartitionProduceData(index=0, records=bytes([filler]) * size)
     return ProduceRequest(acks=acks, timeout_ms=1000, topic_data=[TopicProduceData(name="t", partition_data=[data])])
 
 
@@ -163,6 +165,41 @@ def test_requests_of_every_size_arrive_whole(run: Run, size: int) -> None:
                 assert (await client.answer(0, 9))[1].throttle_time_ms == size
                 await client.answer()
             assert f.server.in_flight_bytes == 0
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("held", [(), (2, 3, 7)], ids=["none is held", "some are held"])
+def test_a_buffer_takes_the_next_request_before_the_answer_unless_a_view_of_it_is_held(run: Run, held: tuple) -> None:
+    acks: list[Later] = []
+    kept: dict[int, memoryview] = {}
+    known: weakref.WeakSet[Any] = weakref.WeakSet()
+    is_fresh: list[bool] = []
+
+    def handler(header: Any, request: Any, view: Any) -> Later:
+        batch = request.topic_data[0].partition_data[0].records
+        is_fresh.append(batch.obj not in known)
+        known.add(batch.obj)
+        if len(acks) in held:
+            kept[len(acks)] = batch
+        acks.append(Later())
+        return acks[-1]
+
+    async def scenario() -> None:
+        async with running_server(handler) as f:
+            client = await f.client()
+            for number in range(10):
+                client.send(0, 9, _produce(300_000, filler=number))
+            await f.until(lambda: len(acks) == 10)
+            assert f.server.in_flight_bytes > 10 * 300_000, "they count until they are answered"
+            assert sum(is_fresh) == 1 + len(held)
+            for ack in acks:
+                ack.resolve(ProduceResponse())
+            await f.until(lambda: f.server.in_flight_bytes == 0)
+            for _ in range(10):
+                client.send(0, 9, _produce(300_000))
+            await f.until(lambda: len(acks) == 20)
+            assert {number: set(view) for number, view in kept.items()} == {number: {number} for number in held}
 
     run(scenario())
 
@@ -519,6 +556,10 @@ class _Registry:
 
 def _after_heartbeats(count: int, serve: Any) -> tuple[Connection, _RecordingTransport]:
     """A connection that has read so many requests at once."""
+    return _after(b"".join(encode_request(12, 0, number, "c", request_class(12)()) for number in range(count)), serve)
+
+
+def _after(frames: bytes, serve: Any) -> tuple[Connection, _RecordingTransport]:
     shared = Shared(
         limits=Limits(),
         serve=serve,
@@ -532,7 +573,6 @@ def _after_heartbeats(count: int, serve: Any) -> tuple[Connection, _RecordingTra
     view = ConnectionView(connection_id=1, listener="A", client_host="h", client_port=1, is_tls=False, opened_at=0)
     connection, transport = Connection(shared, view), _RecordingTransport()
     connection.connection_made(transport)  # type: ignore[arg-type]
-    frames = b"".join(encode_request(12, 0, number, "c", request_class(12)()) for number in range(count))
     connection.get_buffer(-1)[: len(frames)] = frames
     connection.buffer_updated(len(frames))
     return connection, transport
@@ -562,6 +602,32 @@ def test_an_answer_that_no_other_can_join_does_not_wait_for_the_end_of_the_turn(
         await asyncio.sleep(0)  # the future tells the connection
         assert len(transport.pieces) == 1
         connection.connection_lost(None)
+
+    asyncio.run(scenario())
+
+
+def test_the_answer_of_a_coroutine_leaves_in_the_turn_in_which_it_is_made() -> None:
+    async def answer(*_: Any) -> HeartbeatResponse:
+        return HeartbeatResponse()
+
+    async def scenario() -> None:
+        connection, transport = _after_heartbeats(1, answer)
+        await asyncio.sleep(0)
+        assert len(transport.pieces) == 1
+        connection.connection_lost(None)
+
+    asyncio.run(scenario())
+
+
+def test_a_fetch_whose_reader_leaves_before_it_begins_is_ended_and_gives_its_memory_back() -> None:
+    async def scenario() -> None:
+        wait = asyncio.sleep(60)
+        connection, _ = _after(encode_request(FETCH, 12, 1, "c", FetchRequest()), lambda *_: wait)
+        assert connection._shared.budget.small.used
+        connection.connection_lost(None)
+        await asyncio.sleep(0.01)
+        assert inspect.getcoroutinestate(wait) == inspect.CORO_CLOSED
+        assert not connection._shared.budget.small.used
 
     asyncio.run(scenario())
 

@@ -3,6 +3,7 @@
 import asyncio
 import types
 from collections.abc import Coroutine, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from automq_broker.kernel.errors import CloseConnection, Fenced
@@ -91,9 +92,9 @@ class Slot:
         if isinstance(answer, asyncio.Future):
             answer.add_done_callback(self._done)
             return
-        task = asyncio.get_running_loop().create_task(answer, name=ALL_APIS[self.header.api_key].name)
-        self.task = task
-        task.add_done_callback(self._done)
+        name = ALL_APIS[self.header.api_key].name
+        self.task = asyncio.get_running_loop().create_task(self._work_off(answer), name=name)
+        self.task.add_done_callback(partial(self._task_ended, answer))
 
     def abandon(self) -> None:
         """The connection is gone. Work that has no use without a reader is cancelled, the rest ends unheard.
@@ -109,10 +110,25 @@ class Slot:
     def _arrived(self, answer: Any) -> None:
         self.shared.answer_soon(self, answer)
 
+    async def _work_off(self, work: "Coroutine[Any, Any, Any]") -> None:
+        """COST: a task's callbacks run a turn of the loop later, behind the next requests and their write to the log."""
+        answer = await work
+        self.task = None
+        self._complete(answer)
+
+    def _task_ended(self, work: "Coroutine[Any, Any, Any]", task: "asyncio.Future[None]") -> None:
+        work.close()  # it has not begun if the task was cancelled at once
+        if self.task is None:
+            task.result()  # an error behind the answer is not this handler's: the loop tells it as it is
+        else:
+            self._done(task)
+
     def _done(self, future: "asyncio.Future[Any]") -> None:
         self.task = None
-        connection = self.connection
         error = None if future.cancelled() else future.exception()
+        if error is None and not future.cancelled():
+            self._complete(future.result())
+            return
         if error is not None and not isinstance(error, _SAID_ELSEWHERE):
             asyncio.get_running_loop().call_exception_handler(
                 {
@@ -121,12 +137,16 @@ class Slot:
                     "future": future,
                 }
             )
-        if connection is None:
+        if self.connection is None:
             self.release()
-        elif future.cancelled() or error is not None:
-            connection.failed(self, str(error) if isinstance(error, _SAID_ELSEWHERE) else "failed")
         else:
-            connection.complete(self, future.result())
+            self.connection.failed(self, str(error) if isinstance(error, _SAID_ELSEWHERE) else "failed")
+
+    def _complete(self, answer: Any) -> None:
+        if self.connection is None:
+            self.release()
+        else:
+            self.connection.complete(self, answer)
 
 
 __all__ = ["AWAITED", "Slot"]
