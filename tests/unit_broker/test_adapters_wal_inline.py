@@ -144,6 +144,18 @@ def test_the_loop_does_the_writes_of_a_fast_device_and_hardly_any_once_that_is_s
     asyncio.run(main())
 
 
+def test_a_lone_slow_write_does_not_end_writes_on_the_loop_and_two_in_a_row_do(disk):
+    async def main():
+        device = device_on(disk)
+        await share_on_the_loop(disk, device, 0.0003)
+        assert await share_on_the_loop(disk, device, *[0.0003] * 99, 0.05) == 1
+        await share_on_the_loop(disk, device, 0.0003)
+        assert await share_on_the_loop(disk, device, 0.05) == 2 / 1000
+        await device.close()
+
+    asyncio.run(main())
+
+
 def test_no_write_of_a_paced_device_is_done_on_the_loop_where_it_could_not_wait(disk):
     async def main():
         device = device_on(disk, Pacing(iops=1e6))

@@ -36,6 +36,8 @@ _INLINE_SECONDS_MAX = 0.0005
 """What a small write may take, on the running average, to be done on the loop."""
 
 _AVERAGED_OVER = 16
+_COUNTED_SECONDS_MAX = 4 * _INLINE_SECONDS_MAX
+"""One slow write may have waited for a CPU, and the thread is at its worst just then. Two in a row leave the loop."""
 
 
 class DirectWal:
@@ -232,7 +234,7 @@ class DirectWal:
         self.write_seconds_total += taken
         # A slow write in the thread may have waited for the interpreter lock, and says nothing of the device.
         if size <= _INLINE_BYTES_MAX and (is_inline or taken <= _INLINE_SECONDS_MAX):
-            self._small_write_s += (taken - self._small_write_s) / _AVERAGED_OVER
+            self._small_write_s += (min(taken, _COUNTED_SECONDS_MAX) - self._small_write_s) / _AVERAGED_OVER
         return self._failure
 
     def _pace(self) -> None:
