@@ -114,9 +114,10 @@ def _flexible_partitions(version: int, view: memoryview, position: int, count: i
     for _ in range(count):
         row = _new(FetchPartition)
         partitions.append(row)
-        values = unpack(view, position)
-        row.partition, row.current_leader_epoch, row.fetch_offset = values[:3]
-        row.last_fetched_epoch, row.log_start_offset, row.partition_max_bytes = values[3:]
+        (
+            row.partition, row.current_leader_epoch, row.fetch_offset, row.last_fetched_epoch, row.log_start_offset,
+            row.partition_max_bytes,
+        ) = unpack(view, position)  # fmt: skip
         row.replica_directory_id = ZERO_UUID
         row.high_watermark = _HIGH_WATERMARK_UNKNOWN
         position += size
@@ -141,22 +142,24 @@ def _read_plain(request: FetchRequest, version: int, view: memoryview, position:
         items += count
         if items > MAX_ITEMS:
             raise too_many(items)
-        topic.partitions = [_plain_partition(view, position + i * _ROW_PLAIN.size) for i in range(count)]
-        position += count * _ROW_PLAIN.size
+        start, position = position, position + count * _ROW_PLAIN.size
+        topic.partitions = _plain_partitions(view[start:position])
     (count,) = _INT32.unpack_from(view, position)
     check_count(view, position + 4, count, 6)
     request.forgotten_topics_data, position = _forgotten(version, view, position + 4, count, items)
     request.rack_id = plain_string(view, position)[0] if version >= _RESPONSE_FROM else ""
 
 
-def _plain_partition(view: memoryview, position: int) -> FetchPartition:
-    row = _new(FetchPartition)
-    values = _ROW_PLAIN.unpack_from(view, position)
-    row.partition, row.current_leader_epoch, row.fetch_offset, row.log_start_offset, row.partition_max_bytes = values
-    row.last_fetched_epoch = -1
-    row.replica_directory_id = ZERO_UUID
-    row.high_watermark = _HIGH_WATERMARK_UNKNOWN
-    return row
+def _plain_partitions(rows: memoryview) -> list[FetchPartition]:
+    partitions = []
+    for cells in _ROW_PLAIN.iter_unpack(rows):
+        row = _new(FetchPartition)
+        partitions.append(row)
+        row.partition, row.current_leader_epoch, row.fetch_offset, row.log_start_offset, row.partition_max_bytes = cells
+        row.last_fetched_epoch = -1
+        row.replica_directory_id = ZERO_UUID
+        row.high_watermark = _HIGH_WATERMARK_UNKNOWN
+    return partitions
 
 
 def _forgotten(
@@ -231,12 +234,33 @@ def _write_flexible_topic(sink: Sink, topic: FetchableTopicResponse, version: in
         write_uvarint(sink.head, len(name) + 1)
         sink.head += name
     write_uvarint(sink.head, len(topic.partitions) + 1)
-    for row in topic.partitions:
-        if row.aborted_transactions or _has_tags(row):
-            codec.struct_codec(PartitionData, version).write(sink, row)
-        else:
-            _write_flexible_row(sink, row)
+    _write_flexible_rows(sink, topic.partitions, version)
     sink.head.append(0)
+
+
+def _write_flexible_rows(sink: Sink, rows: list[PartitionData], version: int) -> None:
+    """COST: most rows of a fetch at the tail are as `response_row` made them but for their offsets; nothing is called for those."""
+    for row in rows:
+        is_as_made = (
+            row.current_leader is _NO_LEADER
+            and row.diverging_epoch is _NO_DIVERGENCE
+            and row.snapshot_id is _NO_SNAPSHOT
+        )
+        if row.aborted_transactions or (not is_as_made and _has_tags(row)):
+            codec.struct_codec(PartitionData, version).write(sink, row)
+            continue
+        sink.head += _ANSWER_FLEXIBLE.pack(
+            row.partition_index, row.error_code, row.high_watermark, row.last_stable_offset, row.log_start_offset,
+            0 if row.aborted_transactions is None else 1, row.preferred_read_replica,
+        )  # fmt: skip
+        if not row.records:
+            sink.head += b"\0\0" if row.records is None else b"\1\0"
+            continue
+        segments, size = segments_of(row.records)
+        write_uvarint(sink.head, size + 1)
+        if size:
+            sink.pass_through(segments)
+        sink.head.append(0)
 
 
 def _has_tags(row: PartitionData) -> bool:
@@ -244,21 +268,6 @@ def _has_tags(row: PartitionData) -> bool:
     leader, diverging, snapshot = row.current_leader, row.diverging_epoch, row.snapshot_id
     is_default = leader.leader_id == leader.leader_epoch == diverging.epoch == diverging.end_offset == -1
     return not (is_default and snapshot.epoch == snapshot.end_offset == -1)
-
-
-def _write_flexible_row(sink: Sink, row: PartitionData) -> None:
-    offsets = (row.high_watermark, row.last_stable_offset, row.log_start_offset)
-    aborted = 0 if row.aborted_transactions is None else 1
-    head = sink.head
-    head += _ANSWER_FLEXIBLE.pack(row.partition_index, row.error_code, *offsets, aborted, row.preferred_read_replica)
-    if not row.records:
-        head += b"\0\0" if row.records is None else b"\1\0"
-        return
-    segments, size = segments_of(row.records)
-    write_uvarint(head, size + 1)
-    if size:
-        sink.pass_through(segments)
-    sink.head.append(0)
 
 
 def _encode_plain(sink: Sink, message: FetchResponse) -> None:
@@ -270,21 +279,21 @@ def _encode_plain(sink: Sink, message: FetchResponse) -> None:
         sink.head += _INT16.pack(len(name))
         sink.head += name
         sink.head += _INT32.pack(len(topic.partitions))
-        for row in topic.partitions:
-            if row.aborted_transactions:
-                codec.struct_codec(PartitionData, _RESPONSE_FROM).write(sink, row)
-            else:
-                _write_plain_row(sink, row)
+        _write_plain_rows(sink, topic.partitions)
 
 
-def _write_plain_row(sink: Sink, row: PartitionData) -> None:
-    segments, size = segments_of(row.records) if row.records else ((), -1 if row.records is None else 0)
-    offsets = (row.high_watermark, row.last_stable_offset, row.log_start_offset)
-    aborted = -1 if row.aborted_transactions is None else 0
-    values = (row.partition_index, row.error_code, *offsets, aborted, row.preferred_read_replica, size)
-    sink.head += _ANSWER_PLAIN.pack(*values)
-    if size > 0:
-        sink.pass_through(segments)
+def _write_plain_rows(sink: Sink, rows: list[PartitionData]) -> None:
+    for row in rows:
+        if row.aborted_transactions:
+            codec.struct_codec(PartitionData, _RESPONSE_FROM).write(sink, row)
+            continue
+        segments, size = segments_of(row.records) if row.records else ((), -1 if row.records is None else 0)
+        sink.head += _ANSWER_PLAIN.pack(
+            row.partition_index, row.error_code, row.high_watermark, row.last_stable_offset, row.log_start_offset,
+            -1 if row.aborted_transactions is None else 0, row.preferred_read_replica, size,
+        )  # fmt: skip
+        if size > 0:
+            sink.pass_through(segments)
 
 
 __all__ = ["decode_request", "encode_response", "response_row"]
