@@ -23,6 +23,7 @@ from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, Fetc
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record
+from twins import producing
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
 from twins.producing import batch
@@ -332,8 +333,35 @@ def test_while_others_leave_much_unread_an_answer_is_smaller_and_comes_at_once()
             started = asyncio.get_running_loop().time()
             rows = await fetched(life, 1 << 30, min_bytes=1 << 20, peer=peer)
             assert asyncio.get_running_loop().time() - started < 0.4, "there will not be more room for more bytes"
-            assert sorted(sum(map(len, row.records)) for row in rows) == [0, 0, 0, len(BATCH)]
-            assert reserved == [peer.room(), len(BATCH)], "before it is read, and as it is"
+            assert sorted(sum(map(len, row.records)) for row in rows) == [0, 0, len(BATCH), len(BATCH)]
+            assert reserved == [2 * len(BATCH)] * 2, "before it is read, and as it is"
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("is_on_this_machine", "fetches"), [(False, 3), (True, 5)])
+def test_many_partitions_with_few_records_in_the_bucket_share_an_answer(is_on_this_machine: bool, fetches: int) -> None:
+    count = 300
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            for partition in await producing.partitions(life, count):
+                await partition.append(BATCH)
+            await life.running.engine.uploader.upload_all()
+        async with world.life() as life:
+            await producing.partitions(life, count)
+            wants = [FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in range(count)]
+            topics = [FetchTopic(topic="t", partitions=wants)]
+            request = FetchRequest(max_bytes=50 << 20, min_bytes=1, max_wait_ms=500, topics=topics)
+            context, served = context_of(life, is_on_this_machine=is_on_this_machine), []
+            while sum(served) < count:
+                rows = (await fetch.handle(request, context)).responses[0].partitions
+                served.append(sum(bool(row.records) for row in rows))
+                for want, row in zip(wants, rows, strict=True):
+                    want.fetch_offset += bool(row.records)
+            assert len(served) == fetches
+            assert max(served) <= 128
 
     run_virtual(scenario())
 

@@ -19,6 +19,9 @@ from automq_broker.ports import Buffer
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
+_RANGES_COUNTED = 32
+"""A reader with so many before it has enough to wait for, however small they are."""
+
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class Engine(BackgroundParts):
@@ -90,6 +93,13 @@ class Engine(BackgroundParts):
         return self.metadata.state.stored_bytes(partition.stream_id) + self.uploader.waiting_bytes_of(
             partition.stream_id
         )
+
+    def bytes_from(self, partition: Partition, offset: int, limit: int) -> int:
+        """No less than a reader at this offset can get now, or `limit` if that is less. Nothing is read for it."""
+        spans = self.metadata.state.ranges_from(partition.stream_id, offset, _RANGES_COUNTED)
+        if len(spans) == _RANGES_COUNTED:
+            return limit
+        return min(limit, sum(span.length for span in spans) + self.uploader.waiting_bytes_of(partition.stream_id))
 
     def _opens(self, partition: Partition) -> Sequence[tuple[int, int]]:
         return self.metadata.state.leader_epochs(partition.stream_id)

@@ -20,12 +20,15 @@ from automq_broker.engine.overdue_reads import GLANCE_S, READS_S
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
-from automq_broker.handlers.fetch_rows import fill, point_to_leader, read_now, refuse, resolve
+from automq_broker.handlers.fetch_rows import fill, left_to_read, point_to_leader, read_now, refuse, resolve
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k01_fetch import FetchRequest, FetchResponse
 from automq_broker.wire.codes import ErrorCode
 
 _NO_SESSION = 0
+
+_SLOW_READS_MAX = 128
+"""Partitions with few records take at least this part of an answer: other readers' GETs queue behind theirs."""
 
 _Reads = dict[int, asyncio.Task[ReadAnswer | ClientFault]]
 """Of the ring or the bucket, by the partition's place among the asks."""
@@ -39,7 +42,7 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     asks = _in_turn(resolve(request, response, context), context)
     _put_overdue_last(asks, context)
     budget = budget_of(request, context)
-    is_whole = all([read_now(ask, budget, context) for ask in asks])  # noqa: C419 - each must be read
+    is_whole = all([read_now(asks[place], budget, context) for place in left_to_read(asks)])  # noqa: C419 - read each
     if is_whole and _is_enough(request, asks, budget):
         return _finished(response, asks, budget, context)
     return _wait_and_read(request, response, asks, budget if is_whole else None, context)
@@ -101,13 +104,18 @@ def _wait_for_news(
     for ask in asks:
         if (partition := ask.partition) is None:
             continue
-        end = partition.log.readable_end(ask.isolation)
-        if not partition.is_open or -1 < ask.readable_end != end:
+        if not partition.is_open:
             return None
-        if end < partition.log.high_watermark:
+        partitions.append(partition)
+        log = partition.log
+        if ask.readable_end == log.high_watermark:
+            continue
+        end = log.readable_end(ask.isolation)
+        if -1 < ask.readable_end != end:
+            return None
+        if end < log.high_watermark:
             # A marker makes bytes readable that were counted before: while one is missing, whatever comes is looked at.
             missing_bytes = 1
-        partitions.append(partition)
     return context.services.engine.waiters.wait(partitions, missing_bytes, deadline)
 
 
@@ -127,12 +135,7 @@ async def _read_all(
     in its turn, wherever its records are, so that the slow ones are not crowded out; then what really came is shared out.
     """
     promised = budget_of(request, context)
-    shares: dict[int, int] = {}
-    for place, ask in enumerate(asks):
-        share = promised.limit(ask.want.partition_max_bytes)
-        if not read_now(ask, promised, context):
-            promised.spend(share)
-            shares[place] = share
+    shares = _promise(asks, promised, context)
     if not shares:
         return promised, True
     context.peer.reserve(promised.taken)
@@ -146,6 +149,21 @@ async def _read_all(
         _note_outcome(asks[place], read not in late, context)
     context.peer.reserve(budget.taken)
     return budget, not late
+
+
+def _promise(asks: list[Ask], promised: Budget, context: RequestContext) -> dict[int, int]:
+    """Read what memory has; the shares of the others by their places. One with few records leaves its rest to the next."""
+    shares: dict[int, int] = {}
+    least = max(1, -(-promised.left // _SLOW_READS_MAX))
+    for place in left_to_read(asks):
+        ask = asks[place]
+        share = promised.limit(ask.want.partition_max_bytes)
+        if not read_now(ask, promised, context):
+            assert ask.partition is not None
+            there = context.services.engine.bytes_from(ask.partition, ask.want.fetch_offset, share)
+            shares[place] = min(share, max(there, least))
+            promised.spend(shares[place])
+    return shares
 
 
 async def _await_reads(
@@ -179,7 +197,8 @@ async def _await_reads(
 def _share_out(request: FetchRequest, asks: list[Ask], reads: _Reads, context: RequestContext) -> Budget:
     """Fill the rows with what is there now."""
     budget = budget_of(request, context)
-    for place, ask in enumerate(asks):
+    for place in sorted({*reads, *left_to_read(asks)}):
+        ask = asks[place]
         if (read := reads.get(place)) is not None and read.done():
             _take(ask, read.result(), budget)
         elif not read_now(ask, budget, context):

@@ -6,7 +6,7 @@ from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log import epochs
-from automq_broker.log.partition import Isolation, PartitionLog
+from automq_broker.log.partition import Isolation
 from automq_broker.wire.apis.k01_fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -27,6 +27,9 @@ _COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
 holds no more than it is while it is unread; a large one holds little beside itself."""
 
+_COMMITTED = Isolation.READ_COMMITTED
+"""COST: a member of an enum is slow to look up."""
+
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
@@ -34,7 +37,7 @@ def resolve(request: FetchRequest, response: FetchResponse, context: RequestCont
     """Gives `response` a row for each partition; those that cannot be read here have their error."""
     asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
-    is_committed, engine = isolation is Isolation.READ_COMMITTED, context.services.engine
+    is_committed, engine = isolation is _COMMITTED, context.services.engine
     for topic in request.topics:
         if not topic.partitions:
             continue
@@ -67,9 +70,30 @@ def _permitted(topic: FetchTopic, context: RequestContext) -> str | ClientFault:
         return fault
 
 
+def left_to_read(asks: list[Ask]) -> list[int]:
+    """Fill the rows of readers that have all records already; the places of the others, but for those that were refused.
+
+    COST: that is most rows of a fetch at the tail, before and after it waits, so nothing is called for one of them.
+    """
+    places = []
+    for place, ask in enumerate(asks):
+        if (partition := ask.partition) is None:
+            continue
+        want, row, log = ask.want, ask.row, partition.log
+        end, epoch = log.high_watermark, want.last_fetched_epoch
+        is_at_the_end = want.fetch_offset == end and (epoch < 0 or epoch == log.leader_epoch)
+        if is_at_the_end and partition.is_open and log.is_stability_known:
+            row.high_watermark, row.log_start_offset = end, log.start_offset
+            row.last_stable_offset = stable = log.last_stable_offset
+            ask.readable_end = stable if ask.isolation is _COMMITTED else end
+        else:
+            places.append(place)
+    return places
+
+
 def read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
-    """Fill the row from memory; False if that needs the ring or the bucket."""
-    if ask.partition is None or (ask.partition.is_open and _fill_at_the_end(ask, ask.partition.log)):
+    """Fill a row that is `left_to_read` from memory; False if that needs the ring or the bucket."""
+    if ask.partition is None:
         return True
     if not ask.partition.is_open:
         refuse(ask, _why_closed(ask, context))
@@ -85,22 +109,6 @@ def read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     if answer is None:
         return False
     fill(ask, answer, budget, limit)
-    return True
-
-
-def _fill_at_the_end(ask: Ask, log: PartitionLog) -> bool:
-    """Fill the row of a reader that has all records already; False for any other.
-
-    COST: that is most rows of a fetch at the tail, before and after it waits.
-    """
-    want, row = ask.want, ask.row
-    if want.fetch_offset != log.high_watermark or not log.is_stability_known:
-        return False
-    if want.last_fetched_epoch >= 0 and want.last_fetched_epoch != log.leader_epoch:
-        return False
-    row.high_watermark, row.log_start_offset = log.high_watermark, log.start_offset
-    row.last_stable_offset = stable = log.last_stable_offset
-    ask.readable_end = stable if ask.isolation is Isolation.READ_COMMITTED else log.high_watermark
     return True
 
 
@@ -123,7 +131,7 @@ def fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     row.error_code = ErrorCode.NONE
     row.high_watermark = answer.high_watermark
     row.last_stable_offset = answer.last_stable_offset
-    is_committed = ask.isolation is Isolation.READ_COMMITTED
+    is_committed = ask.isolation is _COMMITTED
     ask.readable_end = answer.last_stable_offset if is_committed else answer.high_watermark
     row.log_start_offset = answer.log_start_offset
     row.aborted_transactions = [] if is_committed else None
@@ -190,4 +198,4 @@ def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) 
         )
 
 
-__all__ = ["fill", "point_to_leader", "read_now", "refuse", "resolve"]
+__all__ = ["fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]
