@@ -20,6 +20,8 @@ from bench.outcome import NotMeasured
 
 Server = BrokerProcess | KafkaPeer
 _MEMORY = Path("/dev/shm")
+_DELETES_AT_ONCE = {"log.initial.task.delay.ms": "1000", "log.segment.delete.delay.ms": "1000"}
+"""Else the files of a deleted topic fill the page cache during the next runs, or hold up the disk when they go."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +67,7 @@ class Bench:
     def kafka(self) -> KafkaPeer:
         """The peer, started at the first call."""
         if self._kafka is None:
-            self._kafka = KafkaPeer(self.directory / "kafka")
+            self._kafka = KafkaPeer(self.directory / "kafka", settings=_DELETES_AT_ONCE)
             self._kafka.start()
         return self._kafka
 
@@ -74,7 +76,7 @@ class Bench:
     ) -> Server:
         """A further server of our kind, started; on a directory of its own unless one is given."""
         place = directory or self.new_directory()
-        server: Server = KafkaPeer(place)
+        server: Server = KafkaPeer(place, settings=_DELETES_AT_ONCE)
         if self.subject == "automq":
             server = BrokerProcess(place, bucket=bucket, settings=settings)
         server.start()
@@ -121,6 +123,8 @@ class Bench:
         finally:
             admin = AdminClient({"bootstrap.servers": lane.server.bootstrap, "log_level": 3})
             admin.delete_topics([name])[name].result(30)
+            files = lane.server.directory / "logs"
+            wait_until(lambda: not any(files.glob(f"{name}-*")), 120, f"Kafka has removed the files of {name}")
 
     def messages(self, count: int) -> int:
         """`count` at the run's scale."""
