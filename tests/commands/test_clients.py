@@ -243,6 +243,22 @@ def test_ctrl_c_ends_a_member_quietly_and_commits_what_it_printed(shell: Shell, 
     assert shell("group", "describe", group, "--json").json["partitions"][0]["lag"] == 0
 
 
+def test_ctrl_c_ends_produce_with_the_number_of_records_that_it_sent(shell: Shell, topic: str) -> None:
+    command = [sys.executable, "-m", "automq_broker", "produce", topic, "--bootstrap-server", shell.bootstrap]
+    with subprocess.Popen(
+        command,
+        stdin=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        preexec_fn=_as_in_a_terminal,  # noqa: PLW1509 - no other thread here holds a lock that it needs
+    ) as producer:
+        producer.stdin.write(b"one\ntwo\n")
+        producer.stdin.flush()
+        assert shell("consume", topic, "--from-beginning", "--max-messages", 2, "--timeout", 30).code == 0
+        producer.send_signal(signal.SIGINT)
+        assert producer.wait(timeout=20) == 130
+        assert producer.stderr.read().startswith(b"2 records, ")
+
+
 @contextmanager
 def _member(shell: Shell, topic: str, *options: str) -> Iterator[subprocess.Popen[bytes]]:
     """`automq consume` in the group that is named like the topic."""

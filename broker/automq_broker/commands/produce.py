@@ -58,6 +58,18 @@ def command(
         cluster = cluster.having(compression_type=compression)
     sender = _Sender(cluster, topic, partition, wanted, acks, compression)
     separator = None if key_separator is None else key_separator.encode()
+    try:
+        _send_lines(sender, path, separator, topic)
+    except KeyboardInterrupt:
+        _summarize(sender, as_json=as_json)
+        raise
+    _summarize(sender, as_json=as_json)
+    if sender.failure is not None:
+        failed = "1 record was" if sender.failed == 1 else f"{sender.failed} records were"
+        raise Refused(f"{failed} not acknowledged: {sender.failure}")
+
+
+def _send_lines(sender: "_Sender", path: Path | None, separator: bytes | None, topic: str) -> None:
     with _opened(path) as (lines, size), progress(f"sending to {topic}") as bar:
         bar.total(size)
         refused: Refused | None = None
@@ -70,6 +82,9 @@ def command(
         if refused is not None:
             sent = "1 record before it is" if sender.records == 1 else f"{sender.records} records before it are"
             raise Refused(f"{refused}; {sent} in the topic") if sender.records else refused
+
+
+def _summarize(sender: "_Sender", *, as_json: bool) -> None:
     summary = sender.summary()
     if as_json:
         print_json(summary)
@@ -79,9 +94,6 @@ def command(
         f"({summary['records_per_s']:.0f} records/s, {size_text(summary['bytes_per_s'])}/s)",
         err=True,
     )
-    if sender.failure is not None:
-        failed = "1 record was" if sender.failed == 1 else f"{sender.failed} records were"
-        raise Refused(f"{failed} not acknowledged: {sender.failure}")
 
 
 class _Sender:
