@@ -19,6 +19,7 @@ from automq_broker.adapters import wal_volume
 from automq_broker.adapters.slabs import SlabPool
 from automq_broker.adapters.wal_file import grown_capacity, open_file_wal, volume_capacity
 from automq_broker.adapters.wal_io import Durability, WalIo, check_alignment, direct_alignment
+from automq_broker.adapters.wal_open import open_wal_device
 from automq_broker.adapters.wal_pacing import Pacing
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import NodeId
@@ -670,3 +671,13 @@ def test_the_writer_and_the_pool_go_together(path):
 def test_io_on_a_missing_file_is_an_os_error(tmp_path):
     with pytest.raises(FileNotFoundError):
         WalIo(str(tmp_path / "nothing"))
+
+
+@pytest.mark.parametrize("name", ["S3", "s3:", "0@S3"])
+def test_a_misspelt_s3_makes_no_file_and_one_that_is_there_still_opens(tmp_path, monkeypatch, name):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(Refused, match="write s3 for a log in the bucket"):
+        open_wal_device(name, capacity_bytes=64 << 20)
+    assert not list(tmp_path.iterdir())
+    for uri in ("./" + name.removeprefix("0@"), name):
+        open_wal_device(uri, capacity_bytes=64 << 20).release()

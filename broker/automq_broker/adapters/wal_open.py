@@ -34,6 +34,8 @@ def open_wal_device(
     pacing = Pacing(iops=parameters.get("iops", iops), bytes_per_s=parameters.get("iobandwidth", bytes_per_s))
     if kind == "block":
         return open_block_wal(path, handle=handle, pacing=pacing, is_read_only=is_read_only)
+    if path.lower().removesuffix(":") == "s3" and not os.path.isfile(path):
+        raise Refused(f"WAL {uri}: write s3 for a log in the bucket, or ./{path} for a file of that name")
     return open_file_wal(
         path,
         capacity_bytes=parameters.get("capacity", capacity_bytes),
