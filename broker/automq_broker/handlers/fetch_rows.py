@@ -73,7 +73,7 @@ def _permitted(topic: FetchTopic, context: RequestContext) -> str | ClientFault:
 def left_to_read(asks: list[Ask]) -> list[int]:
     """Fill the rows of readers that have all records already; the places of the others, but for those that were refused.
 
-    COST: that is most rows of a fetch at the tail, before and after it waits, so nothing is called for one of them.
+    COST: that is most rows of a fetch at the tail, before and after it waits, so one loop fills them all.
     """
     places = []
     for place, ask in enumerate(asks):

@@ -59,7 +59,7 @@ class Buffers:
         return FrameBuffer(mmap.mmap(-1, capacity, flags=mmap.MAP_PRIVATE), size)
 
     def served(self, buffer: FrameBuffer | None) -> None:
-        """Its request was handed on, and may need it no more. That shows only after this read: the loop has a view till then."""
+        """Its request was handed on, and may need it no more. That shows at the next call: the loop still has a view."""
         before, self._served = self._served, buffer
         if before is not None:
             self.give_back(before)

@@ -239,7 +239,7 @@ def _write_flexible_topic(sink: Sink, topic: FetchableTopicResponse, version: in
 
 
 def _write_flexible_rows(sink: Sink, rows: list[PartitionData], version: int) -> None:
-    """COST: most rows of a fetch at the tail are as `response_row` made them but for their offsets; nothing is called for those."""
+    """COST: one loop for all: most rows of a fetch at the tail differ from a `response_row` in their offsets alone."""
     for row in rows:
         is_as_made = (
             row.current_leader is _NO_LEADER
