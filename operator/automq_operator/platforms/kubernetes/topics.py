@@ -4,7 +4,7 @@ import base64
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from automq_broker.contract import admin
@@ -18,7 +18,6 @@ from automq_operator.decide.topics import CONFLICT, Claim, DropTopic, Topic, Top
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import NotFoundError, Object
-from automq_operator.observe.fields import seconds
 from automq_operator.observe.look import ends_with_its_namespace
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of
@@ -26,7 +25,7 @@ from automq_operator.spec import AutoMQTopicSpec
 from automq_operator.status import AutoMQTopicStatus
 
 _SPARED_S: Final = 10.0
-"""A topic goes so long after its resource was deleted: a user who deletes everything deletes the cluster meanwhile."""
+"""A topic goes so long after its resource was seen to go: a user who deletes everything deletes the cluster meanwhile."""
 _TOPIC_NAME_MAX: Final = 249
 _NEWEST_S: Final = 180.0
 """So long no answer counts that is older than the newest one. Metadata go back for good when a backup is restored."""
@@ -39,6 +38,11 @@ class TopicReconciler(ClaimReconciler):
     finalizer = names.TOPIC_FINALIZER
     _newest = ("", 0, 0.0)
     """Of the newest answer of a broker: the cluster's id, its count of what was created, and when it came."""
+
+    def __init__(self, **given: Any) -> None:
+        super().__init__(**given)
+        self._doomed: dict[str, float] = {}
+        """By uid: since when its topic is to go. By the operator's own clock, since that of the API server may differ."""
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: all are held against one list of the topics that there are."""
@@ -56,9 +60,8 @@ class TopicReconciler(ClaimReconciler):
         if drops and await self._is_all_ending(by_uid[drops[0]]):
             await self.let_go(resources)
             return CALM_S
-        for uid in drops:
-            if elapsed(seconds(by_uid[uid]["metadata"]["deletionTimestamp"]), self.now()) < _SPARED_S:
-                del steps[uid]
+        for uid in await self._spared(drops, topics, cluster_id):
+            del steps[uid]
         refused: dict[UUID, str] = {}
         if steps:
             refused = await acts.apply(brokers, answering, steps.values())
@@ -90,6 +93,20 @@ class TopicReconciler(ClaimReconciler):
         self._newest = cluster_id, created, self.now()
         return topics
 
+    async def _spared(self, drops: Sequence[str], topics: Mapping[str, Topic], cluster_id: str) -> set[str]:
+        """Those of these resources whose topics do not go now. Raises KubeError."""
+        now = self.now()
+        self._doomed = {uid: min(self._doomed.get(uid, now), now) for uid in drops}
+        due = {uid for uid in drops if now - self._doomed[uid] >= _SPARED_S}
+        if due:
+            # SAFETY: the resources were read before brokers were waited for, and from a watch that may be late.
+            selector = names.selector_text({names.CLUSTER_LABEL: self.cluster})
+            resources = await self.api.list_all(self.kind, self.namespace, selector)
+            claims, wrong = _read_all(resources, cluster_id)
+            unread = [_bare_claim(each) for each in resources if each["metadata"]["uid"] in wrong]
+            due &= plan_topics(claims, topics, b"", unread).keys()
+        return set(drops) - due
+
     async def _is_all_ending(self, resource: Object) -> bool:
         """Whether this resource was deleted along with its cluster or its namespace: then the bucket is to stay as it is."""
         try:
@@ -106,14 +123,16 @@ class TopicReconciler(ClaimReconciler):
     def _status(self, resource: Object, claim: Claim, topic: Topic | None, verdict: Verdict, cluster_id: str) -> Object:
         configs = topic.configs if topic is not None else {}
         topic_id = topic.topic_id if topic is not None else claim.was
+        # SAFETY: a value that was refused makes no config the resource's: taking it out would unset what people have set.
+        own = {name for name, value in configs.items() if name in claim.configured or claim.configs.get(name) == value}
         status = AutoMQTopicStatus(
             observed_generation=resource["metadata"].get("generation"),
             topic_name=claim.topic,
             topic_id=_as_kafka_shows(topic_id) if topic_id is not None else "",
             partitions=topic.partitions if topic is not None else None,
             cluster_id=cluster_id if topic_id is not None else "",
-            config=sorted(name for name in {*claim.configs, *claim.configured} if name in configs),
-            other_config=sorted(name for name in configs if name not in claim.configs and name not in claim.configured),
+            config=sorted(own),
+            other_config=sorted(configs.keys() - own),
         )
         told = status.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"conditions"})
         return told | {"conditions": self.claims.condition(resource, verdict)}

@@ -1,0 +1,105 @@
+"""AutoMQTopics beside slow brokers, late watches, other clocks and typing errors: no record goes that was to stay."""
+
+import asyncio
+from typing import Any
+
+import pytest
+from automq_operator import kube
+from automq_operator.observe.look import Polled
+from twins.kube_world import Brokers
+from unit_operator.test_kubernetes_topics import Topics
+
+
+def deleted() -> Topics:
+    """`payments` is to take its topic along, and the operator has seen it go."""
+    kafka = Topics()
+    kafka.apply("payments", deletionPolicy="Delete")
+    kafka.reconcile()
+    kafka.delete("payments")
+    asyncio.run(kafka.claim_reconciler.reconcile())
+    return kafka
+
+
+def think_better(kafka: Topics, how: str) -> None:
+    if how == "renamed":
+        kafka.apply("renamed", topicName="payments")
+    else:
+        kafka.apply("payments", deletionPolicy="Retain")
+
+
+def ends_with_the_same_topic(kafka: Topics, before: Any) -> bool:
+    for _ in range(3):
+        kafka.reconcile()
+    return kafka.resource("payments") is None and kafka.meta.state.topic("payments") == before
+
+
+@pytest.mark.parametrize("how", ["renamed", "retained"])
+def test_a_topic_that_is_wanted_again_while_a_broker_is_waited_for_stays(
+    how: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kafka, read = deleted(), Brokers.read
+    before = kafka.meta.state.topic("payments")
+
+    async def slowly(*arguments: Any, **query: Any) -> Any:
+        think_better(kafka, how)
+        kafka.world.api.now += 10
+        return await read(*arguments, **query)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Brokers, "read", slowly)
+        asyncio.run(kafka.claim_reconciler.reconcile())
+    assert ends_with_the_same_topic(kafka, before)
+
+
+@pytest.mark.parametrize("how", ["renamed", "retained"])
+def test_a_topic_that_is_wanted_again_stays_though_no_watch_has_told_of_it(
+    how: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kafka, of = deleted(), Polled.of
+    before = kafka.meta.state.topic("payments")
+    seen = asyncio.run(kafka.world.api.list_all(kube.TOPIC))
+    think_better(kafka, how)
+
+    async def late(views: Polled, kind: kube.Kind, *where: str) -> list[kube.Object]:
+        return seen if kind is kube.TOPIC else await of(views, kind, *where)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Polled, "of", late)
+        kafka.reconcile()
+    assert ends_with_the_same_topic(kafka, before)
+
+
+@pytest.mark.parametrize("ahead_s", [-30, 30])
+def test_a_topic_is_spared_for_ten_seconds_whatever_the_clock_of_the_api_server_says(ahead_s: int) -> None:
+    kafka = Topics()
+    kafka.apply("payments", deletionPolicy="Delete")
+    kafka.reconcile()
+    kafka.world.api.now += ahead_s
+    kafka.delete("payments")
+    kafka.world.api.now -= ahead_s
+    asyncio.run(kafka.claim_reconciler.reconcile())
+    assert kafka.topic("payments") is not None
+    kafka.reconcile()
+    assert (kafka.resource("payments"), kafka.topic("payments")) == (None, None)
+
+
+@pytest.mark.parametrize("config", [{"retention.ms": "30d"}, {"retention.ms": 5, "segment.mss": 5}], ids=str)
+def test_a_config_that_was_refused_and_taken_out_again_stays_as_people_set_it(config: dict[str, object]) -> None:
+    kafka = Topics()
+    kafka.meta.topic("ledger", 1)
+    kafka.configure("ledger", retention_ms="-1")
+    kafka.apply("ledger", config=config)
+    kafka.reconcile()
+    assert kafka.told("ledger")[1] == "Refused"
+    kafka.apply("ledger")
+    kafka.reconcile()
+    assert kafka.topic("ledger") == (1, {"retention.ms": "-1"})
+    assert kafka.resource("ledger")["status"]["otherConfig"] == ["retention.ms"]
+
+
+def test_a_config_that_the_resource_had_set_before_its_typo_goes_with_it() -> None:
+    kafka = Topics()
+    for config in ({"retention.ms": 5}, {"retention.ms": "30d"}, {}):
+        kafka.apply("ledger", config=config)
+        kafka.reconcile()
+    assert kafka.topic("ledger") == (1, {})
