@@ -88,6 +88,13 @@ class ClaimReconciler:
 
     async def reconcile(self) -> float | None:
         """Once; how long to pause, None if there is nothing to keep. Raises KubeError."""
+        pause_s = await self._round()
+        if self.claims.trouble is None:
+            return pause_s
+        _LOG.warning("%s/%s: %s: %s", self.namespace, self.cluster, self.kind.plural, self.claims.trouble)
+        return SOON_S
+
+    async def _round(self) -> float | None:
         # An installation may lack this definition, which is younger than that of clusters.
         self._is_defined = self._is_defined or await self.api.knows(self.kind)
         if not self._is_defined:
@@ -100,7 +107,7 @@ class ClaimReconciler:
             await self.let_go(resources)
             return CALM_S if resources else None
         if owner["spec"].get("paused"):
-            await self._tell_new(resources, Verdict(False, "Paused", f"AutoMQCluster {self.cluster} is paused"))
+            await self.tell_new(resources, Verdict(False, "Paused", f"AutoMQCluster {self.cluster} is paused"))
             return CALM_S
         secret = await self.shared.internal_secret(self.namespace, self.cluster)
         pods = await self.shared.views.of(kube.POD, self.namespace, self.cluster)
@@ -112,7 +119,7 @@ class ClaimReconciler:
             self.shared.expire_secret(self.namespace, self.cluster)
             is_old = isinstance(error, RefusedError)
             why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
-            await self._tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
+            await self.tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
             return CALM_S if is_old and not resources else SOON_S
 
     async def _nodes(self) -> list[Object] | None:
@@ -143,7 +150,7 @@ class ClaimReconciler:
         else:
             await self.tell(resource, Verdict(False, "SpecNotUnderstood", why))
 
-    async def _tell_new(self, resources: Sequence[Object], verdict: Verdict) -> None:
+    async def tell_new(self, resources: Sequence[Object], verdict: Verdict) -> None:
         """Those that know nothing of their present spec; what others were told stays as long as nothing newer is known."""
         new = (each for each in resources if not self.claims.is_told(each) or _waits_for_cluster(each))
         await each_of(new, lambda each: self.tell(each, verdict))

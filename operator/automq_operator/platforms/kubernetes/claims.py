@@ -16,6 +16,7 @@ from automq_operator.kube import (
     KubeError,
     NotFoundError,
     Object,
+    UnavailableError,
 )
 from automq_operator.observe.look import Shared
 from automq_operator.report import metrics
@@ -46,9 +47,12 @@ class Claims:
         """By uid: versions that are past, and the object as it is since."""
         self._refused: set[tuple[str, str]] = set()
         """Uid and part of the writes that were refused, and told of."""
+        self.trouble: KubeError | None = None
+        """Why something of a single resource was left undone since all were read: it is to be tried again soon."""
 
     async def all(self) -> list[Object]:
         """As they are. Raises KubeError."""
+        self.trouble = None
         found = await self._shared.views.of(self._kind, self._namespace, self._cluster)
         uids = {each["metadata"]["uid"] for each in found}
         self._written = {uid: each for uid, each in self._written.items() if uid in uids}
@@ -103,6 +107,9 @@ class Claims:
             latest = await self._api.patch(self._kind, self._namespace, metadata["name"], [*tests, change], part)
         except (ConflictError, NotFoundError):
             return False
+        except UnavailableError as error:
+            self.trouble = error
+            return False
         except (ForbiddenError, InvalidError) as error:
             await self._tell_refusal(resource, part, error)
             return False
@@ -124,14 +131,22 @@ class Claims:
 
 
 async def each_of(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
-    """A few at a time: thousands of writes are not to keep the API server from anybody."""
+    """A few at a time: thousands of writes are not to keep the API server from anybody.
+
+    The first error ends all: work that went on beside the next round would write what is no longer true.
+    """
     places = asyncio.Semaphore(_AT_ONCE)
 
     async def one(item: T) -> None:
         async with places:
             await work(item)
 
-    await asyncio.gather(*map(one, items))
+    tasks = [asyncio.create_task(one(each)) for each in items]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 __all__ = ["Claims", "each_of"]

@@ -2,8 +2,9 @@
 
 import hashlib
 import re
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import Any, Final
 
 from automq_broker.contract import admin
@@ -15,9 +16,9 @@ from automq_operator.act.context import Brokers
 from automq_operator.act.signing import sign
 from automq_operator.broker_api import check_size
 from automq_operator.decide.verdicts import Verdict, first_of
-from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object
-from automq_operator.observe.certificates import BadSecretError, read_authority
-from automq_operator.observe.frame import spec_of
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
+from automq_operator.observe.certificates import BadSecretError, read_authority, value
+from automq_operator.observe.frame import UnreadableError, spec_of
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of
 from automq_operator.platforms.kubernetes.user_credentials import kept_certificate, passwords_after, principal_name
@@ -32,6 +33,7 @@ _UID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 """Owners of another form are other programs that use the admin API, and their users are not ours to end."""
 _REFUSALS: Final = (ForbiddenError, InvalidError)
 """What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
+_WITHOUT_SECRET: Final = ("Certificate", "OAuth")
 _NO_LISTENER: Final = Verdict(
     False, "NoListener", "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
 )
@@ -52,6 +54,13 @@ class User:
     def secret(self) -> str:
         """Name of its Secret."""
         return self.spec.secret_name or self.name
+
+
+@dataclass(frozen=True, slots=True)
+class _Postponed:
+    """Nothing new is known of the user's login, so what it was told of its present spec stays."""
+
+    why: Verdict
 
 
 class UserReconciler(ClaimReconciler):
@@ -76,25 +85,19 @@ class UserReconciler(ClaimReconciler):
         """See ClaimReconciler: the cluster is told of all users, and changes only what differs."""
         by_uid = {each["metadata"]["uid"]: each for each in resources}
         users, wrong = _read_all(resources)
-        cluster = spec_of(owner)
+        cluster = cache(partial(spec_of, owner))
         first = await self._first(users, brokers, answering)
         live = [each for each in users if first.get(each.about) is each]
-        verdicts: dict[str, Verdict] = {}
+        verdicts: dict[str, Verdict | _Postponed] = {}
         wanted: list[admin.WantedUser] = []
 
         async def prepare(user: User) -> None:
             resource = by_uid[user.uid]
             # ORDER: a user is made once its resource waits for it, so that no end of the resource is missed.
             await self.claims.hold(resource, self.finalizer, is_held=True)
-            try:
-                verdict, found = await self._prepared(user, resource, owner, cluster)
-            except (NotOursError, ConflictError, NotFoundError) as error:
-                verdict = Verdict(False, "SecretMissing", str(error))
-            except _REFUSALS as error:
-                verdict = _refused(error)
-            else:
+            verdicts[user.uid], found = await self._tried(user, resource, owner, cluster)
+            if found is not None:
                 wanted.append(found)
-            verdicts[user.uid] = verdict
 
         if any(each.spec.authentication.type == "Tls" for each in live):
             # Once for all of them: another authority may sign by now.
@@ -102,7 +105,9 @@ class UserReconciler(ClaimReconciler):
         await each_of(live, prepare)
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
         asked = [*wanted, *_rights_of_others(live, wanted, by_uid)]
-        conflicts, owners = await acts.apply(brokers, answering, asked, (*going, *self._strangers(by_uid)))
+        # Without an answer it is not known which users there are.
+        gone, self._owners = (*going, *self._strangers(by_uid)), None
+        conflicts, owners = await acts.apply(brokers, answering, asked, gone)
         self._note(owners)
         for uid, why in conflicts.items():
             verdicts[uid] = Verdict(False, "Conflict", why)
@@ -137,6 +142,23 @@ class UserReconciler(ClaimReconciler):
     def _strangers(self, uids: Container[str]) -> list[str]:
         """Owners of users in the cluster whose resources are not there any more."""
         return [uid for uid in self._owners or () if uid not in uids]
+
+    async def _tried(
+        self, user: User, resource: Object, owner: Object, cluster: Callable[[], AutoMQClusterSpec]
+    ) -> tuple[Verdict | _Postponed, admin.WantedUser | None]:
+        """As `_prepared`. What keeps one user from its Secret must keep no other from its end."""
+        try:
+            return await self._prepared(user, resource, owner, cluster())
+        except (NotOursError, ConflictError, NotFoundError) as error:
+            return Verdict(False, "SecretMissing", str(error)), None
+        except _REFUSALS as error:
+            return _refused(error), None
+        except UnavailableError as error:
+            self.claims.trouble = error
+            return _Postponed(_refused(error)), None
+        except UnreadableError as error:
+            why = f"AutoMQCluster {self.cluster} is not understood: {error}"
+            return _Postponed(Verdict(False, "NoCluster", why)), None
 
     async def _prepared(
         self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
@@ -188,7 +210,7 @@ class UserReconciler(ClaimReconciler):
         if listener is None:
             return _NO_LISTENER, kept if given is None else Passwords(password)
         passwords = passwords_after(secret, password, self.now(), how.previous_password_seconds)
-        connection = await self._connection(owner, cluster, listener)
+        connection = await self._connection(owner, cluster, listener, secret)
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
         # ORDER: a password that the cluster knows must not be lost.
         try:
@@ -217,7 +239,7 @@ class UserReconciler(ClaimReconciler):
                 pair = sign(signer, user.about.removeprefix("CN="), None, self.now(), tls.generated.certificate_days)
         except BadSecretError as error:
             return Verdict(False, "NoAuthority", f"the cluster's authority cannot be used: {error}")
-        connection = await self._connection(owner, cluster, listener)
+        connection = await self._connection(owner, cluster, listener, secret)
         texts = with_certificate(connection, pair.key.decode(), pair.certificate.decode())
         try:
             await self._secrets.write(resource, user.secret, texts)
@@ -235,22 +257,32 @@ class UserReconciler(ClaimReconciler):
             known = self._proofs[user.uid] = (about, [acts.credential(kind, each, salt) for each in texts])
         return known[1]
 
-    async def _connection(self, owner: Object, cluster: AutoMQClusterSpec, listener: Listener) -> Connection:
+    async def _connection(
+        self, owner: Object, cluster: AutoMQClusterSpec, listener: Listener, secret: Object | None
+    ) -> Connection:
         authorities = await self._authorities(cluster) if listener.tls else ""
+        if authorities is None:
+            # Brokers go on with the certificate that they have, so clients go on trusting whom they did.
+            authorities = value(secret or {}, names.CA_KEY).decode(errors="replace")
         return Connection(bootstrap=_bootstrap(owner, listener), protocol=protocol(listener), authorities=authorities)
 
-    async def _authorities(self, cluster: AutoMQClusterSpec) -> str:
-        """Whom clients of TLS listeners are to trust, as far as anybody says so."""
+    async def _authorities(self, cluster: AutoMQClusterSpec) -> str | None:
+        """Whom clients of TLS listeners are to trust, as far as anybody says so; None while what would say so is missing."""
         tls = cluster.security.tls
         if tls is not None and tls.generated is not None:
             maps = await self.shared.views.of(kube.CONFIG_MAP, self.namespace, self.cluster)
             name = names.authorities(self.cluster)
-            return next((str(each["data"][names.CA_KEY]) for each in maps if each["metadata"]["name"] == name), "")
+            data: Object = next((each.get("data") or {} for each in maps if each["metadata"]["name"] == name), {})
+            return data.get(names.CA_KEY) or None
         name = (tls.certificate_secret if tls is not None else None) or names.tls_secret(self.cluster)
-        return text_of(await self._secrets.read(name), names.CA_KEY)
+        source = await self._secrets.read(name)
+        return None if source is None else text_of(source, names.CA_KEY)
 
-    async def _tell_all(self, resource: Object, user: User, verdict: Verdict) -> None:
-        has_secret = user.spec.authentication.type not in ("Certificate", "OAuth")
+    async def _tell_all(self, resource: Object, user: User, verdict: Verdict | _Postponed) -> None:
+        if isinstance(verdict, _Postponed):
+            await self.tell_new([resource], verdict.why)
+            return
+        has_secret = user.spec.authentication.type not in _WITHOUT_SECRET
         secret = user.secret if verdict.is_ready else _secret_in_use(resource)
         status = AutoMQUserStatus(
             observed_generation=resource["metadata"].get("generation"),
@@ -295,8 +327,12 @@ def _rights_of_others(
 ) -> list[admin.WantedUser]:
     """SAFETY: rights that are taken away end also for a user whose Secret has become another's, or cannot be written."""
     done = {each.owner for each in prepared}
-    left = (each for each in users if each.uid not in done and _secret_in_use(by_uid[each.uid]))
-    return [acts.rights_only(each.uid, each.about, each.spec) for each in left]
+    return [
+        acts.rights_only(each.uid, each.about, each.spec)
+        for each in users
+        if each.uid not in done
+        and (_secret_in_use(by_uid[each.uid]) or each.spec.authentication.type in _WITHOUT_SECRET)
+    ]
 
 
 def _secret_in_use(resource: Object) -> str:
