@@ -26,6 +26,9 @@ _ALL: Final = "all"
 
 async def apply(request: admin.UsersRequest, metadata: Metadata) -> admin.UsersChanged:
     """Raises ClientFault, Retry and NotMine where nothing or only a part was done: the same may be asked again."""
+    if request.gone:
+        # SAFETY: no one asks twice for an end. When a command has been answered, this broker knows all that was before it.
+        await _change(owned.STORED_AS, {}, metadata)
     now = _tables(metadata)
     plan = owned.Plan(now)
     for owner in request.gone:
@@ -33,19 +36,27 @@ async def apply(request: admin.UsersRequest, metadata: Metadata) -> admin.UsersC
     results = tuple(_result(each, plan) for each in request.wanted)
     if credentials.DECOY_SECRET not in now.credentials and any(plan.credentials.values()):
         plan.credentials[credentials.DECOY_SECRET] = secrets.token_hex(32)
-    # Commands that come together are one commit.
-    tables = {
-        owned.STORED_AS: plan.owners,
-        acls.STORED_AS: plan.acls,
-        quotas.STORED_AS: plan.quotas,
-        credentials.STORED_AS: plan.credentials,
-    }
-    await asyncio.gather(*(_change(name, texts, metadata) for name, texts in tables.items() if texts))
+    ended = {name for name, owner in plan.owners.items() if owner is None and now.owners[name] in request.gone}
+    await _store(plan, ended, metadata)
     if plan.size:
         changed = [each.name for each in results if each.is_changed]
         log.info("users changed", extra={"users": changed, "owners_gone": list(request.gone)})
     owners = metadata.state.configs(ResourceType.BROKER, owned.STORED_AS)
     return admin.UsersChanged(results=results, owners={owner: name for name, owner in owners.items()})
+
+
+async def _store(plan: owned.Plan, ended: set[str], metadata: Metadata) -> None:
+    """ORDER: a name that has ended is given up last. Only by it is the password found when the same is asked again."""
+    # Commands that come together are one commit.
+    tables = {
+        owned.STORED_AS: {name: owner for name, owner in plan.owners.items() if name not in ended},
+        acls.STORED_AS: plan.acls,
+        quotas.STORED_AS: plan.quotas,
+        credentials.STORED_AS: plan.credentials,
+    }
+    await asyncio.gather(*(_change(name, texts, metadata) for name, texts in tables.items() if texts))
+    if ended:
+        await _change(owned.STORED_AS, dict.fromkeys(sorted(ended)), metadata)
 
 
 def _tables(metadata: Metadata) -> owned.Tables:

@@ -1,0 +1,60 @@
+"""A user that is said to be gone is gone: also if the broker is behind the controller, or a question was cut short."""
+
+import asyncio
+import json
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from automq_broker.admin import user_actions
+from automq_broker.contract import admin
+from automq_broker.kernel.errors import Retry
+from automq_broker.metadata.state import State
+from twins.meta_port import MetaPort
+from twins.meta_world import MetaWorld
+from unit_broker.test_admin_users import ONE, is_user, may_read, user
+
+GONE = admin.UsersRequest(gone=(ONE,))
+
+
+class Behind(MetaPort):
+    """Its copy is empty until a command of its own has been answered."""
+
+    @property
+    def state(self) -> State:
+        return self.world.state if self.submitted else MetaWorld().state
+
+
+class CutOff(MetaPort):
+    """No controller takes more than so many commands."""
+
+    taken = 0
+
+    async def submit(self, command: Any) -> Any:
+        if len(self.submitted) >= self.taken:
+            raise Retry("no controller has answered", 1.0)
+        return await super().submit(command)
+
+
+@pytest.fixture
+def world() -> MetaWorld:
+    world = MetaWorld()
+    asyncio.run(
+        user_actions.apply(admin.UsersRequest.model_validate_json(json.dumps({"wanted": [user()]})), MetaPort(world))
+    )
+    return world
+
+
+def test_a_broker_that_has_not_heard_of_a_user_yet_ends_it_all_the_same(world: MetaWorld) -> None:
+    assert asyncio.run(user_actions.apply(GONE, Behind(world))).owners == {}
+    assert (is_user(world, "ann", "wonderland"), may_read(world, "ann")) == (False, False)
+
+
+@pytest.mark.parametrize("taken", range(6))
+def test_an_end_that_was_cut_short_is_completed_by_asking_again(world: MetaWorld, taken: int) -> None:
+    port = CutOff(world)
+    port.taken = taken
+    with suppress(Retry):
+        asyncio.run(user_actions.apply(GONE, port))
+    assert asyncio.run(user_actions.apply(GONE, MetaPort(world))).owners == {}
+    assert (is_user(world, "ann", "wonderland"), may_read(world, "ann")) == (False, False)
