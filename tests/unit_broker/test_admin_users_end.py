@@ -9,11 +9,16 @@ import pytest
 from automq_broker.admin import user_actions
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Retry
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
+from automq_broker.security import credentials
+from twins.cluster_world import ClusterWorld
 from twins.meta_port import MetaPort
 from twins.meta_world import MetaWorld
+from twins.virtual_time import run_virtual
 from unit_broker.test_admin_users import ONE, is_user, may_read, user
 
+WANTED = admin.UsersRequest.model_validate_json(json.dumps({"wanted": [user()]}))
 GONE = admin.UsersRequest(gone=(ONE,))
 
 
@@ -39,9 +44,7 @@ class CutOff(MetaPort):
 @pytest.fixture
 def world() -> MetaWorld:
     world = MetaWorld()
-    asyncio.run(
-        user_actions.apply(admin.UsersRequest.model_validate_json(json.dumps({"wanted": [user()]})), MetaPort(world))
-    )
+    asyncio.run(user_actions.apply(WANTED, MetaPort(world)))
     return world
 
 
@@ -58,3 +61,16 @@ def test_an_end_that_was_cut_short_is_completed_by_asking_again(world: MetaWorld
         asyncio.run(user_actions.apply(GONE, port))
     assert asyncio.run(user_actions.apply(GONE, MetaPort(world))).owners == {}
     assert (is_user(world, "ann", "wonderland"), may_read(world, "ann")) == (False, False)
+
+
+def test_a_user_that_one_broker_made_is_ended_by_another_at_once() -> None:
+    async def scenario() -> None:
+        controller, one, other = await ClusterWorld().cluster(3)
+        await user_actions.apply(WANTED, one.node)
+        for _ in range(2):
+            assert (await user_actions.apply(GONE, other.node)).owners == {}
+        assert controller.node.state.configs(ResourceType.BROKER, credentials.STORED_AS).keys() == {
+            credentials.DECOY_SECRET
+        }
+
+    run_virtual(scenario())

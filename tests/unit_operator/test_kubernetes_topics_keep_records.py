@@ -4,7 +4,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from automq_operator import kube
+from automq_broker.metadata.rows import REPLICATION_CONFIG
+from automq_operator import kube, names
 from automq_operator.observe.look import Polled
 from twins.kube_world import Brokers
 from unit_operator.test_kubernetes_topics import Topics
@@ -103,3 +104,35 @@ def test_a_config_that_the_resource_had_set_before_its_typo_goes_with_it() -> No
         kafka.apply("ledger", config=config)
         kafka.reconcile()
     assert kafka.topic("ledger") == (1, {})
+
+
+def test_a_resource_that_is_given_another_cluster_and_deleted_takes_no_topic_of_that_one_along() -> None:
+    kafka = Topics()
+    kafka.apply("retained", topicName="payments")
+    kafka.reconcile()
+    kafka.delete("retained")
+    kafka.apply("payments", cluster="staging", deletionPolicy="Delete")
+    kafka.resource("payments")["metadata"]["finalizers"] = [names.TOPIC_FINALIZER]
+    kafka.resource("payments")["status"] = {"clusterId": "of-staging", "topicId": "A" * 22, "conditions": []}
+    before = kafka.meta.state.topic("payments")
+    kafka.apply("payments", deletionPolicy="Delete")
+    kafka.delete("payments")
+    assert ends_with_the_same_topic(kafka, before)
+
+
+@pytest.mark.parametrize("value", [3, "three"])
+def test_the_config_in_which_brokers_note_replicas_is_refused(value: object) -> None:
+    kafka = Topics()
+    kafka.meta.topic("payments", 1)
+    kafka.apply("payments", config={REPLICATION_CONFIG: value})
+    pause_s = kafka.reconcile()
+    assert kafka.meta.state.topic("payments").replication_factor == 1
+    assert (kafka.told("payments")[1], pause_s) == ("Refused", 60)
+
+
+def test_a_refusal_that_is_longer_than_a_condition_is_told_once() -> None:
+    kafka = Topics()
+    kafka.apply("payments", config={"retention.ms": "9" * 2000})
+    for _ in range(3):
+        kafka.reconcile()
+    assert len(kafka.notes()) == 1

@@ -102,6 +102,9 @@ class TopicActions:
         topic = self._metadata.state.topics_by_id.get(wanted.topic_id)
         if topic is None:
             raise Refused("there is no such topic any more")
+        if REPLICATION_CONFIG in (*wanted.set, *wanted.unset):
+            # The metadata take any text for it, and no client is told of a topic where that is no number.
+            raise Refused(f"Unknown topic config name: {REPLICATION_CONFIG}")
         if wanted.set or wanted.unset:
             await self._metadata.submit(
                 SetConfigs(

@@ -163,7 +163,7 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
         claim,
         partitions=spec.partitions,
         configs=spec.config,
-        is_deleting=spec.deletion_policy == "Delete" and not (claim.is_going and _was_overruled(resource)),
+        is_deleting=spec.deletion_policy == "Delete" and not (claim.is_going and _was_overruled(resource, cluster_id)),
         was=_as_uuid(status["topicId"]) if is_same_cluster else None,
         configured=tuple(status.get("config") or ()),
     )
@@ -181,11 +181,15 @@ def _bare_claim(resource: Object) -> Claim:
     )
 
 
-def _was_overruled(resource: Object) -> bool:
+def _was_overruled(resource: Object, cluster_id: str) -> bool:
     """SAFETY: the topic is another resource's. That one may have been deleted a moment ago, and wanted it to stay."""
     if names.TOPIC_FINALIZER not in (resource["metadata"].get("finalizers") or ()):
         return True
-    return any(each.get("reason") == CONFLICT for each in (resource.get("status") or {}).get("conditions") or ())
+    status = resource.get("status") or {}
+    if status.get("clusterId", "") not in ("", cluster_id):
+        # Its finalizer is from another cluster: it never had the say in this one.
+        return True
+    return any(each.get("reason") == CONFLICT for each in status.get("conditions") or ())
 
 
 def _news(
@@ -201,7 +205,9 @@ def _news(
         resource, step = dict(by_uid[claim.uid]), steps.get(claim.uid)
         why = refused.get(step.topic_id, "") if step is not None else ""
         if why:
-            if not any(each["message"] == why for each in (resource.get("status") or {}).get("conditions") or ()):
+            # A condition has only the beginning of a long sentence.
+            told = (resource.get("status") or {}).get("conditions") or ()
+            if not any(each["reason"] == "Refused" and why.startswith(each["message"]) for each in told):
                 found.append((resource, "Refused", f"{step} -- not done: {why}", True))
         elif step is not None:
             found.append((resource, "Changed", str(step), False))
