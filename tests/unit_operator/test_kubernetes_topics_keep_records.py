@@ -1,6 +1,7 @@
 """AutoMQTopics beside slow brokers, late watches, other clocks and typing errors: no record goes that was to stay."""
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -128,6 +129,12 @@ def test_the_config_in_which_brokers_note_replicas_is_refused(value: object) -> 
     pause_s = kafka.reconcile()
     assert kafka.meta.state.topic("payments").replication_factor == 1
     assert (kafka.told("payments")[1], pause_s) == ("Refused", 60)
+
+
+def test_a_topic_with_a_stored_word_for_its_replicas_has_one() -> None:
+    kafka = Topics()
+    kafka.meta.topic("payments", 1)
+    assert replace(kafka.meta.state.topic("payments"), configs={REPLICATION_CONFIG: "three"}).replication_factor == 1
 
 
 def test_a_refusal_that_is_longer_than_a_condition_is_told_once() -> None:

@@ -138,7 +138,8 @@ class TopicRow:
     @property
     def replication_factor(self) -> int:
         """As many replicas as were asked for. One copy stands behind them, which is durable by itself."""
-        return int(self.configs.get(REPLICATION_CONFIG, "1"))
+        stored = self.configs.get(REPLICATION_CONFIG, "")
+        return int(stored) if stored.isdecimal() else 1  # earlier releases stored any text that the admin API was given
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
