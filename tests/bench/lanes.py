@@ -67,7 +67,7 @@ class Bench:
     def kafka(self) -> KafkaPeer:
         """The peer, started at the first call."""
         if self._kafka is None:
-            self._kafka = KafkaPeer(self.directory / "kafka", settings=_DELETES_AT_ONCE)
+            self._kafka = kafka_peer(self.directory / "kafka")
             self._kafka.start()
         return self._kafka
 
@@ -76,7 +76,7 @@ class Bench:
     ) -> Server:
         """A further server of our kind, started; on a directory of its own unless one is given."""
         place = directory or self.new_directory()
-        server: Server = KafkaPeer(place, settings=_DELETES_AT_ONCE)
+        server: Server = kafka_peer(place)
         if self.subject == "automq":
             server = BrokerProcess(place, bucket=bucket, settings=settings)
         server.start()
@@ -141,6 +141,11 @@ class Bench:
         for server in (self._ours, self._kafka):
             if server is not None:
                 server.stop()
+
+
+def kafka_peer(directory: Path) -> KafkaPeer:
+    """Kafka as every row needs it, not started: `Bench.topic` waits until it has removed a deleted topic's files."""
+    return KafkaPeer(directory, settings=_DELETES_AT_ONCE)
 
 
 def create_topic(

@@ -16,11 +16,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from twins.broker_process import BrokerProcess
-from twins.kafka_peer import KafkaPeer
 from twins.secured import Secured, secured
 
 from bench import programs
-from bench.lanes import Bench, Lane, Server, wait_zeroed
+from bench.lanes import Bench, Lane, Server, kafka_peer, wait_zeroed
 from bench.outcome import Demand, NotMeasured, Row, middle, not_measured, spread
 from bench.rows_security import logged_in
 
@@ -65,7 +64,7 @@ def login_flood(bench: Bench) -> list[Row]:
 
 def login_flood_kafka(bench: Bench) -> list[Row]:
     """The same for Kafka."""
-    with _producing(bench, "kafka", KafkaPeer(bench.new_directory())) as (server, topic):
+    with _producing(bench, "kafka", kafka_peer(bench.new_directory())) as (server, topic):
         return [_row(", Kafka", _MUST, _rounds(bench, server, topic, server, _MUST))]
 
 

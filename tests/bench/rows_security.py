@@ -30,7 +30,6 @@ from automq_broker.settings import from_assignments, load_settings
 from automq_broker.wire.apis.k17_sasl_handshake import SaslHandshakeRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
 from twins.broker_process import BrokerProcess
-from twins.kafka_peer import KafkaPeer
 from twins.meta_port import MetaPort
 from twins.meta_world import MetaWorld
 from twins.network_client import Client
@@ -38,7 +37,7 @@ from twins.scram_client import ScramClient
 from twins.secured import PASSWORD, Secured, secured
 
 from bench import programs
-from bench.lanes import Bench, Lane, wait_zeroed
+from bench.lanes import Bench, Lane, kafka_peer, wait_zeroed
 from bench.outcome import Demand, Row, middle, spread
 from bench.rows_throughput import BATCHED, raw_requests
 
@@ -62,8 +61,8 @@ def _ours(bench: Bench) -> Iterator[tuple[Secured, Lane]]:
 def produce_secured(bench: Bench) -> list[Row]:
     """1 KB records through TLS, SCRAM and ACLs, against the same server's plaintext listener."""
     ratios: dict[str, list[float]] = defaultdict(list)
-    for name, kind in (("ours", BrokerProcess), ("kafka", KafkaPeer)):
-        with secured(kind(bench.new_directory()), _KAFKAS_LOGIN if kind is KafkaPeer else None) as server:
+    for name, kind in (("ours", BrokerProcess), ("kafka", kafka_peer)):
+        with secured(kind(bench.new_directory()), _KAFKAS_LOGIN if name == "kafka" else None) as server:
             lane = Lane(name=name, server=server.server)
             ratios[name] = [_ratio(bench, server, lane) for _ in range(bench.rounds + 1)][1:]
     ours, kafka = middle(ratios["ours"]), middle(ratios["kafka"])
