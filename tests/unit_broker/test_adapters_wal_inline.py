@@ -156,6 +156,19 @@ def test_a_lone_slow_write_does_not_end_writes_on_the_loop_and_two_in_a_row_do(d
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("quick", [0, 4, 9])
+def test_a_very_fast_device_that_begins_to_stall_does_not_keep_stopping_the_loop(disk, quick):
+    async def main():
+        device = device_on(disk)
+        await share_on_the_loop(disk, device, 0.00005)
+        await share_on_the_loop(disk, device, 0.2, *[0.00005] * quick)
+        stalls_on_the_loop = sum(is_inline for _, is_inline in disk.written[:: quick + 1])
+        assert stalls_on_the_loop <= (20 if quick else 2)
+        await device.close()
+
+    asyncio.run(main())
+
+
 def test_no_write_of_a_paced_device_is_done_on_the_loop_where_it_could_not_wait(disk):
     async def main():
         device = device_on(disk, Pacing(iops=1e6))

@@ -37,7 +37,8 @@ _INLINE_SECONDS_MAX = 0.0005
 
 _AVERAGED_OVER = 16
 _COUNTED_SECONDS_MAX = 4 * _INLINE_SECONDS_MAX
-"""One slow write may have waited for a CPU, and the thread is at its worst just then. Two in a row leave the loop."""
+"""Of a lone slow write: it may have waited for a CPU, and the thread is at its worst just then. Another one among the next
+`_AVERAGED_OVER` on the loop counts in full."""
 
 
 class DirectWal:
@@ -72,6 +73,7 @@ class DirectWal:
         self._is_delivery_scheduled = False
         self._undelivered = 0
         self._small_write_s = 1.0
+        self._writes_since_slow = _AVERAGED_OVER
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
         self._readers = ThreadPoolExecutor(_READERS, thread_name_prefix="wal-read")
@@ -234,8 +236,14 @@ class DirectWal:
         self.write_seconds_total += taken
         # A slow write in the thread may have waited for the interpreter lock, and says nothing of the device.
         if size <= _INLINE_BYTES_MAX and (is_inline or taken <= _INLINE_SECONDS_MAX):
-            self._small_write_s += (min(taken, _COUNTED_SECONDS_MAX) - self._small_write_s) / _AVERAGED_OVER
+            self._count_small_write(taken, is_inline=is_inline)
         return self._failure
+
+    def _count_small_write(self, taken: float, *, is_inline: bool) -> None:
+        counted = min(taken, _COUNTED_SECONDS_MAX) if self._writes_since_slow >= _AVERAGED_OVER else taken
+        if is_inline:
+            self._writes_since_slow = 0 if taken > _COUNTED_SECONDS_MAX else self._writes_since_slow + 1
+        self._small_write_s += (counted - self._small_write_s) / _AVERAGED_OVER
 
     def _pace(self) -> None:
         if self._pacing.is_unlimited:
