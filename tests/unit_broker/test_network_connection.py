@@ -204,6 +204,23 @@ def test_a_buffer_takes_the_next_request_before_the_answer_unless_a_view_of_it_i
     run(scenario())
 
 
+def test_the_buffer_of_a_huge_request_is_let_go_although_no_other_follows(run: Run) -> None:
+    known: weakref.WeakSet[Any] = weakref.WeakSet()
+
+    def handler(header: Any, request: Any, view: Any) -> ProduceResponse:
+        known.add(request.topic_data[0].partition_data[0].records.obj)
+        return ProduceResponse()
+
+    async def scenario() -> None:
+        async with running_server(handler) as f:
+            client = await f.client()
+            client.send(0, 9, _produce(17 << 20))
+            await client.answer(0, 9)
+            await f.until(lambda: not known)
+
+    run(scenario())
+
+
 def test_views_of_a_request_stay_valid_as_long_as_they_are_held(run: Run) -> None:
     kept: list[memoryview] = []
 

@@ -218,6 +218,7 @@ class Server:
         while True:
             await asyncio.sleep(_CHECK_INTERVAL_S)
             self._look_at_certificates()
+            self._shared.buffers.served(None)  # or the last one, of any size, stays until another comes
             connections = list(self._connections.values())
             for start in range(0, len(connections), _CHECKED_AT_ONCE):
                 now = self._clock.monotonic()
