@@ -29,7 +29,7 @@ from automq_broker.wire.apis.k01_fetch import FetchRequest, FetchResponse
 from automq_broker.wire.apis.k03_metadata import MetadataResponse
 from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsResponse
-from automq_broker.wire.frames import encode_request
+from automq_broker.wire.frames import WireError, encode_request
 from automq_broker.wire.index import request_class
 from twins.network_client import SERVED, CountingMeters, HandClock, answer_versions, running_server
 
@@ -647,6 +647,29 @@ def test_a_fetch_whose_reader_leaves_before_it_begins_is_ended_and_gives_its_mem
         assert not connection._shared.budget.small.used
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_coroutine", [False, True])
+def test_a_late_answer_that_cannot_be_encoded_is_told_and_gives_its_memory_back(run: Run, is_coroutine: bool) -> None:
+    answer, told = HeartbeatResponse(error_code=1 << 40), []
+
+    def handler(*_: Any) -> Any:
+        if is_coroutine:
+            return asyncio.sleep(0, answer)
+        later = Later()
+        asyncio.get_running_loop().call_soon(later.resolve, answer)
+        return later
+
+    async def scenario() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(type(context["exception"])))
+        async with running_server(handler) as f:
+            client = await f.client()
+            client.send(12, 0)
+            assert await client.is_closed()
+            assert told == [WireError]
+            assert f.server.in_flight_bytes == 0
+
+    run(scenario())
 
 
 def test_acks_leave_as_one_piece_when_the_log_says_so_without_a_turn_of_the_loop() -> None:

@@ -108,6 +108,7 @@ class Responder(Receiver):
             slot.segments = segments = self._encode(slot, answer)
         except BaseException:
             self.close("failed")
+            slot.release()
             raise
         slots = self._slots
         if slots[0] is not slot:
