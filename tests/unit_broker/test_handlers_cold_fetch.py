@@ -385,6 +385,21 @@ async def read_on(life: Life, request: FetchRequest, offsets: list[int], peer: A
     return came
 
 
+def test_a_partition_in_more_ranges_than_are_counted_gets_its_whole_share() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            partition, *_ = await start(life)
+            for _ in range(40):
+                await partition.append(BATCH)
+                await life.running.engine.uploader.upload_round()
+        async with world.life() as life:
+            await start(life)
+            assert sum(map(len, (await fetched(life, 1 << 20))[0].records)) == 40 * len(BATCH)
+
+    run_virtual(scenario())
+
+
 def test_partitions_share_an_answer_in_the_order_asked_wherever_their_records_are() -> None:
     async def scenario() -> None:
         world = World()

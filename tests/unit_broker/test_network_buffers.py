@@ -29,6 +29,15 @@ def test_a_buffer_that_somebody_still_sees_is_left_to_him() -> None:
     assert bytes(kept) == b"0123456789"
 
 
+def test_a_buffer_that_was_still_seen_is_used_again_if_it_is_given_back_once_more() -> None:
+    buffers = Buffers()
+    buffer = buffers.take(200_000)
+    kept = buffer.view
+    assert not buffers.give_back(buffer)
+    del kept
+    assert buffers.give_back(buffer)
+
+
 def test_the_stock_is_bounded() -> None:
     buffers = Buffers(idle_bytes_max=300_000)
     taken = [buffers.take(200_000) for _ in range(3)]

@@ -12,7 +12,15 @@ from automq_broker.wire.apis.k00_produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from automq_broker.wire.apis.k01_fetch import (
+    EpochEndOffset,
+    FetchableTopicResponse,
+    FetchRequest,
+    FetchResponse,
+    LeaderIdAndEpoch,
+    PartitionData,
+    SnapshotId,
+)
 from automq_broker.wire.primitives import MAX_ITEMS, Sink, WireError
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -130,3 +138,21 @@ def test_a_value_that_does_not_fit_is_a_wire_error_here_too():
     for version in (4, 11, 12):
         with pytest.raises(WireError):
             fetch.encode_response(Sink(), wrong_fetch, version)
+
+
+@pytest.mark.parametrize("version", range(12, 19))
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("current_leader", LeaderIdAndEpoch(leader_id=2, leader_epoch=3)),
+        ("diverging_epoch", EpochEndOffset(epoch=2, end_offset=3)),
+        ("snapshot_id", SnapshotId(end_offset=2, epoch=3)),
+    ],
+)
+def test_a_row_as_the_handler_makes_it_carries_the_one_struct_that_was_replaced(version, name, value):
+    row = fetch.response_row(0, None)
+    setattr(row, name, value)
+    message = FetchResponse(responses=[FetchableTopicResponse(partitions=[row])])
+    frame = b"".join(frames.encode_response(frames.RequestHeader(1, version, 1, None), message))
+    _, read = frames.decode_response(1, version, memoryview(frame)[4:])
+    assert getattr(read.responses[0].partitions[0], name) == value
