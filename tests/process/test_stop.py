@@ -211,6 +211,7 @@ def test_a_client_that_does_not_read_its_answers_does_not_cost_the_clean_mark(tm
         wait_until(lambda: client.recv(1, socket.MSG_PEEK), 20, "the first answer begins")
         assert broker.terminate() == 0
     assert superblock_of(broker).is_clean
+    assert "stopped: all records are in the bucket" in broker.process.log().splitlines()[-1]
 
 
 def test_sigterm_under_load_loses_nothing(tmp_path: Path) -> None:

@@ -57,7 +57,10 @@ async def _run(settings: Settings) -> int:
             await broker.abandon()
             failure = Unfinished("stopped during its start; what the WAL holds stays there for the next one")
         await supervisor.stop()
-    return STOPPED if failure is None else _report(failure)
+    if failure is not None:
+        return _report(failure)
+    log.info("stopped: all records are in the bucket, and the WAL is marked clean")
+    return STOPPED
 
 
 async def _start(broker: Broker, stack: contextlib.AsyncExitStack) -> None:
