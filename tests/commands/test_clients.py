@@ -180,6 +180,18 @@ def test_what_a_broker_refuses_is_counted_and_ends_with_1(shell: Shell, topic: s
     assert ended.code == 1
     assert "automq: 1 record was not acknowledged: " in ended.err
     assert "MSG_SIZE_TOO_LARGE" in ended.err
+    assert "1000 bytes exceeds the topic's max.message.bytes" in ended.err
+
+
+def test_a_record_above_the_clients_own_limit_names_the_setting_that_lets_it_through(
+    shell: Shell, topic: str, tmp_path: Path
+) -> None:
+    shell("topic", "configs", topic, "--set", "max.message.bytes=9000000")
+    line = "x" * 2_000_000 + "\n"
+    ended = shell("produce", topic, text=line)
+    assert (ended.code, "2000000 bytes" in ended.err, "raise message.max.bytes in" in ended.err) == (1, True, True)
+    (config := tmp_path / "client.properties").write_text("message.max.bytes=9000000\n")
+    assert shell("produce", topic, "--command-config", config, text=line).code == 0
 
 
 def test_a_group_goes_on_where_it_was_and_its_offsets_can_be_moved(shell: Shell, topic: str) -> None:

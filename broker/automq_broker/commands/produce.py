@@ -158,8 +158,10 @@ class _Sender:
             "bytes_per_s": self.bytes / seconds,
         }
 
-    def _explain(self, error: Any, key: bytes | None) -> str:
+    def _explain(self, error: Any, key: bytes | None, size: int) -> str:
         reason = explain(self._cluster, error)
+        if error.code() == library().KafkaError.MSG_SIZE_TOO_LARGE:
+            return f"{reason}; the batch with a record of {size} bytes exceeds the topic's max.message.bytes"
         if key is None and error.code() == library().KafkaError.INVALID_RECORD:
             return f"{reason}; a compacted topic takes only records with a key: see --key-separator"
         return reason
@@ -173,17 +175,32 @@ class _Sender:
                 self.bytes += size
             else:
                 self.failed += 1
-                self.failure = self.failure or self._explain(error, key)
+                self.failure = self.failure or self._explain(error, key, size)
 
         while True:
             try:
-                with answers(self._cluster):
+                with answers(self._cluster), _naming_own_limit(size):
                     self._producer.produce(self._topic, value, key, on_delivery=delivered, **self._fixed)
             except BufferError:
                 self._producer.poll(0.1)
             else:
                 self._producer.poll(0)
                 return
+
+
+@contextmanager
+def _naming_own_limit(size: int) -> Iterator[None]:
+    """The client library blames the broker for a record that it refuses itself."""
+    kafka = library()
+    try:
+        yield
+    except kafka.KafkaException as error:
+        if error.args[0].code() != kafka.KafkaError.MSG_SIZE_TOO_LARGE:
+            raise
+        raise Refused(
+            f"a record of {size} bytes is more than this client sends (MSG_SIZE_TOO_LARGE): raise message.max.bytes in "
+            "the file of --command-config, and the topic's max.message.bytes"
+        ) from error
 
 
 def _without_mark(line: bytes) -> bytes:
