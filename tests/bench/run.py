@@ -9,6 +9,7 @@ make bench ARGS="--subject kafka --scale 0.2" # check the benchmark itself: Kafk
 import argparse
 import json
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -100,6 +101,7 @@ def play(bench: Bench, names: list[str]) -> list[Row]:
     """Play the named rows; one that cannot be measured, or breaks, becomes a row that says so."""
     rows: list[Row] = []
     for name in names:
+        print(f"# {name} ...", file=sys.stderr, flush=True)
         steal, start = machine.Steal(), time.monotonic()
         try:
             found = _measured(bench, name)
@@ -140,14 +142,20 @@ def main() -> int:
     rows_wanted = arguments.rows or ",".join(CLUSTER_ROWS if arguments.cluster else ROWS)
     names = [name.strip() for name in rows_wanted.split(",") if name.strip()]
     if unknown := [name for name in names if name not in ROWS | CLUSTER_ROWS]:
-        parser.error(f"no such rows: {', '.join(unknown)}")
+        parser.error(f"no such rows: {', '.join(unknown)}; there are {', '.join(ROWS | CLUSTER_ROWS)}")
+    if arguments.rounds < 1 or not arguments.scale > 0:
+        parser.error("--rounds and --scale must be above 0")
     if set(names) & ROWS.keys() and (install := missing_tools()) is not None:
         parser.error(f"the peer is Apache Kafka from its jars; bring Java and Maven with: {install}")
     programs.build()
     # Not /tmp: that may be memory, and the disk is half of what is measured.
     place = arguments.directory or _RESULTS.parent / "data"
-    place.mkdir(parents=True, exist_ok=True)
-    directory = Path(tempfile.mkdtemp(dir=place, prefix="run-"))
+    try:
+        place.mkdir(parents=True, exist_ok=True)
+        directory = Path(tempfile.mkdtemp(dir=place, prefix="run-"))
+    except OSError as error:
+        parser.error(f"no data can go to {place}: {error.strerror}")
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that gigabytes of data are removed
     bench = Bench(directory=directory, subject=arguments.subject, rounds=arguments.rounds, scale=arguments.scale)
     steal = machine.Steal()
     try:

@@ -86,7 +86,7 @@ class ChildProcess:
         environment = {**_inherited(), **(environment or {})}
         with log_path.open("ab") as log:
             self._process = forked.start(self.command, environment, log) or subprocess.Popen(
-                [*_die_with_parent(), *self.command],
+                [*die_with_parent(), *self.command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -180,7 +180,7 @@ def _inherited() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("AUTOMQ_")}
 
 
-def _die_with_parent() -> list[str]:
+def die_with_parent() -> list[str]:
     """A prefix that lets the kernel end the server if the test run is killed; setpriv execs, so the pid stays."""
     setpriv = shutil.which("setpriv")
     return [setpriv, "--pdeathsig", "KILL"] if setpriv else []

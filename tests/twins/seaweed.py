@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from twins.child_process import free_ports
+from twins.child_process import die_with_parent, free_ports
 
 ACCESS_KEY = "seaweed-test-key"
 SECRET_KEY = "seaweed-test-secret"
@@ -87,7 +87,7 @@ def seaweed(
     (port,) = free_ports(1)
     with open(log, "wb") as output:
         process = subprocess.Popen(
-            [*run_by, *_command(directory, config, host, port, volume_limit_mb)],
+            [*run_by, *die_with_parent(), *_command(directory, config, host, port, volume_limit_mb)],
             stdout=output,
             stderr=subprocess.STDOUT,
             stdin=subprocess.DEVNULL,
