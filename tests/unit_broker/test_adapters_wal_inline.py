@@ -7,6 +7,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -274,7 +275,9 @@ async def engine_that_writes_on_the_loop(disk: FastIo, device: DirectWal):
     fate = Fate()
     bucket = MortalBucket(MemoryStore(), seed=1)
     bucket.fate = fate
-    life = Life(1, device, bucket, fate, ENGINE_CONFIG)
+    # Time is real here, and a write that a timer adds on a busy machine would be counted with the test's.
+    config = replace(ENGINE_CONFIG, idle_block_delay_s=1e6)
+    life = Life(1, device, bucket, fate, config)
     await life.start()
     opened = asyncio.get_running_loop().create_future()
     life.running.engine.open_partitions.on_opened(opened.set_result)
