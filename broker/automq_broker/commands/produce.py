@@ -179,28 +179,26 @@ class _Sender:
 
         while True:
             try:
-                with answers(self._cluster), _naming_own_limit(size):
+                with answers(self._cluster):
                     self._producer.produce(self._topic, value, key, on_delivery=delivered, **self._fixed)
             except BufferError:
                 self._producer.poll(0.1)
+            except Refused as refused:
+                if not _is_too_large(refused.__cause__):
+                    raise
+                # The client library blames the broker for a record that it refuses itself.
+                raise Refused(
+                    f"a record of {size} bytes is more than this client sends (MSG_SIZE_TOO_LARGE): raise "
+                    "message.max.bytes in the file of --command-config, and the topic's max.message.bytes"
+                ) from refused
             else:
                 self._producer.poll(0)
                 return
 
 
-@contextmanager
-def _naming_own_limit(size: int) -> Iterator[None]:
-    """The client library blames the broker for a record that it refuses itself."""
+def _is_too_large(error: BaseException | None) -> bool:
     kafka = library()
-    try:
-        yield
-    except kafka.KafkaException as error:
-        if error.args[0].code() != kafka.KafkaError.MSG_SIZE_TOO_LARGE:
-            raise
-        raise Refused(
-            f"a record of {size} bytes is more than this client sends (MSG_SIZE_TOO_LARGE): raise message.max.bytes in "
-            "the file of --command-config, and the topic's max.message.bytes"
-        ) from error
+    return isinstance(error, kafka.KafkaException) and error.args[0].code() == kafka.KafkaError.MSG_SIZE_TOO_LARGE
 
 
 def _without_mark(line: bytes) -> bytes:
