@@ -22,6 +22,13 @@ log = logging.getLogger("automq.bucket")
 _OUTAGE_S = 5.0
 """A call that fails for so long is told in the log; shorter troubles are everyday, and counted."""
 
+_GIVEN_UP_S = 15.0
+"""Retries are 5 s apart at most. A call that is not repeated for so long has no caller left who could see it work: a controller
+that was succeeded swaps no head any more."""
+
+_DELETE_GIVEN_UP_S = 90.0
+"""Deletions that the store refused are repeated by the next round, about a minute later."""
+
 
 class MeteredBucket:
     """Delegates to `inner`, errors included. One loop uses it."""
@@ -30,8 +37,10 @@ class MeteredBucket:
         self._inner = inner
         self._calls: Counter[tuple[str, str]] = Counter()
         self._durations: dict[str, Histogram] = {}
-        # A caller that was refused tries again, so a kind of call stays here exactly as long as it does not work.
+        # A caller that was refused tries again, so a kind of call stays here until it works or is given up.
         self._troubles: dict[str, BucketDenied | BucketUnavailable] = {}
+        self._under_way: Counter[str] = Counter()
+        self._expiries: dict[str, asyncio.TimerHandle] = {}
         self._troubled_since_s = 0.0
         self._is_outage_told = False
         self.bytes_in = 0
@@ -109,7 +118,7 @@ class MeteredBucket:
     async def _count(self, kind: str, call: Awaitable[T], *, keys: int = 1) -> T:
         started = time.monotonic()
         try:
-            result = await call
+            result = await self._watched(kind, call)
         except AutomqError as error:
             result_name = "BucketDenied" if isinstance(error, BucketDenied) else type(error).__name__
             self._calls[kind, result_name] += 1
@@ -125,6 +134,19 @@ class MeteredBucket:
             histogram = self._durations[kind] = Histogram()
         histogram.observe(time.monotonic() - started)
         return result
+
+    async def _watched(self, kind: str, call: Awaitable[T]) -> T:
+        """A trouble does not expire while a call of its kind is under way: that one may hang."""
+        if (expiry := self._expiries.pop(kind, None)) is not None:
+            expiry.cancel()
+        self._under_way[kind] += 1
+        try:
+            return await call
+        finally:
+            self._under_way[kind] -= 1
+            if not self._under_way[kind]:
+                after_s = _DELETE_GIVEN_UP_S if kind == "delete" else _GIVEN_UP_S
+                self._expiries[kind] = asyncio.get_running_loop().call_later(after_s, self._works, kind)
 
     def _troubled(self, kind: str, error: BucketDenied | BucketUnavailable) -> None:
         now = asyncio.get_running_loop().time()
