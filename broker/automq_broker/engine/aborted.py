@@ -8,6 +8,7 @@ it only as long as a transaction was open. No record is read for it.
 import asyncio
 from collections import OrderedDict
 
+from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
@@ -135,7 +136,9 @@ class AbortedTransactions:
 
     async def _load(self, span: RangeRow) -> Told:
         start, end = span.checkpoint_position, span.checkpoint_position + span.checkpoint_length
-        return decode_aborted(await self._store.get_once(keys.data_key(span.object_id), start, end))
+        return await read_intact(
+            lambda: self._store.get_once(keys.data_key(span.object_id), start, end), decode_aborted
+        )
 
     def _loaded(self, key: tuple[ObjectId, int]) -> None:
         task = self._loading.pop(key)

@@ -11,8 +11,9 @@ Memory here: one object to be, and two pieces of an old one. The keys are in a p
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from typing import Any, TypeVar
 
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
@@ -22,8 +23,8 @@ from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads
 from automq_broker.engine.object_compaction.work import CompactionWork
 from automq_broker.engine.partition import Partition
-from automq_broker.kernel.errors import NotMine
-from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.errors import Corrupt, NotMine
+from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.checkpoint import EMPTY_BYTES
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.features import has_checkpoint_fields
@@ -33,6 +34,8 @@ from automq_broker.objects.cleaning_plan import CleaningPolicy, Dirt
 from automq_broker.objects.compaction import PlannedRead
 from automq_broker.objects.objects import Batch, IndexEntry
 from automq_broker.ports import Clock, Helper, Metadata, NotFound, Workers
+
+T = TypeVar("T")
 
 _PRESSED_S = 1.0
 _THROTTLE_STEP_S = 1.0
@@ -136,8 +139,8 @@ class CleanerPass:
                 async for piece in pieces:
                     aborted = await self._aborted_among(partition, piece)
                     cleaning.gives_way = self.rests.is_making_way
-                    with self._reads.blaming(span.object_id):
-                        known = Offset(await cleaning.call(Cleaning.learn, piece, aborted))
+                    learned, _ = await self._work_on(cleaning, span.object_id, Cleaning.learn, piece, aborted)
+                    known = Offset(learned)
                     self.bytes_total += len(piece.data)
                     if known <= piece.entries[-1].last_offset:
                         return known
@@ -177,11 +180,24 @@ class CleanerPass:
         """What is left of a piece goes to that of its range."""
         aborted = await self._aborted_among(partition, piece)
         cleaning.gives_way = self.rests.is_making_way
-        with self._reads.blaming(written.spans[0].object_id):
-            left = await cleaning.call(Cleaning.clean, piece, aborted, trail)
+        left, piece = await self._work_on(cleaning, written.spans[0].object_id, Cleaning.clean, piece, aborted, trail)
         batches = await self._workers.run(left.batches, piece)
         written.add(_Written([], batches, left.markers, len(left.data or piece.data), is_changed=bool(left.blocks)))
         return left.trail
+
+    async def _work_on(
+        self, cleaning: Helper[Cleaning], object_id: ObjectId, work: Callable[..., T], piece: Piece, *more: Any
+    ) -> tuple[T, Piece]:
+        """The answer, and the piece that it was made of: another one where blocks were damaged in transit.
+
+        COST: checksums are the helper's work, which compares them before it does anything else. Here only after damage.
+        """
+        with self._reads.blaming(object_id):
+            with suppress(Corrupt):
+                return await cleaning.call(work, piece, *more), piece
+            blocks = await self._reads.intact(object_id, *piece)
+            piece = piece._replace(data=memoryview(b"".join(part for block in blocks for part in block.segments)))
+            return await cleaning.call(work, piece, *more), piece
 
     async def _replace(self, partition: Partition, written: _Written, pass_end: Offset) -> None:
         *others, last = written.spans
@@ -198,7 +214,7 @@ class CleanerPass:
         written.drop_below(partition.log.start_offset)
         if not written.spans:
             return
-        earlier = [(span.object_id, told[span.object_id]) for span in written.spans if span.object_id in told]
+        earlier = [(span, told[span.object_id]) for span in written.spans if span.object_id in told]
         checkpoint = await self._reads.joined_checkpoint(
             last, earlier, compacted_to=pass_end if is_marked else 0, without=frozenset(written.markers)
         )

@@ -15,6 +15,7 @@ from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
 from automq_broker.engine.cold_plan import Place, StreamEntries, runs, whole, without_rest
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
@@ -255,7 +256,7 @@ class ColdReader:
         return task
 
     async def _load_index(self, row: ObjectRow) -> dict[StreamId, StreamEntries]:
-        decoded = objects.decode_index(await self._for_a_while(lambda: self._index_bytes(row)))
+        decoded = await self._for_a_while(lambda: read_intact(lambda: self._index_bytes(row), objects.decode_index))
         index: dict[StreamId, StreamEntries] = {}
         for entry in decoded.entries:
             index.setdefault(entry.stream_id, []).append(entry)

@@ -13,6 +13,7 @@ from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import ObjectId, StreamId
@@ -21,7 +22,7 @@ from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects import keys
 from automq_broker.objects.compaction import PlannedObject, PlannedRead, plan_checkpoint_reads, plan_reads
-from automq_broker.objects.objects import Batch, IndexEntry, check_block, decode_index
+from automq_broker.objects.objects import Batch, IndexEntry, decode_index
 from automq_broker.objects.recode import batches_of_blocks
 from automq_broker.objects.views import RangeView
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
@@ -133,10 +134,26 @@ class CompactionReads:
 
     async def batches(self, piece: RangeView, pieces: Pieces) -> list[Batch]:
         """The blocks of a piece, their CRCs checked."""
-        entries = await self.entries(piece)
-        with self.blaming(piece.object_id):
-            body, position = pieces.around(piece)
-            return batches_of_blocks(entries, body, position)
+        return await self.intact(piece.object_id, await self.entries(piece), *pieces.around(piece))
+
+    async def intact(
+        self, object_id: ObjectId, entries: Iterable[IndexEntry], data: Buffer, position: int
+    ) -> list[Batch]:
+        """As `batches_of_blocks`; a damaged block is read again, alone: on a bad line megabytes never come whole."""
+        batches: list[Batch] = []
+        with self.blaming(object_id):
+            for entry in entries:
+                try:
+                    batches += batches_of_blocks([entry], data, position)
+                except Corrupt:
+                    batches += await self._block(object_id, entry)
+        return batches
+
+    async def _block(self, object_id: ObjectId, entry: IndexEntry) -> list[Batch]:
+        return await read_intact(
+            lambda: self._handed_out(keys.data_key(object_id), entry.position, entry.position + entry.length),
+            lambda data: batches_of_blocks([entry], data, entry.position),
+        )
 
     async def entries(self, piece: RangeView) -> list[IndexEntry]:
         """What the index says of a piece's blocks."""
@@ -166,13 +183,13 @@ class CompactionReads:
 
     async def checkpoint(self, pieces: Sequence[RangeView], read: Pieces) -> bytes:
         """What stands behind the last piece is the state behind the whole slice; each tells what was aborted in it."""
-        earlier = [(piece.object_id, data) for piece in pieces[:-1] if (data := read.checkpoint(piece)) is not None]
+        earlier = [(piece, data) for piece in pieces[:-1] if (data := read.checkpoint(piece)) is not None]
         return await self.joined_checkpoint(pieces[-1], earlier)
 
     async def joined_checkpoint(
         self,
         last: RangeView,
-        earlier: Iterable[tuple[ObjectId, Buffer]],
+        earlier: Iterable[tuple[RangeView, Buffer]],
         *,
         compacted_to: int = 0,
         without: Container[int] = (),
@@ -182,10 +199,14 @@ class CompactionReads:
         `compacted_to`: see `log.checkpoint`; `without` are markers that are not there any more.
         """
         aborted: list[Aborted] = []
-        for object_id, told in earlier:
-            with self.blaming(object_id):
-                aborted += decode_aborted(told)[1]
-                compacted_to = max(compacted_to, decode_compacted(told))
+        for piece, told in earlier:
+            with self.blaming(piece.object_id):
+                try:
+                    its_aborted, its_mark = _carried_on(told)
+                except (Corrupt, Refused):
+                    its_aborted, its_mark = _carried_on(await self._stored_checkpoint(piece))
+            aborted += its_aborted
+            compacted_to = max(compacted_to, its_mark)
         with self.blaming(last.object_id):
             data = await self._stored_checkpoint(last) if last.checkpoint_length else b""
             if not (aborted or compacted_to or without):
@@ -211,8 +232,11 @@ class CompactionReads:
         """Read the whole object, a block at a time, and compare its checksums."""
         row, key = self._row(object_id), keys.data_key(object_id)
         with self.blaming(object_id):
-            for entry in decode_index(await self._handed_out(key, row.index_position, row.size, tries=1)).entries:
-                check_block(entry, await self._handed_out(key, entry.position, entry.position + entry.length))
+            index = await read_intact(
+                lambda: self._handed_out(key, row.index_position, row.size, tries=1), decode_index
+            )
+            for entry in index.entries:
+                await self._block(object_id, entry)
 
     async def _get(self, read: PlannedRead, bodies: dict[PlannedRead, Buffer], lost: dict[ObjectId, str]) -> None:
         """All that are missing are noted in one go: a plan made anew for each of them would not come to an end."""
@@ -257,6 +281,11 @@ class CompactionReads:
         if row is None:
             raise NotMine(f"object {object_id} expired")
         return row
+
+
+def _carried_on(checkpoint: Buffer) -> tuple[list[Aborted], int]:
+    """What a range's checkpoint hands on to that of a longer one: aborts, and how far the log is compacted."""
+    return decode_aborted(checkpoint)[1], decode_compacted(checkpoint)
 
 
 async def _all_of(tasks: Sequence["asyncio.Task[None]"]) -> None:
