@@ -128,6 +128,7 @@ class Cleaner:
     async def _due(self, config: CleaningConfig) -> list[Progress]:
         known = {each.partition: each for each in self.progress.values()}
         self.progress = {each.stream_id: known.get(each) or Progress(each) for each in self._survey.partitions()}
+        self._survey.begin()
         due = []
         for number, progress in enumerate(self.progress.values(), 1):
             if not progress.is_resting(self._clock.monotonic()) and await self._is_due(progress, config):

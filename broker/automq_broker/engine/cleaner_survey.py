@@ -60,6 +60,12 @@ class CleanerSurvey:
         self._reader = reader
         self._reads = reads
         self._clock = clock
+        self._silent: set[ObjectId] = set()
+        """Not handed out in time during this look. Thousands of partitions may end in one, and all others wait for them."""
+
+    def begin(self) -> None:
+        """A look begins: every object is asked for again."""
+        self._silent.clear()
 
     def partitions(self) -> list[Partition]:
         """Those that are served here, and that this cleaner takes."""
@@ -113,9 +119,14 @@ class CleanerSurvey:
         """SAFETY: a commit marker counts once the bucket has it. One that is lost with its WAL volume may leave a
         transaction that is then aborted, and the values that it superseded must still be there."""
         last = self._stream(partition).ranges[-1]
+        if last.object_id in self._silent and last.checkpoint_length > EMPTY_BYTES:
+            raise TimeoutError
         try:
             async with asyncio.timeout(PATIENCE_S):
                 stored = await self._reader.aborted.stable_end_at(last)
+        except TimeoutError:
+            self._silent.add(last.object_id)
+            raise
         except (NotFound, Corrupt) as loss:
             raise Unreadable({last.object_id: str(loss)}) from loss
         return min(stored, await self._reader.readable_end(partition, Isolation.READ_COMMITTED))
