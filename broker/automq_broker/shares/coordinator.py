@@ -30,11 +30,12 @@ _EPOCH_MAX = 0x7FFFFFFF
 
 @dataclass(slots=True)
 class _Caller:
-    """Waits for `left` more records."""
+    """Waits for `left` more records; among them are the initial states of `new_topics`."""
 
     token: Token
     answer: StateAnswer
     left: int
+    new_topics: set[tuple[str, UUID]]
 
 
 class ShareCoordinator:
@@ -45,6 +46,8 @@ class ShareCoordinator:
         self._groups: dict[str, dict[TopicIdPartition, ShareState]] = {}
         self._under_way: dict[tuple[str, TopicIdPartition], StateRecord] = {}
         self._appends: dict[int, tuple[StateRecord, _Caller | None]] = {}
+        self._new_topics: set[tuple[str, UUID]] = set()
+        """(group, topic) whose initial states are on their way to the log."""
         self._tickets = 0
         self._state_epoch = 0
         """Counted over all states, so that one that is deleted and made anew does not repeat its epochs."""
@@ -53,14 +56,16 @@ class ShareCoordinator:
         """A call of a partition's leader or of a group's coordinator."""
         if call.action is Action.DESCRIBE:
             return [Reply(token, StateAnswer(states=dict(self._groups.get(call.group_id, {}))), needs_log=True)]
-        initial = self._initial_states(call) if call.action in (Action.OPEN, Action.RESET) else {}
         try:
+            initial = self._initial_states(call) if call.action in (Action.OPEN, Action.RESET) else {}
             decided = {each: self._decide(call, each, initial) for each in self._partitions(call)}
         except ClientFault as fault:
             return [Reply(token, StateAnswer(ErrorCode(fault.code)))]
         records = [StateRecord(call.group_id, *row) for row in {**initial, **decided}.items()]
         opened = {key: state for key, state in decided.items() if state and call.action is Action.OPEN}
-        caller = _Caller(token, StateAnswer(states=opened), len(records))
+        new_topics = {(call.group_id, key.topic_id) for key in initial}
+        self._new_topics |= new_topics
+        caller = _Caller(token, StateAnswer(states=opened), len(records), new_topics)
         return [self._append(record, caller) for record in records] or [Reply(token, caller.answer, needs_log=True)]
 
     def on_topics_deleted(self, now: Now) -> Effects:
@@ -81,7 +86,10 @@ class ShareCoordinator:
         if fault is not ErrorCode.NONE:
             caller.answer = StateAnswer(fault)
         caller.left -= 1
-        return [] if caller.left else [Reply(caller.token, caller.answer)]
+        if caller.left:
+            return []
+        self._new_topics -= caller.new_topics
+        return [Reply(caller.token, caller.answer)]
 
     def load(self, records: Iterable[StateRecord]) -> None:
         """See Machine."""
@@ -133,7 +141,12 @@ class ShareCoordinator:
 
         A topic that is new to the group starts by share.auto.offset.reset. Partitions that were added since start at 0:
         `latest` would skip what they got before a member learned of them.
+
+        SAFETY: raises ClientFault, which callers repeat, while the log may still refuse a topic's initial states. If it took
+        only this call's record, the topic's other partitions would pass for added ones.
         """
+        if any((call.group_id, key.topic_id) in self._new_topics for key in call.states):
+            raise ClientFault(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         states: dict[TopicIdPartition, ShareState] = {}
         for topic_id in {key.topic_id for key in call.states if self._latest(call.group_id, key) is None}:
             keys = [TopicIdPartition(topic_id, index) for index in range(self._partition_count(topic_id))]
