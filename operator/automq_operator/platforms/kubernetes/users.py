@@ -104,7 +104,7 @@ class UserReconciler(ClaimReconciler):
             await self._secrets.read(names.authority_secret(self.cluster), is_fresh=True)
         await each_of(live, prepare)
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
-        asked = [*wanted, *_rights_of_others(live, wanted, by_uid)]
+        asked = [*wanted, *_rights_of_others(live, wanted, by_uid, self._owners or ())]
         # Without an answer it is not known which users there are.
         gone, self._owners = (*going, *self._strangers(by_uid)), None
         conflicts, owners = await acts.apply(brokers, answering, asked, gone)
@@ -323,15 +323,18 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
 
 
 def _rights_of_others(
-    users: Sequence[User], prepared: Sequence[admin.WantedUser], by_uid: Mapping[str, Object]
+    users: Sequence[User], prepared: Sequence[admin.WantedUser], by_uid: Mapping[str, Object], owners: Container[str]
 ) -> list[admin.WantedUser]:
-    """SAFETY: rights that are taken away end also for a user whose Secret has become another's, or cannot be written."""
+    """SAFETY: rights that are taken away end also for a user whose Secret has become another's, or cannot be written.
+
+    `owners` have a user in the cluster, which a status need not show: it is written last, and not every login has a Secret.
+    """
     done = {each.owner for each in prepared}
     return [
         acts.rights_only(each.uid, each.about, each.spec)
         for each in users
         if each.uid not in done
-        and (_secret_in_use(by_uid[each.uid]) or each.spec.authentication.type in _WITHOUT_SECRET)
+        and (each.uid in owners or _secret_in_use(by_uid[each.uid]) or each.spec.authentication.type in _WITHOUT_SECRET)
     ]
 
 
