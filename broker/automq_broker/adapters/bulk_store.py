@@ -177,11 +177,12 @@ class BulkStore:
         start = HEADER_BYTES + skip
         return await self._ask(lambda: self._bucket.get(self.key(bulk), start, start + length))
 
-    async def walk(self, log: Log, *, is_ending: bool) -> AsyncIterator[Bulk]:
+    async def walk(self, log: Log, *, is_ending: bool, is_short: Callable[[], bool]) -> AsyncIterator[Bulk]:
         """The bulks of another epoch's log, from the first that is needed to its end; with `is_ending` it is ended.
 
         The seal is put at the first missing name: when that succeeded nothing can come any more, and where a bulk has
-        come first the log goes on behind it. Raises Corrupt when a bulk is missing that was there.
+        come first the log goes on behind it. Raises Corrupt when a bulk is missing that was there: a later one says
+        so, or the claim, by which the bulks so far are too few (`is_short`).
         """
         number = log.first
         backoff = Backoff(self._rng)
@@ -198,6 +199,10 @@ class BulkStore:
                 continue
             if await self._was_there(log.epoch, number):
                 continue
+            if (
+                is_ending and is_short()
+            ):  # ORDER: before the seal, which would take the name of what may be brought back
+                raise _missing(keys.wal_bulk_key(self.node_id, log.epoch, number), self._claim_key)
             if not is_ending or await self._put_seal(log.epoch, number):
                 return
             if not found:
@@ -245,9 +250,7 @@ class BulkStore:
         if later is None or later.confirmed <= number:
             return False
         if await self._header(epoch, number) is None:
-            raise Corrupt(
-                f"{key} is missing, and {page[-1].key} says that it was stored: the write-ahead log is damaged"
-            )
+            raise _missing(key, page[-1].key)
         return True
 
     async def _put_seal(self, epoch: BrokerEpoch, number: int) -> bool:
@@ -332,6 +335,10 @@ class BulkStore:
 
     async def _ask(self, call: Callable[[], Awaitable[T]]) -> T:
         return await self._retries.until_answered(lambda: self._reads.ask(call))
+
+
+def _missing(key: str, witness: str) -> Corrupt:
+    return Corrupt(f"{key} is missing, and {witness} says that it was stored: the write-ahead log is damaged")
 
 
 __all__ = ["BulkStore", "ClaimMoved"]

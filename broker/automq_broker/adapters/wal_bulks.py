@@ -293,10 +293,17 @@ class BulkWal:
         """Learn what the logs hold, as far as they go now; with `is_ending` they are ended. Raises Corrupt."""
         assert self._superblock is not None
         for log in self._unended:
-            async for bulk in self._store.walk(log, is_ending=is_ending):
+            async for bulk in self._store.walk(log, is_ending=is_ending, is_short=partial(self._is_short, log)):
                 if bulk.generation == self._superblock.generation:
                     self._index.add(bulk)
         self._index.trim(self._superblock.trim_lsn)
+
+    def _is_short(self, log: Log) -> bool:
+        """Whether the superblock knows more to be durable than was found, and no later log can hold it."""
+        superblock = self._superblock
+        assert superblock is not None
+        end_lsn = max([superblock.trim_lsn, *(bulk.end_lsn for bulk in self._index)])
+        return log.epoch >= superblock.append_epoch and end_lsn < superblock.durable_lsn
 
     @property
     def bulks(self) -> list[Bulk]:

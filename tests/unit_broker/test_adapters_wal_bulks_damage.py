@@ -1,0 +1,59 @@
+"""What a WAL without a disk calls damage, and that a refused start leaves it as it can be mended."""
+
+import asyncio
+
+import pytest
+from automq_broker.kernel.errors import Corrupt
+from automq_broker.objects.keys import wal_bulk_key
+from twins.bulk_world import NODE, Process
+from twins.memory_bucket import MemoryBucket, MemoryStore
+from twins.virtual_time import run_virtual
+
+VALUES = [b"a" * 100, b"b" * 100, b"c" * 100]
+
+
+async def started(store: MemoryStore, epoch: int) -> Process:
+    process = Process(MemoryBucket(store), epoch)
+    await process.start()
+    return process
+
+
+async def wrote(store: MemoryStore, epoch: int = 1) -> Process:
+    """An owner with a bulk for each value, and a heartbeat behind them."""
+    owner = await started(store, epoch)
+    for value in VALUES:
+        owner.append(value)
+        await asyncio.sleep(1)
+    owner.write_superblock()
+    await asyncio.sleep(1)
+    return owner
+
+
+@pytest.mark.parametrize("first_lost", [0, 2], ids=["all", "the last"])
+def test_bulks_that_are_brought_back_after_a_refused_start_count(first_lost):
+    async def scenario():
+        store = MemoryStore()
+        await wrote(store)
+        keys = [wal_bulk_key(NODE, 1, number) for number in range(first_lost, 3)]
+        away = {key: store.objects.pop(key) for key in keys}
+        with pytest.raises(Corrupt) as refused:
+            await started(store, 2)
+        await asyncio.sleep(1)
+        in_the_way = away.keys() & store.objects.keys()
+        store.objects.update(away)
+        assert (await started(store, 3)).recovered == VALUES
+        assert not in_the_way
+        assert str(refused.value).startswith(f"{keys[0]} is missing, and wal/0000000007/claim says that it was stored")
+
+    run_virtual(scenario())
+
+
+def test_a_seal_that_was_deleted_before_a_later_log_is_no_damage():
+    async def scenario():
+        store = MemoryStore()
+        await wrote(store, 1)
+        await wrote(store, 2)
+        del store.objects[wal_bulk_key(NODE, 1, 3)]
+        assert (await started(store, 3)).recovered == VALUES * 2
+
+    run_virtual(scenario())
