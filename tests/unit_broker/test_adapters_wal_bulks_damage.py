@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from automq_broker.kernel.errors import Corrupt
+from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.objects.keys import wal_bulk_key
 from twins.bulk_world import NODE, Process
 from twins.memory_bucket import MemoryBucket, MemoryStore
@@ -55,5 +55,21 @@ def test_a_seal_that_was_deleted_before_a_later_log_is_no_damage():
         await wrote(store, 2)
         del store.objects[wal_bulk_key(NODE, 1, 3)]
         assert (await started(store, 3)).recovered == VALUES * 2
+
+    run_virtual(scenario())
+
+
+def test_an_adopter_that_was_overtaken_before_it_read_the_log_finds_itself_fenced_and_no_damage():
+    async def scenario():
+        store = MemoryStore()
+        await wrote(store)
+        slow = Process(MemoryBucket(store), 2)
+        await slow.open()
+        claimed = await slow.claim()
+        fast = await started(store, 3)
+        fast.trim(fast.writer.durable_lsn)
+        await asyncio.sleep(1)
+        with pytest.raises(Fenced, match="taken over by another process at broker epoch 3"):
+            await slow.recover(claimed)
 
     run_virtual(scenario())

@@ -280,7 +280,11 @@ class BulkWal:
             raise Bug("a WAL must be claimed before the logs in it are ended")
         if self._is_alone:
             return
-        await self.survey(is_ending=True)
+        try:
+            await self.survey(is_ending=True)
+        except Corrupt:
+            await self._store.check_owner(self._nonce)  # what is missing may have been a later owner's to delete
+            raise
         before, self._unended, self._is_alone = self._unended, (), True
         assert self._superblock is not None
         epoch = BrokerEpoch(self._superblock.wal_epoch)
