@@ -6,7 +6,7 @@ import pytest
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.objects.keys import wal_bulk_key
 from twins.bulk_world import NODE, Process
-from twins.memory_bucket import MemoryBucket, MemoryStore
+from twins.memory_bucket import Faults, MemoryBucket, MemoryStore
 from twins.virtual_time import run_virtual
 
 VALUES = [b"a" * 100, b"b" * 100, b"c" * 100]
@@ -71,5 +71,33 @@ def test_an_adopter_that_was_overtaken_before_it_read_the_log_finds_itself_fence
         await asyncio.sleep(1)
         with pytest.raises(Fenced, match="taken over by another process at broker epoch 3"):
             await slow.recover(claimed)
+
+    run_virtual(scenario())
+
+
+class FlippingBucket(MemoryBucket):
+    """Damages the next claim that is read, on its way."""
+
+    flips = 0
+
+    async def get_with_etag(self, key):
+        data, etag = await super().get_with_etag(key)
+        if not self.flips:
+            return data, etag
+        self.flips -= 1
+        return data[:-1] + bytes([data[-1] ^ 1]), etag
+
+
+def test_a_claim_that_comes_damaged_when_it_is_read_back_is_read_again():
+    async def scenario():
+        bucket = FlippingBucket()
+        owner = Process(bucket, 1)
+        await owner.start()
+        bucket.faults, bucket.flips = Faults(conflict_applied=1.0), 1
+        owner.write_superblock()
+        await asyncio.sleep(1)
+        owner.append(VALUES[0])
+        await asyncio.sleep(1)
+        assert (owner.failure, owner.acked, bucket.flips) == (None, VALUES[:1], 0)
 
     run_virtual(scenario())

@@ -101,12 +101,12 @@ class BulkStore:
                 self._claim_etag = await self._swap_claim(data, known)
                 return
             except (PreconditionFailed, BucketUnavailable, BucketDenied):
-                found = await self._find_claim()
-            if found is not None and found[0] == data:
-                self._claim_etag = found[1]
+                found, etag = await self._look_at_claim()
+            if found == claim:
+                self._claim_etag = etag
                 return
-            if (None if found is None else found[1]) != known:
-                raise ClaimMoved(self._taken_by(None if found is None else decode_claim(found[0], self._claim_key)))
+            if etag != known:
+                raise ClaimMoved(self._taken_by(found))
             await backoff.wait()
 
     async def _swap_claim(self, data: bytes, known: str | None) -> str:
