@@ -14,7 +14,7 @@ from automq_broker.engine.open_close import Recovered
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.recovered_batches import RecoveredBatch, RecoveredBatches
 from automq_broker.kernel.errors import Retry
-from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamId
+from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamEpoch, StreamId
 from automq_broker.ports import Clock, WalDevice
 from automq_broker.wal import recovery
 from automq_broker.wal.ring import ReadAt
@@ -32,13 +32,14 @@ _BATCHES_PER_MS = 100
 class WalContents:
     """The outcome of a scan; `ends` says where each stream's recovered log ends.
 
-    `last_ends` are those of all streams in the ring, also of what the bucket has.
+    `last_ends` and `last_epochs` are those of all streams in the ring, also of what the bucket has.
     """
 
     scan: recovery.Recovered
     records: RecoveredBatches
     ends: dict[StreamId, Recovered]
     last_ends: dict[StreamId, Offset]
+    last_epochs: dict[StreamId, StreamEpoch]
 
 
 async def read_superblock(device: WalDevice) -> Superblock | None:
@@ -99,12 +100,13 @@ async def read_wal(
     kept = RecoveredBatches()
     ends: dict[StreamId, Recovered] = {}
     last_ends: dict[StreamId, Offset] = {}
+    last_epochs: dict[StreamId, StreamEpoch] = {}
 
     def deliver(found: list[recovery.RecoveredRecord]) -> None:
         for record in found:
             stream_id = record.header.stream_id
             end = Offset(record.header.base_offset + record.header.count)
-            last_ends[stream_id] = end
+            last_ends[stream_id], last_epochs[stream_id] = end, record.header.stream_epoch
             known = committed_end(stream_id)
             if known is None or end <= known:
                 continue
@@ -115,7 +117,7 @@ async def read_wal(
 
     await device.sync()
     scan = await _drive(recovery.recover(superblock, deliver), device)
-    return WalContents(scan, kept, ends, last_ends)
+    return WalContents(scan, kept, ends, last_ends, last_epochs)
 
 
 def replay(

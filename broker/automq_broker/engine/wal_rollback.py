@@ -1,12 +1,14 @@
-"""Whether a log was put back to an older state of itself, by what was uploaded from it since."""
+"""Whether a log or the metadata were put back to an older state, by what the other one knows of the time since."""
 
 from collections.abc import Mapping
 
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.ids import NodeId, Offset, StreamId
+from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.nodes import describe
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
+
+_NAMED_MAX = 10
 
 
 def check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offset]) -> None:
@@ -27,9 +29,27 @@ def check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offs
         )
 
 
+def check_not_ahead(state: State, node_id: NodeId, epochs: Mapping[StreamId, StreamEpoch]) -> None:
+    """Refuse metadata that lack the opening under which the log took records: a replay would pass over those.
+
+    `epochs` are the last ones of the streams that its ring holds. `state` has every commit up to the node's present epoch.
+    """
+    ahead = [
+        stream_id
+        for stream_id, epoch in sorted(epochs.items())
+        if stream_id >= state.next_stream_id or (stream_id in state.streams and epoch > state.streams[stream_id].epoch)
+    ]
+    if ahead:
+        named = ", ".join(map(str, ahead[:_NAMED_MAX])) + (", ..." if len(ahead) > _NAMED_MAX else "")
+        raise Refused(
+            f"the metadata are older than the WAL of node {node_id}: it has records of stream {named} that they do not "
+            "know of. Keep the WAL, stop all brokers, and run `automq rescue --replace-head` with the logs of all of them"
+        )
+
+
 def _first_of_epoch(stream: Stream) -> int:
     """Where the records of its last opening begin."""
     return stream.opens[-1] if stream.opens else stream.start_offset
 
 
-__all__ = ["check_not_behind"]
+__all__ = ["check_not_ahead", "check_not_behind"]

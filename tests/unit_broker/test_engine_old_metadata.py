@@ -1,0 +1,52 @@
+"""Metadata that were put back to an older state take no log whose acknowledged records they would pass over."""
+
+import uuid
+
+import pytest
+from automq_broker.engine import start as engine_start
+from automq_broker.kernel.errors import Refused
+from automq_broker.metadata.commands import CreateTopic, DeleteTopic
+from twins.engine_world import World
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_wal_bulks import TOPIC, appending, topic
+
+TOPIC_ID = uuid.UUID(int=1)
+
+
+@pytest.mark.parametrize("has_disk", [True, False], ids=["disk", "bulks"])
+@pytest.mark.parametrize("before", ["the topic was made", "its partition was opened"])
+def test_a_start_on_an_older_head_is_refused_each_time(before, has_disk):
+    async def scenario():
+        world = World(has_disk=has_disk)
+        async with world.life() as life:
+            await life.start()
+            if before == "its partition was opened":
+                await life.control.submit(CreateTopic(name=TOPIC, topic_id=TOPIC_ID, partitions=1))
+            older = world.store.data("meta/head")
+            await topic(life)
+            await appending(life)
+        world.store.plant("meta/head", older)
+        for _ in range(2):
+            async with world.life() as life:
+                with pytest.raises(Refused, match=r"older than the WAL of node 1: .* stream 1 .* rescue"):
+                    await life.start()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_records_of_a_deleted_topic_hold_up_no_start(is_flushed):
+    async def scenario():
+        world = World()
+        async with world.life() as life:
+            await life.start()
+            await topic(life)
+            await appending(life)
+            await life.control.submit(DeleteTopic(topic_id=TOPIC_ID, now_ms=0))
+            if is_flushed:
+                await engine_start.stop(life.running)
+        async with world.life() as life:
+            await life.start()
+            assert life.running.recovered_batches == 0
+
+    run_virtual(scenario())
