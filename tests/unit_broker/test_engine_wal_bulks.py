@@ -14,7 +14,7 @@ from automq_broker.settings import load_settings
 from automq_broker.settings.sources import Given
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
-from twins.moves_world import one_batch
+from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.virtual_time import run_virtual
 
 TOPIC = "t"
@@ -224,3 +224,30 @@ def test_settings_name_the_bucket_of_a_log_without_a_disk():
     assert settings("0@s3://other?region=r").wal_bucket_uri == "0@s3://other?region=r"
     assert settings("file:///var/wal").wal_bucket_uri is None
     assert settings("0@file:///var/wal").wal_bucket_uri is None
+
+
+def test_a_busy_owner_that_hears_of_no_takeover_does_not_outrun_its_adopter():
+    async def scenario(cluster: Cluster):
+        config, slow = replace(PACED, upload_interval_s=20), Faults(latency_s=(0.15, 0.3))
+        zombie = await cluster.start(1, config=config)
+        streams = await cluster.make_topic(TOPIC, 1, 1)
+        await zombie.serves(streams)
+        zombie.bucket.faults = slow
+        partition = zombie.running.engine.partition(TOPIC, 0)
+
+        async def produce():
+            while True:
+                zombie.running.engine.appender.append(partition, one_batch(b"x"), lambda _: None)
+                await asyncio.sleep(0.1)
+
+        zombie.run(produce())
+        await asyncio.sleep(2)
+        zombie.link.freeze()
+        adopter = cluster.node(1, config=config)
+        adopter.bucket.faults = slow
+        report = await adopter.run(adopter.adopt(await cluster.take_over(1)))
+        assert report.seconds["scan"] < 10
+        assert cluster.control.state.stream_head(streams[0]).committed_end >= partition.log.high_watermark > 0
+        assert isinstance(await zombie.supervisor.wait_failed(), Fenced)
+
+    run_virtual(in_cluster(scenario, has_disks=False))

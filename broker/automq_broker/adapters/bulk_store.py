@@ -199,9 +199,8 @@ class BulkStore:
                 continue
             if await self._was_there(log.epoch, number):
                 continue
-            if (
-                is_ending and is_short()
-            ):  # ORDER: before the seal, which would take the name of what may be brought back
+            # ORDER: before the seal, which would take the name of what may be brought back.
+            if is_ending and is_short():
                 raise _missing(keys.wal_bulk_key(self.node_id, log.epoch, number), self._claim_key)
             if not is_ending or await self._put_seal(log.epoch, number):
                 return

@@ -20,7 +20,7 @@ from crc32c import crc32c
 
 from automq_broker.adapters.bulk_reads import BulkReads
 from automq_broker.adapters.bulk_store import BulkStore, ClaimMoved
-from automq_broker.kernel.errors import AutomqError, Bug, Corrupt, Retry
+from automq_broker.kernel.errors import AutomqError, Bug, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, Lsn, NodeId
 from automq_broker.ports import Bucket, Buffer, NotFound
 from automq_broker.wal.bulk_index import BulkIndex, Piece
@@ -38,6 +38,8 @@ Done = Callable[[BaseException | None], None]
 BULK_BYTES_MAX = 8 << 20
 BULKS_IN_FLIGHT_MAX = 50
 _READS_AT_ONCE = 64
+_BULKS_PER_LOOK = 16
+"""So often a busy owner looks at the claim: one that cannot commit swaps none, and outruns the seal of a slower successor."""
 
 
 class _Handed:
@@ -159,6 +161,16 @@ class BulkWal:
     async def _store_bulk(self, bulk: Bulk, blocks: list[memoryview]) -> None:
         async with self._slots:
             await self._store.put_bulk(bulk, blocks)
+        if (bulk.number + 1) % _BULKS_PER_LOOK == 0:
+            self._start(self._fail_if_taken())
+
+    async def _fail_if_taken(self) -> None:
+        """Safety does not depend on it: the seal ends this log in any case, once it gets ahead."""
+        try:
+            await self._store.check_owner(self._nonce)
+        except (ClaimMoved, Corrupt, Refused) as error:
+            self._failure = self._failure or error
+            self._deliver()
 
     async def _put_claim(self, superblock: Superblock, page: bytes) -> None:
         claim = Claim(node_id=self._store.node_id, nonce=self._nonce, logs=self._logs(superblock), page=page)
