@@ -32,6 +32,8 @@ async def waits(life: Life, partitions: int, share: int, max_bytes: int, min_byt
         pytest.param(5, 1, SHARE, PLENTY, SHARE, False, id="as much as the partition may give"),
         pytest.param(5, 2, SHARE, PLENTY, 2 * SHARE, False, id="as much as all partitions may give"),
         pytest.param(5, 1, PLENTY, SHARE, SHARE, False, id="as much as the answer may hold"),
+        pytest.param(5, 1, SHARE, SHARE, PLENTY, False, id="more than the answer may hold"),
+        pytest.param(1, 1, PLENTY, len(BATCH), PLENTY, False, id="all there is fills the answer"),
         pytest.param(1, 3, PLENTY, SHARE, SHARE, False, id="the last partition finds no room"),
         pytest.param(2, 1, SHARE, PLENTY, SHARE, True, id="the reader has all there is"),
         pytest.param(5, 2, SHARE, PLENTY, SHARE * 2 + 1, True, id="more than the shares allow"),

@@ -38,6 +38,8 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     """Answer from memory at once where that satisfies the request; otherwise wait for data, the ring or the bucket."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    # As in Kafka: more than an answer may hold is not waited for.
+    request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
     response = FetchResponse()
     asks = _in_turn(resolve(request, response, context), context)
     _put_overdue_last(asks, context)

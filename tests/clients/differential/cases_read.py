@@ -101,6 +101,13 @@ def a_backlog_is_not_waited_for(world: World, version: int) -> Steps:
         yield Ask(message=request, timeout_s=5)
 
 
+@case(FETCH, only=(12,))
+def more_than_max_bytes_is_not_waited_for(world: World, version: int) -> Steps:
+    for topic, max_bytes in ((world.seeded(), 200), (world.empty_topic(), 0)):
+        request = _fetch(world, version, topic, max_wait_ms=20_000, min_bytes=10_000_000, max_bytes=max_bytes)
+        yield Ask(message=request, timeout_s=5)
+
+
 @case(FETCH, only=(4, 12, 18))
 def log_append_time_is_in_the_batch(world: World, version: int) -> Steps:
     topic = world.topic(configs={"message.timestamp.type": "LogAppendTime"})
