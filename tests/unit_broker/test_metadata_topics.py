@@ -12,7 +12,7 @@ from automq_broker.metadata.commands import (
     NodeStopped,
     SetConfigs,
 )
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import REPLICATION_CONFIG, ResourceType
 from automq_broker.wire.codes import ErrorCode
 from twins.meta_world import MetaWorld
 
@@ -195,6 +195,14 @@ def test_configs_are_judged_together_with_those_that_stay():
     count = len(world.records)
     world.do(change({"min.compaction.lag.ms": "101"}, ("retention.ms",)))
     assert len(world.records) == count, "what is so already needs no commit"
+
+
+@pytest.mark.parametrize("count", ["three", "0", "-1", "", "100000"])
+def test_replicas_are_noted_as_a_number(count):
+    world = MetaWorld(nodes=1)
+    world.topic("a")
+    command = SetConfigs(resource_type=ResourceType.TOPIC, resource_name="a", upserts={REPLICATION_CONFIG: count})
+    assert refusal(world, command) == ErrorCode.INVALID_CONFIG
 
 
 def test_broker_configs_are_kept_by_name():

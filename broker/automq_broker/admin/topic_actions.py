@@ -103,7 +103,7 @@ class TopicActions:
         if topic is None:
             raise Refused("there is no such topic any more")
         if REPLICATION_CONFIG in (*wanted.set, *wanted.unset):
-            # Brokers note the replicas in it, and the metadata take any text there.
+            # Brokers note the replicas in it; it is no config of a client's.
             raise Refused(f"Unknown topic config name: {REPLICATION_CONFIG}")
         if wanted.set or wanted.unset:
             await self._metadata.submit(

@@ -49,6 +49,7 @@ CORDON_CONFIG: Final = "cordoned.log.dirs"
 
 _BY: Final = "by="
 _LEGAL_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_REPLICAS: Final = re.compile(r"[1-9][0-9]{0,4}")
 
 
 def check_name(name: str) -> None:
@@ -193,6 +194,7 @@ def set_configs(state: "State", command: SetConfigs) -> Decision[None]:
             )
         kept = {name: value for name, value in present.items() if name not in command.deletes}
         topic_configs.validate({**kept, **command.upserts}, only=command.upserts.keys() - {REPLICATION_CONFIG})
+        _check_replicas(command.upserts.get(REPLICATION_CONFIG, "1"))
     upserts = {name: value for name, value in command.upserts.items() if present.get(name) != value}
     deletes = tuple(name for name in command.deletes if name in present and name not in command.upserts)
     if not upserts and not deletes:
@@ -201,6 +203,11 @@ def set_configs(state: "State", command: SetConfigs) -> Decision[None]:
         resource_type=kind, resource_name=command.resource_name, upserts=_flat(upserts), deletes=deletes
     )
     return Decision((record,), None)
+
+
+def _check_replicas(count: str) -> None:
+    if not _REPLICAS.fullmatch(count):
+        raise ClientFault(ErrorCode.INVALID_CONFIG, f"Invalid value {count} for configuration {REPLICATION_CONFIG}")
 
 
 def assign(state: "State", command: AssignStreams) -> Decision[None]:
