@@ -43,6 +43,9 @@ class Spec:
     unit: str = ""
     low: float | None = None
     high: float | None = None
+    low_in_words: str = ""
+    """For a range with a gap behind `low`."""
+
     choices: tuple[str, ...] = ()
     is_any_case: bool = False
     update: Update = Update.READ_ONLY
@@ -73,7 +76,7 @@ def _range(spec: Spec, noun: str, least: float, most: float) -> str:
     low = least if spec.low is None else spec.low
     high = most if spec.high is None else spec.high
     if high >= most:
-        return f"{noun}, {low} or more" if low > least else noun
+        return f"{noun}, {spec.low_in_words or low} or more" if low > least else noun
     return f"{noun} from {low} to {high}"
 
 

@@ -128,8 +128,9 @@ class WalSettings(Group):
         "s3.wal.capacity",
         GIB,
         low=-1,
+        low_in_words="-1, or 67108864",
         unit="bytes",
-        meaning="Size of the write-ahead log's ring, 67108864 or more; it must hold what waits for upload. -1: 95 % of its "
+        meaning="Size of the write-ahead log's ring; it must hold what waits for upload. -1: 95 % of its "
         "volume, which is then its own; it grows with it, at a start after an orderly stop.",
         why="1 GiB: a laptop's disk is not the log's alone.",
     )
