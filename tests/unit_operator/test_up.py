@@ -107,6 +107,13 @@ def test_what_only_one_broker_can_have_is_refused_for_several(
     assert (result.exit_code, layouts, f"unset {variable_name(key)}" in result.output) == (1, [], True)
 
 
+def test_a_new_broker_takes_no_other_id_than_its_number(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    result, layouts = _up(monkeypatch, tmp_path, "--set", "2:node.id=7")
+    assert (result.exit_code, layouts, "broker 2 cannot have node.id=7" in result.output) == (1, [], True)
+    (tmp_path / "brokers" / "2").mkdir(parents=True)
+    assert _up(monkeypatch, tmp_path, "--set", "2:node.id=7")[0].exit_code == 0
+
+
 @pytest.mark.parametrize("setting", ["s3.wal.path=s3", "s3.wal.path=0@s3://logs", "admin.listener=127.0.0.1:0"])
 def test_what_brokers_can_share_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str) -> None:
     assert _up(monkeypatch, tmp_path, "--set", setting)[0].exit_code == 0

@@ -102,7 +102,9 @@ def command(
         _check_setting(setting, brokers)
     kind = ("s3.wal.path=s3",) if wal == "s3" else ()
     named = _named_places(bucket)
-    _refuse_shared(Layout(data=data, bucket="", ports={}, settings=(*kind, *settings), named=named), brokers)
+    wish = Layout(data=data, bucket="", ports={}, settings=(*kind, *settings), named=named)
+    _refuse_shared(wish, brokers)
+    _refuse_other_ids(wish, brokers)
     data.mkdir(parents=True, exist_ok=True)
     with _only_one(data):
         try:
@@ -162,6 +164,20 @@ def _refuse_shared(wish: Layout, brokers: int) -> None:
             if is_for_one(key, value) and (first := holders.setdefault(value, node_id)) != node_id:
                 way = f"unset {variable}" if inherited else f"leave it out, or give each its own with --set N:{key}=..."
                 raise click.ClickException(f"brokers {first} and {node_id} cannot both have {key}={value}: {way}")
+
+
+def _refuse_other_ids(wish: Layout, brokers: int) -> None:
+    """Broker N is looked for as node N: under another id it is drained as one that is not wanted. Raises ClickException.
+
+    One that ran before is left alone, since its log takes no other id than the one it has.
+    """
+    variable = variable_name("node.id")
+    for node_id in range(1, brokers + 1):
+        inherited = wish.environment(node_id).get(variable)
+        value = (inherited or wish.setting_of(node_id, "node.id")).strip()
+        if value not in ("", str(node_id)) and not wish.broker(node_id).exists():
+            way = f"unset {variable}" if inherited else "leave it out"
+            raise click.ClickException(f"broker {node_id} cannot have node.id={value}, its id is its number: {way}")
 
 
 def _check_settings(layout: Layout) -> None:
