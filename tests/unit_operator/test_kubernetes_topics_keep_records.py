@@ -143,3 +143,27 @@ def test_a_refusal_that_is_longer_than_a_condition_is_told_once() -> None:
     for _ in range(3):
         kafka.reconcile()
     assert len(kafka.notes()) == 1
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_config_is_taken_back_though_the_operator_ended_just_after_setting_it(
+    is_new: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kafka, change = Topics(), Brokers.change
+    if not is_new:
+        kafka.apply("payments", partitions=1)
+        kafka.reconcile()
+
+    async def change_and_end(*arguments: Any, **options: Any) -> None:
+        await change(*arguments, **options)
+        raise EOFError
+
+    kafka.apply("payments", partitions=1, config={"retention.ms": 5})
+    with monkeypatch.context() as patch, pytest.raises(EOFError):
+        patch.setattr(Brokers, "change", change_and_end)
+        kafka.reconcile()
+    assert kafka.topic("payments") == (1, {"retention.ms": "5"})
+    kafka.claim_reconciler = kafka.make()
+    kafka.apply("payments", partitions=1)
+    kafka.reconcile()
+    assert kafka.topic("payments") == (1, {})

@@ -64,6 +64,7 @@ class TopicReconciler(ClaimReconciler):
             del steps[uid]
         refused: dict[UUID, str] = {}
         if steps:
+            await each_of((each for each in claims if each.uid in steps), partial(self._note_configs, by_uid, topics))
             refused = await acts.apply(brokers, answering, steps.values())
             topics = await self._all_topics(brokers, answering, cluster_id)
         left = plan_topics(claims, topics, b"", unread)
@@ -119,6 +120,17 @@ class TopicReconciler(ClaimReconciler):
         """SAFETY: only the one that has the say. Its condition tells that too, but only until the cluster is in trouble."""
         is_held = claim.is_deleting and first[claim.topic] is claim
         await self.claims.hold(by_uid[claim.uid], names.TOPIC_FINALIZER, is_held=is_held)
+
+    async def _note_configs(self, by_uid: Mapping[str, Object], topics: Mapping[str, Topic], claim: Claim) -> None:
+        """ORDER: before they are set. After a crash between the two they would pass for other people's, and never be unset.
+
+        Once for a spec: a refusal takes them out again, and each write of the status brings a new round.
+        """
+        resource, topic = by_uid[claim.uid], topics.get(claim.topic)
+        status = resource.get("status") or {}
+        new = claim.configs.keys() - {*claim.configured, *(topic.configs if topic else ())}
+        if new and status.get("observedGeneration") != resource["metadata"].get("generation"):
+            await self.claims.tell(resource, status | {"config": sorted({*claim.configured, *new})})
 
     def _status(self, resource: Object, claim: Claim, topic: Topic | None, verdict: Verdict, cluster_id: str) -> Object:
         configs = topic.configs if topic is not None else {}
