@@ -137,7 +137,11 @@ class Member(BrokerProcess):
         self.groups.close()
 
     def _endpoints(self) -> tuple[Endpoint, ...]:
-        return (Endpoint(listener="PLAINTEXT", host=self._place, port=9092),)
+        host, port = self.endpoint.rsplit(":", 1)
+        return (
+            Endpoint(listener="PLAINTEXT", host=self._place, port=9092),
+            Endpoint(listener="INTERNAL", host=host, port=int(port)),
+        )
 
     async def _start_control(self, identity: Identity, superblock: Superblock | None, wal: WalDevice) -> None:
         self.incarnation = identity.incarnation
@@ -148,7 +152,7 @@ class Member(BrokerProcess):
         self.control = MetadataNode(
             self.bucket,
             self.clock,
-            self._control_identity(identity, superblock, self.endpoint),
+            replace(self._control_identity(identity, superblock, self.endpoint), listener="INTERNAL"),
             self._network.peers(self.endpoint),
             cluster_config(self._options),
             rng=self._rng,

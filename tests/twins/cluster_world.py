@@ -19,7 +19,7 @@ from automq_broker.metadata.codec import Batch, split_batches
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, RegisterNode
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.invariants import findings
-from automq_broker.metadata.rows import NodeStatus
+from automq_broker.metadata.rows import Endpoint, NodeStatus
 from automq_broker.metadata.snapshots import state_as_data
 from automq_broker.metadata.state import State
 from automq_broker.objects.keys import DELTA_PREFIX, HEAD_KEY
@@ -93,6 +93,7 @@ class ClusterWorld:
             "node_id": node_id,
             "incarnation": UUID(int=0x1000 + self._lives),
             "endpoint": endpoint,
+            "listener": "INTERNAL",
             "volume_uuid": UUID(int=0xD000 + node_id),
             "wal_cluster_id": wal,
         }
@@ -190,12 +191,14 @@ async def register(world: ClusterWorld, member: Member) -> int:
     """Make the process's node ACTIVE, and let it send heartbeats; returns its broker epoch."""
     node = member.node
     volume = node.identity.volume_uuid
+    host, port = member.endpoint.split(":")
     registered = await node.submit(
         RegisterNode(
             node_id=node.identity.node_id,
             incarnation=node.identity.incarnation,
             volume_uuid=volume,
             volume_handle=f"disk-{volume}",
+            endpoints=(Endpoint(listener="INTERNAL", host=host, port=int(port)),),
             wal_epoch_found=world.superblocks.get(volume, 0),
         )
     )

@@ -303,7 +303,7 @@ def _controller(control: MetadataNode) -> admin.Controller:
     controller = control.controller
     if controller is None:
         return admin.Controller(node_id=None)
-    return admin.Controller(node_id=controller.node_id, endpoint=controller.endpoint, epoch=control.statistics().epoch)
+    return admin.Controller(node_id=controller.node_id, endpoint=controller.endpoint, epoch=controller.epoch)
 
 
 def _fields(value: Any) -> dict[str, Any]:

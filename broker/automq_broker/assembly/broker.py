@@ -310,6 +310,7 @@ class Broker:
             node_id=identity.node_id,
             incarnation=identity.incarnation,
             endpoint=f"{endpoint.host}:{endpoint.port}",
+            listener=name,
             volume_uuid=leadership_uuid(self._device, identity.volume_uuid),
             wal_cluster_id="" if superblock is None else superblock.cluster_id,
             named_cluster_id=self._settings.node.cluster_id or "",

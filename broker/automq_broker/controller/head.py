@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import TypeVar
 
-from automq_broker.controller.values import ControllerConfig
+from automq_broker.controller.values import ControllerConfig, KnownController
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused
 from automq_broker.metadata import head as heads
 from automq_broker.metadata.head import Head, Outcome
@@ -43,10 +43,7 @@ class Overtaken(AutomqError):
     """Another head is in the bucket: this process is not the controller. Carries what was read."""
 
     def __init__(self, found: Confirmed) -> None:
-        controller = found.head.controller
-        super().__init__(
-            f"node {controller.node_id} at {controller.endpoint} holds the head at epoch {found.head.epoch}"
-        )
+        super().__init__(str(KnownController.of(found.head)))
         self.found = found
 
 

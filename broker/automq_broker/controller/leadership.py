@@ -11,7 +11,7 @@ from random import Random
 
 from automq_broker.controller.head import Confirmed, MetadataLost, Overtaken, RetryingBucket
 from automq_broker.controller.snapshots import StoredSnapshot
-from automq_broker.controller.values import ControllerConfig, Identity
+from automq_broker.controller.values import ControllerConfig, Identity, KnownController
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata import features
 from automq_broker.metadata.codec import encode_batch
@@ -51,6 +51,7 @@ class ControllerLeadership:
         self._base: Confirmed | None = None
         self.head: Head | None = None
         """The last head that was seen, whichever controller wrote it."""
+        self._heard_of: KnownController | None = None
         self.committed_at = 0.0
         self.commits_since_snapshot = 0
         self.bytes_since_snapshot = 0
@@ -95,6 +96,19 @@ class ControllerLeadership:
         """Leadership is lost to `found`; only `take` brings it back."""
         self._base = None
         self.head = found.head
+
+    def yield_to(self, later: KnownController) -> None:
+        """Another broker has seen a head that this process has not: leadership is lost, if it was ours."""
+        self._base = None
+        self._heard_of = later
+
+    @property
+    def controller(self) -> KnownController | None:
+        """The latest controller that was read or heard of."""
+        head, heard_of = self.head, self._heard_of
+        if head is None or (heard_of is not None and heard_of.epoch > head.epoch):
+            return heard_of
+        return KnownController.of(head)
 
     def new_nonce(self) -> str:
         """A text that no other head, delta or snapshot ever had: the incarnation and a count."""

@@ -61,6 +61,12 @@ class ControllerLink:
         self.epoch = response.controller_epoch
         return response
 
+    async def call_other(self, endpoint: str, request: Any, timeout_s: float) -> Any:
+        """Ask any broker; its answer is not judged. Raises PeerUnavailable and PeerDenied."""
+        if self._peers is None:
+            raise PeerUnavailable("a lone broker has no way to others")
+        return await self._peers.call(endpoint, request, timeout_s)
+
     async def _until_moved(self, work: Coroutine[Any, Any, Any]) -> Any:
         call = asyncio.get_running_loop().create_task(work, name="call of the controller")
         self._calls[call] = None

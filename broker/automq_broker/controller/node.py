@@ -18,6 +18,7 @@ from automq_broker.controller.absence import Late, proposals
 from automq_broker.controller.delivery import Delivery
 from automq_broker.controller.election import Candidate
 from automq_broker.controller.head import Overtaken, RetryingBucket
+from automq_broker.controller.hearsay import Hearsay
 from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink, Outbox
@@ -29,12 +30,12 @@ from automq_broker.controller.values import (
     OWN_SPEECH,
     ClusterConfig,
     Identity,
+    KnownController,
     Quorum,
     Role,
 )
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
 from automq_broker.metadata.commands import Command, TakeOverNode
-from automq_broker.metadata.head import ActiveController
 from automq_broker.metadata.repeats import settle_repeat
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.state import State
@@ -108,6 +109,9 @@ class MetadataNode:
             config=self.config,
             rng=self._rng,
         )
+        self._hearsay = Hearsay(
+            clock=clock, identity=identity, copy=self._copy, link=self._link, config=self.config, rng=self._rng
+        )
         self.service = MetadataService(self, self._copy, clock, self.config)
         self.term: Term | None = None
         self._figures = TermFigures()
@@ -142,9 +146,9 @@ class MetadataNode:
         return self.role is Role.ACTIVE
 
     @property
-    def controller(self) -> ActiveController | None:
-        """Who holds the head, as far as this process has read it."""
-        return self._leadership.head.controller if self._leadership.head else None
+    def controller(self) -> KnownController | None:
+        """Who holds the head, as far as this process has read or heard it."""
+        return self._leadership.controller
 
     @property
     def trouble(self) -> str | None:
@@ -207,6 +211,19 @@ class MetadataNode:
         return self._failure
 
     async def _run(self) -> None:
+        if self._is_alone:
+            await self._follow_and_lead()
+            return
+        while (later := await self._hearsay.interrupts(self._follow_and_lead)) is not None:
+            _log.info("another broker knows a later controller: %s", later)
+            # ORDER: only now that the term is over, which would else answer at its successor's epoch.
+            # The copy holds confirmed commits alone, so it goes on from the successor's tail, without the bucket.
+            self._leadership.yield_to(later)
+            self._link.learn(later.epoch, later.endpoint)
+            self._is_giving_way = False
+            self._bucket.trouble = None  # nothing is asked of it any more that could tell when it is well again
+
+    async def _follow_and_lead(self) -> None:
         # A term that was told to stop before it ran is given back, too.
         while not self._is_stopping or self.term is not None:
             if self.term is None:

@@ -38,8 +38,7 @@ class NodeCalls:
 
     def _endpoint_of(self, node_id: NodeId) -> str | None:
         node = self._metadata.state.nodes.get(node_id)
-        endpoints = () if node is None else node.endpoints
-        return next((f"{each.host}:{each.port}" for each in endpoints if each.listener == self._listener), None)
+        return None if node is None else node.address(self._listener)
 
     async def _call(self, node: NodeRow, endpoint: str, request: Message) -> Any:
         patience = asyncio.timeout(None)

@@ -14,7 +14,7 @@ from automq_broker.cluster.rates import Rates
 from automq_broker.cluster.sessions import Load, Sessions
 from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.term import Answered, Term
-from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity, Progress, Quorum
+from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity, KnownController, Progress, Quorum
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.command_codec import decode_command, encode_answer
@@ -54,6 +54,10 @@ class Leading(Protocol):
     @property
     def epoch(self) -> int:
         """The highest controller epoch that it knows; its own while it is the active controller."""
+
+    @property
+    def controller(self) -> KnownController | None:
+        """The latest controller that it knows."""
 
     @property
     def term(self) -> Term | None:
@@ -150,15 +154,24 @@ class MetadataService:
             await self._copy.wait_news(left_s)
 
     async def describe_nodes(self, request: DescribeNodesRequest) -> DescribeNodesResponse:
-        """How far each broker is that was heard of in this term, the active controller itself left out."""
+        """How far each broker is that was heard of in this term, the active controller itself left out.
+
+        Any other broker says whom it takes for the controller.
+        """
         if self._term_for(request.controller_epoch) is None:
+            node_id, endpoint, epoch = self._process.controller or (-1, "", 0)
             return DescribeNodesResponse(
-                error_code=ErrorCode.NOT_CONTROLLER, error_message=_NOT_HERE, controller_epoch=self._process.epoch
+                error_code=ErrorCode.NOT_CONTROLLER,
+                error_message=_NOT_HERE,
+                controller_epoch=epoch,
+                controller_id=node_id,
+                controller_endpoint=endpoint,
             )
         own, now = self._process.identity.node_id, self._clock.monotonic()
         response = DescribeNodesResponse(
             controller_epoch=self._process.epoch,
             controller_id=own,
+            controller_endpoint=self._process.identity.endpoint,
             seq=self._copy.seq,
             controller_features=_ranges(known()),
         )

@@ -40,10 +40,10 @@ def statistics(
     bucket: RetryingBucket,
 ) -> ControlStatistics:
     """The figures as they are now."""
-    head = leadership.head
+    controller = leadership.controller
     return ControlStatistics(
         role=role,
-        epoch=head.epoch if head else 0,
+        epoch=controller.epoch if controller else 0,
         seq=seq,
         waiting=term.waiting if term else 0,
         commits=figures.commits,

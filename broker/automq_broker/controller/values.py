@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import NamedTuple
 from uuid import UUID
 
 from automq_broker.kernel.ids import NodeId
@@ -39,6 +40,8 @@ class Identity:
     incarnation: UUID
     endpoint: str
     volume_uuid: UUID
+    listener: str = ""
+    """The name of the listener behind `endpoint`, which is the same for all brokers."""
     wal_cluster_id: str = ""
     named_cluster_id: str = ""
     """The cluster that it was told to join, if any."""
@@ -61,6 +64,22 @@ class Identity:
             and head.controller.volume_uuid == self.volume_uuid
             and head.cluster_id == self.wal_cluster_id
         )
+
+
+class KnownController(NamedTuple):
+    """Who held the head at a controller epoch."""
+
+    node_id: NodeId
+    endpoint: str
+    epoch: int
+
+    @classmethod
+    def of(cls, head: Head) -> "KnownController":
+        """The one that wrote `head`."""
+        return cls(head.controller.node_id, head.controller.endpoint, head.epoch)
+
+    def __str__(self) -> str:
+        return f"node {self.node_id} at {self.endpoint} holds the head at epoch {self.epoch}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -205,6 +224,7 @@ __all__ = [
     "ClusterConfig",
     "ControllerConfig",
     "Identity",
+    "KnownController",
     "Progress",
     "Quorum",
     "Role",

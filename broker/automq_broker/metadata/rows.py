@@ -114,6 +114,10 @@ class NodeRow:
         """Whether the present broker epoch is known to be in the superblock of the WAL."""
         return self.confirmed_epoch == self.broker_epoch
 
+    def address(self, listener: str) -> str | None:
+        """`host:port` of its listener of that name; None if it has none."""
+        return next((f"{each.host}:{each.port}" for each in self.endpoints if each.listener == listener), None)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionRow:

@@ -77,7 +77,7 @@ class NodeProgress(Message):
 
 
 class DescribeNodesResponse(Message):
-    __slots__ = ("error_code", "error_message", "controller_epoch", "controller_id", "seq", "nodes", "controller_features")
+    __slots__ = ("error_code", "error_message", "controller_epoch", "controller_id", "seq", "nodes", "controller_features", "controller_endpoint")
 
     def __init__(
         self,
@@ -89,6 +89,7 @@ class DescribeNodesResponse(Message):
         seq: int = 0,
         nodes: list[NodeProgress] = NEW,
         controller_features: list[NodeFeature] = NEW,
+        controller_endpoint: str = "",
     ) -> None:
         self.error_code = error_code
         self.error_message = error_message
@@ -97,6 +98,7 @@ class DescribeNodesResponse(Message):
         self.seq = seq
         self.nodes = [] if nodes is NEW else nodes
         self.controller_features = [] if controller_features is NEW else controller_features
+        self.controller_endpoint = controller_endpoint
 
     SCHEMA = Schema(
         flexible="0+",
@@ -109,6 +111,7 @@ class DescribeNodesResponse(Message):
             Field("seq", "int64", "0+", 0),
             Field("nodes", Array(NodeProgress), "0+", NewDefault(list)),
             Field("controller_features", Array(NodeFeature), "0+", NewDefault(list), tag=0, tagged="0+"),
+            Field("controller_endpoint", "string", "0+", "", tag=1, tagged="0+"),
         ),
     )
 

@@ -1,0 +1,142 @@
+"""A broker that alone has lost the bucket learns from the others who leads."""
+
+import asyncio
+
+import pytest
+from automq_broker.metadata.rows import NodeStatus
+from automq_broker.metadata.snapshots import state_as_data
+from twins import cluster_world
+from twins.cluster_world import ClusterWorld, Member
+from twins.control_world import topic
+from twins.virtual_time import run_virtual
+
+
+async def works_with_the_others(world: ClusterWorld, member: Member, within_s: float) -> None:
+    async with asyncio.timeout(within_s):
+        await member.node.submit(topic(9))
+    await asyncio.sleep(15)
+    (controller,) = world.controllers()
+    assert controller is not member
+    assert member.node.controller == (controller.node_id, controller.endpoint, controller.node.epoch)
+    assert world.status_of(member.node_id, controller) is NodeStatus.ACTIVE
+    assert state_as_data(member.node.state) == state_as_data(await world.truth())
+    assert member.node.trouble is None
+
+
+@pytest.mark.parametrize("fault", ["outage", "denied"])
+def test_a_controller_without_the_bucket_follows_its_successor(fault):
+    async def scenario():
+        world = ClusterWorld()
+        first, *_ = await world.cluster(3)
+        setattr(first.bucket.faults, fault, True)
+        await works_with_the_others(world, first, within_s=25)
+        setattr(first.bucket.faults, fault, False)
+        await world.settle()
+
+    run_virtual(scenario())
+
+
+def test_a_commit_that_counted_before_the_bucket_went_away_is_not_done_twice():
+    async def scenario():
+        world = ClusterWorld()
+        first, *_ = await world.cluster(3)
+        put = first.bucket.put_if_match
+
+        async def last_put(*arguments):
+            await put(*arguments)
+            first.bucket.faults.outage = True
+            await asyncio.Event().wait()
+
+        first.bucket.put_if_match = last_put
+        created = await first.node.submit(topic(1))
+        assert not first.node.is_active_controller
+        assert created.topic == (await world.truth()).topic("topic-1")
+        await world.settle()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("is_orderly", [True, False], ids=["stops", "dies"])
+def test_a_follower_without_the_bucket_finds_the_next_controller(is_orderly, seed):
+    async def scenario():
+        world = ClusterWorld(seed)
+        first, *_, last = await world.cluster(4)
+        last.bucket.faults.outage = True
+        if is_orderly:
+            await first.node.stop()
+        world.kill(first)
+        await works_with_the_others(world, last, within_s=10 if is_orderly else 15)
+
+    run_virtual(scenario())
+
+
+def test_a_successor_that_it_never_heard_of_is_named_by_one_that_it_knows():
+    async def scenario():
+        world = ClusterWorld()
+        first = await world.joined(0)
+        known = await world.joined(1, is_candidate=False)
+        first.bucket.faults.outage = True
+        world.network.isolate(first.endpoint, [known.endpoint])
+        await world.joined(2)
+        world.network.heal()
+        await works_with_the_others(world, first, within_s=5)
+
+    run_virtual(scenario())
+
+
+def test_brokers_of_an_earlier_release_name_no_controller_and_the_bucket_tells_in_the_end(monkeypatch):
+    serve = cluster_world._serve
+
+    async def as_before(node, request):
+        response = await serve(node, request)
+        if hasattr(response, "controller_endpoint"):
+            response.controller_endpoint = ""
+        return response
+
+    async def scenario():
+        world = ClusterWorld()
+        first, *_ = await world.cluster(3)
+        first.bucket.faults.outage = True
+        await asyncio.sleep(60)
+        assert first.node.controller.endpoint == first.endpoint
+        first.bucket.faults.outage = False
+        await works_with_the_others(world, first, within_s=10)
+
+    monkeypatch.setattr(cluster_world, "_serve", as_before)
+    run_virtual(scenario())
+
+
+def test_a_winner_that_the_others_name_before_the_bucket_has_answered_stays_the_winner():
+    async def scenario():
+        world = ClusterWorld()
+        first, second = await world.cluster(2)
+        await world.joined(2, is_candidate=False)
+        put = second.bucket.put_if_match
+
+        async def answered_late(*arguments):
+            second.bucket.put_if_match = put
+            etag = await put(*arguments)
+            await asyncio.sleep(6)
+            return etag
+
+        second.bucket.put_if_match = answered_late
+        epoch = first.node.epoch
+        world.kill(first)
+        await asyncio.sleep(60)
+        assert world.controllers() == [second]
+        assert second.node.epoch == epoch + 1
+
+    run_virtual(scenario())
+
+
+def test_nobody_is_asked_while_the_metadata_move():
+    async def scenario():
+        world = ClusterWorld()
+        _, second, _ = await world.cluster(3)
+        asked = []
+        world.network.handlers[second.endpoint] = asked.append
+        await asyncio.sleep(120)
+        assert asked == []
+
+    run_virtual(scenario())
