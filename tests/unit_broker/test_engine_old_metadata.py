@@ -3,11 +3,15 @@
 import uuid
 
 import pytest
+from automq_broker.contract.adopt import AdoptOutcome
 from automq_broker.engine import start as engine_start
+from automq_broker.engine.adopt import NotAdoptable
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from twins.engine_world import World
+from twins.moves_world import Cluster
 from twins.virtual_time import run_virtual
+from unit_broker.test_engine_adopt import produce
 from unit_broker.test_engine_wal_bulks import TOPIC, appending, topic
 
 TOPIC_ID = uuid.UUID(int=1)
@@ -48,5 +52,28 @@ def test_records_of_a_deleted_topic_hold_up_no_start(is_flushed):
         async with world.life() as life:
             await life.start()
             assert life.running.recovered_batches == 0
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_disks", [True, False], ids=["disk", "bulks"])
+def test_an_adopter_on_an_older_head_refuses_and_leaves_the_records_in_the_log(has_disks):
+    async def scenario():
+        cluster, acked = Cluster(has_disks=has_disks), []
+        async with cluster.running():
+            first = await cluster.start(1)
+            older = cluster.store.data("meta/head")
+            await first.serves(await cluster.make_topic("t", 1, owner=1))
+            await produce(first, 0, acked, 3)
+            await first.die()
+        await cluster.control.stop()
+        cluster.store.plant("meta/head", older)
+        async with cluster.running():
+            for key in (1, 2):
+                adopter = cluster.node(1)
+                with pytest.raises(NotAdoptable, match=r"older than the WAL of node 1: .* rescue") as refused:
+                    await adopter.run(adopter.adopt(await cluster.take_over(1, key)))
+                assert refused.value.outcome is AdoptOutcome.ROLLED_BACK
+                await adopter.die()
 
     run_virtual(scenario())
