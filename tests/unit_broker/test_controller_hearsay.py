@@ -140,3 +140,20 @@ def test_nobody_is_asked_while_the_metadata_move():
         assert asked == []
 
     run_virtual(scenario())
+
+
+def test_an_answer_of_the_old_controller_at_its_successors_epoch_does_not_hide_the_successor():
+    async def scenario():
+        world = ClusterWorld()
+        first, second, third = await world.cluster(3)
+        first.bucket.faults.outage = second.bucket.faults.outage = True
+        world.network.isolate(second.endpoint, [third.endpoint])
+        while len(world.controllers()) < 2:
+            await asyncio.sleep(0.01)
+        waiting = asyncio.ensure_future(second.node.submit(topic(1)))
+        await asyncio.sleep(8)
+        world.network.heal()
+        await works_with_the_others(world, second, within_s=10)
+        await waiting
+
+    run_virtual(scenario())

@@ -245,6 +245,8 @@ class Candidate:
                 raise Refused(str(error)) from error
             _log.error("controller link denied endpoint=%s reason=%s", self._link.endpoint, error)
             return False
+        # Only a tail proves who leads at its epoch: other answers wait for a commit, and may leave at the successor's.
+        self._link.epoch = response.controller_epoch
         if response.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._must_load = True
             return False

@@ -58,7 +58,6 @@ class ControllerLink:
             raise NotController(response.error_message or f"{self.endpoint} is not the controller")
         if response.controller_epoch < self.epoch:
             raise PeerUnavailable(f"{self.endpoint} answered at controller epoch {response.controller_epoch}")
-        self.epoch = response.controller_epoch
         return response
 
     async def call_other(self, endpoint: str, request: Any, timeout_s: float) -> Any:
