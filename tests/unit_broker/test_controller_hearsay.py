@@ -1,8 +1,10 @@
 """A broker that alone has lost the bucket learns from the others who leads."""
 
 import asyncio
+from uuid import UUID
 
 import pytest
+from automq_broker.metadata.commands import TakeOverNode
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.snapshots import state_as_data
 from twins import cluster_world
@@ -155,5 +157,21 @@ def test_an_answer_of_the_old_controller_at_its_successors_epoch_does_not_hide_t
         world.network.heal()
         await works_with_the_others(world, second, within_s=10)
         await waiting
+
+    run_virtual(scenario())
+
+
+def test_proof_of_death_is_heeded_of_a_controller_that_was_only_heard_of():
+    async def scenario():
+        world = ClusterWorld()
+        first, second, third = await world.cluster(3)
+        third.bucket.faults.outage = True
+        world.kill(first)
+        await works_with_the_others(world, third, within_s=20)
+        third.bucket.faults.outage = False
+        world.network.isolate(second.endpoint, [third.endpoint])
+        world.kill(second)
+        async with asyncio.timeout(1):
+            await third.node.submit(TakeOverNode(node_id=1, expected_epoch=second.broker_epoch, takeover=UUID(int=5)))
 
     run_virtual(scenario())

@@ -143,12 +143,13 @@ class Candidate:
         self._must_load = True
         self._is_linked = False
 
-    def told_dead(self, incarnation: UUID) -> None:
+    def told_dead(self, node_id: NodeId, incarnation: UUID) -> None:
         """The caller has proof that this process has ended: if the head names it, its session is not waited for.
 
         Liveness only, and one attempt: the compare-and-swap decides as ever, also if the proof was none.
         """
-        if self._leadership.head is not None and self._leadership.head.controller.incarnation == incarnation:
+        # By the node, since the head that names this very process may not have been read: the next look compares.
+        if (controller := self._leadership.controller) is not None and controller.node_id == node_id:
             self._proven_dead = incarnation
             self._link.give_up()
             self._wake.set()

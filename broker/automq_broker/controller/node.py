@@ -357,7 +357,7 @@ class MetadataNode:
         """
         node = self.state.nodes.get(command.node_id)
         if self.term is None and node is not None and node.incarnation_epoch == command.expected_epoch:
-            self._candidate.told_dead(node.incarnation)
+            self._candidate.told_dead(node.node_id, node.incarnation)
 
     async def heartbeat(self, request: NodeHeartbeatRequest) -> NodeHeartbeatResponse:
         """Tell the controller that this node lives; raises NotController, PeerUnavailable or PeerDenied."""
