@@ -4,6 +4,7 @@ import asyncio
 from uuid import UUID
 
 import pytest
+from automq_broker.controller.values import ClusterConfig, ControllerConfig
 from automq_broker.metadata.commands import TakeOverNode
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.snapshots import state_as_data
@@ -157,6 +158,32 @@ def test_an_answer_of_the_old_controller_at_its_successors_epoch_does_not_hide_t
         world.network.heal()
         await works_with_the_others(world, second, within_s=10)
         await waiting
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("call", ["put_if_match", "get"], ids=["standing", "catching up"])
+def test_a_follower_that_loses_the_bucket_after_its_look_at_the_head_follows_the_same_controller_again(call):
+    async def scenario():
+        world = ClusterWorld(config=ClusterConfig(control=ControllerConfig(inline_bytes_max=0)))
+        first, second = await world.cluster(2)
+        original = getattr(second.bucket, call)
+
+        async def too_late(*arguments):
+            second.bucket.faults.outage = True
+            return await original(*arguments)
+
+        setattr(second.bucket, call, too_late)
+        if call == "get":
+            world.network.isolate(second.endpoint, [first.endpoint])
+            await first.node.submit(topic(1))
+        else:
+            first.bucket.faults.outage = True
+        while not second.bucket.faults.outage:
+            await asyncio.sleep(0.1)
+        world.network.heal()
+        first.bucket.faults.outage = False
+        await works_with_the_others(world, second, within_s=10)
 
     run_virtual(scenario())
 

@@ -9,8 +9,10 @@ import asyncio
 import contextlib
 import logging
 import math
+from collections.abc import Coroutine
 from dataclasses import replace
 from random import Random
+from typing import Any, TypeVar
 from uuid import UUID
 
 from automq_broker.controller.head import Confirmed, MetadataLost, RetryingBucket
@@ -28,10 +30,12 @@ from automq_broker.ports import Clock, NotController, NotFound, PeerDenied, Peer
 from automq_broker.wire.apis.k20004_tail_metadata import TailMetadataRequest
 from automq_broker.wire.codes import ErrorCode
 
+T = TypeVar("T")
+
 _log = logging.getLogger(__name__)
 
 _LOOKS_PATIENCE = 3
-"""While a look at the head takes longer than so many pauses between two, the active controller is asked again."""
+"""While the bucket takes longer than so many pauses between two looks, the active controller is asked again."""
 
 _RELEASED_JITTER_S = 0.2
 """Followers do not all try released leadership in the same instant: a store answers contention slowly."""
@@ -167,7 +171,7 @@ class Candidate:
         """The link is silent: look at the head until the link is back (False) or we lead (True)."""
         watched, since = "", 0.0
         while True:
-            found = await self._look()
+            found = await self._unless_linked(self._look())
             if found is None:
                 return False
             now = self._clock.monotonic()
@@ -175,7 +179,9 @@ class Candidate:
                 watched, since = found.etag, now
             self._leadership.see(found.head)
             self._link.learn(found.head.epoch, found.head.controller.endpoint)
-            is_current = await self._is_caught_up(found.head)
+            is_current = await self._unless_linked(self._is_caught_up(found.head))
+            if is_current is None:
+                return False
             silent_s = math.inf if found.head.controller.incarnation == self._proven_dead else now - since
             if is_current and self._leadership.may_stand(found.head, silent_s):
                 if found.head.is_released:
@@ -187,19 +193,25 @@ class Candidate:
                 return False
             await self._pause()
 
-    async def _look(self) -> Confirmed | None:
-        """The head as it is now; None once the controller answers again: the bucket may be away for this broker alone."""
-        look = asyncio.ensure_future(self._bucket.read_head())
+    async def _look(self) -> Confirmed:
+        if (found := await self._bucket.read_head()) is None:
+            raise MetadataLost("the object meta/head was deleted by someone else")
+        return found
+
+    async def _unless_linked(self, work: Coroutine[Any, Any, T], beyond_seq: int = NOT_LOADED) -> T | None:
+        """What `work` gets from the bucket, which may be away for this broker alone.
+
+        None, and `work` is given up, once the controller answers again and the copy is beyond `beyond_seq`.
+        """
+        task = asyncio.ensure_future(work)
         try:
-            while not (await asyncio.wait({look}, timeout=_LOOKS_PATIENCE * self._config.control.watch_interval_s))[0]:
-                if await self._is_tail_alive(0.0):
+            while not (await asyncio.wait({task}, timeout=_LOOKS_PATIENCE * self._config.control.watch_interval_s))[0]:
+                if await self._is_tail_alive(0.0) and self._copy.seq > beyond_seq:
                     self._bucket.trouble = None  # nothing is asked of it any more that could tell when it is well again
                     return None
         finally:
-            look.cancel()
-        if (found := look.result()) is None:
-            raise MetadataLost("the object meta/head was deleted by someone else")
-        return found
+            task.cancel()
+        return task.result()
 
     async def _pause(self) -> None:
         self._wake.clear()
@@ -212,7 +224,8 @@ class Candidate:
         commits, size_bytes = self._copy.recent.since(found.head.snapshot_seq)
         if self._copy.recent.floor_seq > found.head.snapshot_seq:
             size_bytes = self._config.control.snapshot_bytes  # more than is remembered: a snapshot is due
-        if not await self._leadership.take(found, commits, size_bytes):
+        # SAFETY: given up only once the head has moved beyond `found`, so that a PUT that is under way cannot count later.
+        if not await self._unless_linked(self._leadership.take(found, commits, size_bytes), found.head.seq):
             return False
         is_free = found.head.is_released or found.head.controller.node_id == self._identity.node_id
         self.ousted = None if is_free else found.head.controller.node_id
