@@ -27,6 +27,7 @@ from automq_broker.ports import (
 from automq_broker.store.damage import Damage
 from automq_broker.store.hedging import Hedge
 from automq_broker.store.retries import Backoff, Retries
+from automq_broker.store.uplink import Uplink
 
 T = TypeVar("T")
 
@@ -73,6 +74,7 @@ class RetryingBucket:
         self._config = config
         self._hedge = Hedge()
         """SAFETY: a head may be sent twice: no two have the same bytes, so what its ETag stood for never comes back."""
+        self._line = Uplink(self._hedge)
         self._retries = Retries(self.backoff, self._judge)
 
     def backoff(self) -> Backoff:
@@ -83,9 +85,14 @@ class RetryingBucket:
         """A whole object; raises NotFound."""
         return await self._ask(lambda: self.bucket.get(key))
 
+    async def get_large(self, key: str) -> Buffer:
+        """As `get`, with patience that fits its size: copies of the call would take the line from each other."""
+        stat = await self._ask(lambda: self.bucket.head(key))
+        return await self._ask(lambda: self.bucket.get(key), stat.size)
+
     async def put(self, key: str, segments: Sequence[Buffer]) -> None:
         """Store an object whose name no other writer uses; repeating that is harmless."""
-        await self._ask(lambda: self.bucket.put(key, segments))
+        await self._ask(lambda: self.bucket.put(key, segments), sum(map(len, segments)))
 
     async def list(self, prefix: str, start_after: str = "") -> list[ObjectStat]:
         """One page of keys."""
@@ -143,8 +150,8 @@ class RetryingBucket:
             return await self.bucket.put(HEAD_KEY, [data], if_absent=True)
         return await self.bucket.put_if_match(HEAD_KEY, data, base.etag)
 
-    async def _ask(self, call: Callable[[], Awaitable[T]]) -> T:
-        return await self._retries.until_answered(lambda: self._hedge.ask(call))
+    async def _ask(self, call: Callable[[], Awaitable[T]], size_bytes: int = 0) -> T:
+        return await self._retries.until_answered(lambda: self._line.ask(call, size_bytes))
 
     def _judge(self, error: AutomqError | None) -> None:
         if isinstance(error, BucketDenied) and self.is_starting:

@@ -67,7 +67,7 @@ def batches_of_delta(data: bytes | memoryview) -> Iterator[Batch]:
 async def _load_snapshot(bucket: RetryingBucket, head: Head) -> State:
     damage = Damage()
     while True:
-        data = memoryview(await bucket.get(head.snapshot))
+        data = memoryview(await bucket.get_large(head.snapshot))
         state = State(head.cluster_id)
         try:
             for _ in restore(state, data):

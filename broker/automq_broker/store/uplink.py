@@ -26,7 +26,7 @@ _FAST_BYTES_PER_S = 8 << 20
 
 
 class Uplink:
-    """PUTs to one store: through `hedge`, except large ones while the line is congested."""
+    """PUTs to one store, and GETs of snapshots: through `hedge`, except large ones while the line is congested."""
 
     def __init__(self, hedge: Hedge) -> None:
         self._hedge = hedge
