@@ -200,5 +200,86 @@ def test_proof_of_death_is_heeded_of_a_controller_that_was_only_heard_of():
         world.kill(second)
         async with asyncio.timeout(1):
             await third.node.submit(TakeOverNode(node_id=1, expected_epoch=second.broker_epoch, takeover=UUID(int=5)))
+        assert third.node.controller.endpoint == third.endpoint
+
+    run_virtual(scenario())
+
+
+def test_a_cancellation_in_the_turn_of_the_interruption_ends_the_work():
+    async def scenario():
+        world = ClusterWorld()
+        first, _ = await world.cluster(2)
+        call_other = first.node._link.call_other
+
+        async def cancelling(*arguments):
+            told = await call_other(*arguments)
+            if told.controller_epoch > first.node.epoch:
+                first.node._task.cancel()
+            return told
+
+        first.node._link.call_other = cancelling
+        first.bucket.faults.outage = True
+        async with asyncio.timeout(30):
+            assert await first.node.wait_ended() is None
+
+    run_virtual(scenario())
+
+
+def test_a_stop_leaves_no_task_that_asks():
+    async def scenario():
+        member = await ClusterWorld().joined(0)
+        await member.node.stop()
+        await asyncio.sleep(1)
+        assert "who leads" not in {task.get_name() for task in asyncio.all_tasks()}
+
+    run_virtual(scenario())
+
+
+def test_a_broker_that_names_an_earlier_controller_ends_no_term():
+    async def scenario():
+        world = ClusterWorld()
+        first, second, third = await world.cluster(3)
+        third.bucket.faults.outage = True
+        third.node._task.cancel()  # it learns nothing more, and still answers
+        await first.node.stop()
+        await second.node.submit(topic(1))
+        term = second.node.term
+        second.bucket.faults.outage = True
+        await asyncio.sleep(12)
+        assert second.node.term is term is not None
+
+    run_virtual(scenario())
+
+
+def test_a_fenced_broker_is_asked_too_and_one_with_another_secret_does_not_end_the_asking():
+    async def scenario():
+        world = ClusterWorld()
+        first, second = await world.cluster(2)
+        world.network.denied.add(second.endpoint)
+        await asyncio.sleep(12)
+        assert world.status_of(1, first) is NodeStatus.FENCED
+        first.bucket.faults.outage = True
+        await asyncio.sleep(15)
+        world.network.denied.clear()
+        await works_with_the_others(world, first, within_s=5)
+
+    run_virtual(scenario())
+
+
+def test_a_winner_that_cannot_read_its_head_back_yet_is_not_interrupted_by_its_own_name():
+    async def scenario():
+        world = ClusterWorld()
+        first, second = await world.cluster(2)
+        await world.joined(2, is_candidate=False)
+        second.bucket.script = ["applied!"]
+        epoch = first.node.epoch
+        world.kill(first)
+        while not second.bucket.faults.outage:
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(4)
+        second.bucket.faults.outage = False
+        await asyncio.sleep(20)
+        assert world.controllers() == [second]
+        assert second.node.epoch == epoch + 1
 
     run_virtual(scenario())
