@@ -8,7 +8,6 @@ it only as long as a transaction was open. No record is read for it.
 import asyncio
 from collections import OrderedDict
 
-from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
@@ -20,6 +19,7 @@ from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
 from automq_broker.ports import Metadata, NotFound
+from automq_broker.store.damage import read_intact
 
 _KEPT_MAX = 100_000
 """Ranges and aborted transactions remembered: some 20 MB."""

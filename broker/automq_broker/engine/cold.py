@@ -15,13 +15,13 @@ from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
 from automq_broker.engine.cold_plan import Place, StreamEntries, runs, whole, without_rest
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects import keys, objects
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
+from automq_broker.store.damage import read_intact
 
 T = TypeVar("T")
 

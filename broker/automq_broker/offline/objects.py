@@ -1,14 +1,11 @@
 """Reading a data object from outside the engine: its index, then its blocks in few large reads."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from typing import TypeVar
 
-from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.errors import Corrupt
 from automq_broker.objects.objects import TRAILER_BYTES, IndexEntry, ObjectIndex, decode_index, read_trailer
 from automq_broker.ports import Buffer
-from automq_broker.store.damage import Damage
-
-T = TypeVar("T")
+from automq_broker.store.damage import read_intact
 
 READ_BYTES = 8 * 1024 * 1024
 """Adjacent blocks are read together up to this size; one larger block is read alone."""
@@ -17,26 +14,14 @@ ReadRange = Callable[[int, int], Awaitable[Buffer]]
 """Bytes [start, end) of one object."""
 
 
-async def undamaged(read: Callable[[], Awaitable[Buffer]], decode: Callable[[Buffer], T]) -> T:
-    """What `decode` makes of the bytes; its Corrupt or Refused is raised only once they are known to be stored that way."""
-    damage = Damage()
-    while True:
-        data = await read()
-        try:
-            return decode(data)
-        except (Corrupt, Refused):  # a damaged version looks like a newer one
-            if damage.is_stored(data):
-                raise
-
-
 async def read_index(read: ReadRange, size: int) -> ObjectIndex:
     """The index of an object of `size` bytes, by two reads. Raises Corrupt, or Refused for a newer format."""
     if size < TRAILER_BYTES:
         raise Corrupt(f"an object of {size} bytes has no trailer")
-    trailer = await undamaged(lambda: read(size - TRAILER_BYTES, size), read_trailer)
+    trailer = await read_intact(lambda: read(size - TRAILER_BYTES, size), read_trailer)
     if not 0 <= trailer.index_position < size:
         raise Corrupt(f"object {trailer.object_id}: the index would begin at byte {trailer.index_position} of {size}")
-    return await undamaged(lambda: read(trailer.index_position, size), decode_index)
+    return await read_intact(lambda: read(trailer.index_position, size), decode_index)
 
 
 async def read_blocks(read: ReadRange, entries: Iterable[IndexEntry]) -> AsyncIterator[tuple[IndexEntry, memoryview]]:
@@ -60,4 +45,4 @@ def _runs(entries: Iterable[IndexEntry]) -> Iterator[list[IndexEntry]]:
         yield run
 
 
-__all__ = ["READ_BYTES", "ReadRange", "read_blocks", "read_index", "undamaged"]
+__all__ = ["READ_BYTES", "ReadRange", "read_blocks", "read_index"]

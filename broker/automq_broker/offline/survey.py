@@ -36,8 +36,9 @@ from automq_broker.objects.keys import (
 )
 from automq_broker.objects.objects import ObjectIndex
 from automq_broker.objects.rebuild import LeftOut
-from automq_broker.offline.objects import read_index, undamaged
+from automq_broker.offline.objects import read_index
 from automq_broker.ports import Bucket, Buffer, NotFound, ObjectStat
+from automq_broker.store.damage import read_intact
 
 READS_AT_ONCE = 16
 
@@ -192,7 +193,7 @@ async def _see_head(bucket: Bucket, rng: Random) -> tuple[SeenHead | None, State
         return data
 
     try:
-        head = await undamaged(read, lambda data: heads.parse(bytes(data)))
+        head = await read_intact(read, lambda data: heads.parse(bytes(data)))
     except NotFound:
         return None, None
     except Corrupt as error:
@@ -255,7 +256,7 @@ async def _newest_metadata(bucket: Bucket, cluster_id: str) -> Older | None:
         if parsed is None:
             continue
         try:
-            data = await undamaged(partial(bucket.get, key), checked)
+            data = await read_intact(partial(bucket.get, key), checked)
         except (Corrupt, NotFound):
             continue
         return _replayed(cluster_id, f"snapshot {key}", parsed.seq, data, await _deltas_behind(bucket, parsed.seq))
@@ -278,7 +279,7 @@ async def _deltas_behind(bucket: Bucket, seq: int) -> list[tuple[str, int, list[
         if parsed is None or parsed.seq <= seq:
             continue
         try:
-            batches = await undamaged(partial(bucket.get, stat.key), lambda data: list(batches_of_delta(bytes(data))))
+            batches = await read_intact(partial(bucket.get, stat.key), lambda data: list(batches_of_delta(bytes(data))))
         except (Corrupt, NotFound):
             break
         found.append((stat.key, parsed.seq, batches))

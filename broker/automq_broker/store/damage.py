@@ -6,10 +6,15 @@ for lost metadata and end itself.
 """
 
 from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 import crc32c
 
+from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.ports import Buffer
+
+T = TypeVar("T")
 
 _SAME_READS = 3
 
@@ -27,4 +32,16 @@ class Damage:
         return self._reads_by_crc[crc] >= _SAME_READS
 
 
-__all__ = ["Damage"]
+async def read_intact(read: Callable[[], Awaitable[Buffer]], decode: Callable[[Buffer], T]) -> T:
+    """Raises what `read` does, and what `decode` does once the bytes are known to be stored like that."""
+    damage = Damage()
+    while True:
+        data = await read()
+        try:
+            return decode(data)
+        except (Corrupt, Refused):  # a flipped bit may look like a later format
+            if damage.is_stored(data):
+                raise
+
+
+__all__ = ["Damage", "read_intact"]

@@ -13,7 +13,6 @@ from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.intact_reads import read_intact
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import ObjectId, StreamId
@@ -26,7 +25,7 @@ from automq_broker.objects.objects import Batch, IndexEntry, decode_index
 from automq_broker.objects.recode import batches_of_blocks
 from automq_broker.objects.views import RangeView
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
-from automq_broker.store.damage import Damage
+from automq_broker.store.damage import Damage, read_intact
 from automq_broker.store.retries import Backoff
 
 T = TypeVar("T")
