@@ -1,7 +1,10 @@
 """An object in a process of its own: its answers, its errors, its end."""
 
 import asyncio
+import contextlib
 import os
+import signal
+import threading
 import time
 from pathlib import Path
 from random import Random
@@ -86,5 +89,40 @@ def test_the_cleaners_work_can_be_sent_to_another_process_and_a_lost_one_is_told
             cleaning._process.kill()
             with pytest.raises(HelperLost):
                 await cleaning.call(Cleaning.learn, nothing, ())
+
+    asyncio.run(scenario())
+
+
+@contextlib.asynccontextmanager
+async def watched_closely(make, monkeypatch):
+    """A minute passes in a fifth of a second, once the process has started."""
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
+    async with HelperProcesses().start(make) as helper:
+        monkeypatch.setattr("automq_broker.adapters.helper._LOOK_S", 0.003)
+        yield helper
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_process_that_hangs_or_is_stopped_is_given_up_and_ended(is_stopped, monkeypatch) -> None:
+    async def scenario() -> None:
+        async with watched_closely(threading.Event, monkeypatch) as helper:
+            assert isinstance(helper, HelperProcess)
+            assert helper._process is not None
+            call: tuple = (threading.Event.wait,)
+            if is_stopped:
+                helper._process.send_signal(signal.SIGSTOP)
+                call = (slice, memoryview(bytes(3 << 20)))  # more than its pipe holds
+            with pytest.raises(HelperLost, match="stood still"):
+                await asyncio.wait_for(helper.call(*call), 10)
+            assert helper._process.wait(10) == -signal.SIGKILL
+
+    asyncio.run(scenario())
+
+
+def test_work_that_goes_on_may_take_any_time(monkeypatch) -> None:
+    async def scenario() -> None:
+        async with watched_closely(Busy, monkeypatch) as helper:
+            helper.gives_way = True
+            assert await helper.call(Busy.work, 0.4) > 0
 
     asyncio.run(scenario())

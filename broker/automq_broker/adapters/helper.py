@@ -7,6 +7,7 @@ import sys
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from automq_broker.adapters import helper_child
@@ -18,6 +19,11 @@ R = TypeVar("R")
 P = ParamSpec("P")
 
 _COMMAND = (sys.executable, "-P", "-m", helper_child.__name__)
+
+_LOOK_S = 1.0
+_STILL_LOOKS_MAX = 60
+"""A process that owes an answer and does nothing for so many looks is lost. Not a limit of time: one that gives way may
+rightly take hours, and a machine that was frozen as a whole costs one look."""
 
 
 class HelperProcesses:
@@ -57,7 +63,24 @@ class HelperProcess(Generic[S]):
         return answer
 
     async def _ask(self, method: object, arguments: tuple[Any, ...]) -> Any:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, self._exchange, (method, arguments))
+        answer = asyncio.get_running_loop().run_in_executor(self._thread, self._exchange, (method, arguments))
+        try:
+            await self._watch(answer)
+            return answer.result()
+        finally:
+            answer.cancel()
+
+    async def _watch(self, answer: asyncio.Future[Any]) -> None:
+        """Until the answer is there. Raises HelperLost if the process is stopped, or waits for what does not come."""
+        before, still_looks = None, 0
+        while not (await asyncio.wait([answer], timeout=_LOOK_S))[0]:
+            if self._process is None:
+                continue
+            ticks = _ticks_at_rest(self._process.pid)
+            before, still_looks = ticks, still_looks + 1 if ticks is not None and ticks == before else 0
+            if still_looks >= _STILL_LOOKS_MAX:
+                self._process.kill()
+                raise HelperLost(f"the helper's process stood still for {still_looks * _LOOK_S:.0f} s, and was ended")
 
     def _exchange(self, request: object) -> Any:
         try:
@@ -89,6 +112,16 @@ class HelperProcess(Generic[S]):
         self._process.kill()  # if it was just being started when it was closed
         with self._process:
             pass
+
+
+def _ticks_at_rest(pid: int) -> int | None:
+    """The CPU time that a process has had; None while it runs or waits for a CPU, and where the system does not tell."""
+    try:
+        state, *fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
+        return None
+    user_ticks, system_ticks = fields[10:12]
+    return None if state == b"R" else int(user_ticks) + int(system_ticks)
 
 
 __all__ = ["HelperProcess", "HelperProcesses"]
