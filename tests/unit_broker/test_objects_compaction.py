@@ -261,6 +261,18 @@ def test_young_stream_sets_are_left_alone():
     assert plan_stream_sets(world.objects.values(), world.views(), now_ms=HOUR, config=small) is None
 
 
+def test_stream_sets_from_the_far_future_do_not_wait_for_it():
+    many, half_dead = World(), World()
+    many.now_ms = half_dead.now_ms = 9000 * HOUR
+    for _ in range(6):
+        many.upload({1: 2, 2: 1}, split_bytes=1000)
+    half_dead.upload({1: 30, 2: 10, 3: 5}, split_bytes=1000)
+    half_dead.expire(1, 1)
+    for world in (many, half_dead):
+        assert plan_stream_sets(world.objects.values(), world.views(), now_ms=8999 * HOUR, config=small) is None
+        assert plan_stream_sets(world.objects.values(), world.views(), now_ms=0, config=small) is not None
+
+
 def test_a_stream_set_more_than_half_dead_is_written_again_without_its_dead_part():
     world = World()
     world.upload({1: 30, 2: 10, 3: 5}, split_bytes=1000)

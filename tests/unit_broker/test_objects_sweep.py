@@ -47,6 +47,10 @@ def test_old_leases_are_proposed_and_young_ones_are_not():
     assert leases_to_retire(blocks, now_ms=3 * HOUR) == [0, 10]
 
 
+def test_a_lease_from_the_far_future_is_proposed_and_one_of_a_clock_a_little_ahead_is_not():
+    assert leases_to_retire([Block(0, 10, HOUR), Block(10, 20, 9000 * HOUR)], now_ms=0) == [10]
+
+
 def test_an_orphan_is_unknown_unleased_and_older_than_the_ticket():
     found = plan([1, 2, 3, 1000, 1001], leased={2}, known={3})
     assert [one.key for one in found.delete] == [data_key(1)]

@@ -50,6 +50,7 @@ class Sweeper:
         self._bucket = bucket
         self._deletions = Retries(lambda: Backoff(rng), _end_if_kept)
         self._kept_told_at = float("-inf")
+        self._seen_ahead: dict[ObjectId, float] = {}
         self._metadata = metadata
         self._config = config
         self._clock = clock
@@ -77,8 +78,7 @@ class Sweeper:
 
     async def delete_expired(self) -> int:
         """Delete what has waited for its grace period, then forget it; returns the number of objects."""
-        limit_ms = self._clock.now_ms() - self._config.delete_grace_ms
-        due = sorted(object_id for object_id, since_ms in self._metadata.state.deleting.items() if since_ms <= limit_ms)
+        due = self._past_their_grace()
         deleted = 0
         for first in range(0, len(due), DELETE_PAGE):
             page = due[first : first + DELETE_PAGE]
@@ -93,6 +93,18 @@ class Sweeper:
         if deleted:
             log.info("objects deleted", extra={"objects": deleted})
         return deleted
+
+    def _past_their_grace(self) -> list[ObjectId]:
+        """SAFETY: what is dated in the future gets a whole grace too, from when it was first seen here."""
+        now_ms, now = self._clock.now_ms(), self._clock.monotonic()
+        grace_ms, deleting = self._config.delete_grace_ms, self._metadata.state.deleting
+        self._seen_ahead = {
+            object_id: self._seen_ahead.get(object_id, now)
+            for object_id, since_ms in deleting.items()
+            if since_ms > now_ms or object_id in self._seen_ahead
+        }
+        due = {object_id for object_id, seen in self._seen_ahead.items() if (now - seen) * 1000 >= grace_ms}
+        return sorted(due | {object_id for object_id, since_ms in deleting.items() if since_ms <= now_ms - grace_ms})
 
     async def _delete(self, names: Sequence[str]) -> frozenset[str]:
         """Delete keys; returns those that the store keeps. They are tried again by a later round, and hold up no other."""

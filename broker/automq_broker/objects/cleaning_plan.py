@@ -12,6 +12,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from automq_broker.kernel.ids import ObjectId, Offset
+from automq_broker.objects.ages import has_aged
 from automq_broker.objects.compaction_plan import length_of
 from automq_broker.objects.values import ObjectKind
 from automq_broker.objects.views import ObjectView, RangeView, StreamView
@@ -42,7 +43,8 @@ class CleaningConfig:
 
     def is_too_old(self, row: ObjectView, now_ms: int) -> bool:
         """See `object_age_ms_max`."""
-        return self.object_age_ms_max is not None and now_ms - row.created_ms >= self.object_age_ms_max
+        age_ms = self.object_age_ms_max
+        return age_ms is not None and has_aged(row.created_ms, now_ms=now_ms, age_ms=age_ms)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,10 +122,11 @@ def judge(
 
     def is_cleanable(span: RangeView) -> bool:
         is_young = policy.min_compaction_lag_ms and span.max_timestamp > now_ms - policy.min_compaction_lag_ms
-        return span.end <= stable_end and not is_young and objects[span.object_id].created_ms <= now_ms - head_ms
+        has_rested = has_aged(objects[span.object_id].created_ms, now_ms=now_ms, age_ms=head_ms)
+        return span.end <= stable_end and not is_young and has_rested
 
     cleanable = list(takewhile(is_cleanable, dirty))
-    since_ms = min(objects[dirty[0].object_id].created_ms, since_ms or now_ms)
+    since_ms = min(objects[dirty[0].object_id].created_ms, since_ms or now_ms, now_ms)
     dirt = Dirt(
         start=compacted_to,
         end=cleanable[-1].end if cleanable else compacted_to,

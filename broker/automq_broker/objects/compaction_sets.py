@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.objects.ages import has_aged
 from automq_broker.objects.compaction_plan import (
     CompactionConfig,
     CompactionPlan,
@@ -36,6 +37,9 @@ class _Set:
     @property
     def mean(self) -> float:
         return self.live_bytes / len(self.places)
+
+    def is_old(self, now_ms: int, config: CompactionConfig) -> bool:
+        return has_aged(self.row.created_ms, now_ms=now_ms, age_ms=config.force_age_ms)
 
 
 def plan_stream_sets(
@@ -144,7 +148,7 @@ def _plan_aged(
     """Join neighbours in time, the coarsest first, where every range of the result is 4 times what it was."""
     for ceiling in sorted({_tier(one) for one in sets}, reverse=True):
         for group in _neighbours(sets, ceiling):
-            if len(group) < 2 or group[0].row.created_ms > now_ms - config.force_age_ms:
+            if len(group) < 2 or not group[0].is_old(now_ms, config):
                 continue
             runs = _runs(group, streams)
             mean = sum(one.live_bytes for one in group) / len(runs)
@@ -160,11 +164,7 @@ def _plan_half_dead(
     config: CompactionConfig,
     alone: Container[StreamId],
 ) -> CompactionPlan | None:
-    chosen = [
-        one
-        for one in sets
-        if 2 * one.live_bytes < one.row.index_position and one.row.created_ms <= now_ms - config.force_age_ms
-    ]
+    chosen = [one for one in sets if 2 * one.live_bytes < one.row.index_position and one.is_old(now_ms, config)]
     return (
         _plan_of(chosen, streams, config, alone, f"{len(chosen)} stream sets more than half dead") if chosen else None
     )

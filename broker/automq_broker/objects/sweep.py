@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from automq_broker.kernel.ids import ObjectId
+from automq_broker.objects.ages import has_aged
 from automq_broker.objects.keys import parse_data_key, parse_meta_key
 
 GIB = 1024**3
@@ -88,7 +89,7 @@ def leases_to_retire(blocks: Iterable[BlockView], *, now_ms: int, age_ms: int = 
     """First ids of the leases that are old enough to be retired. A broker that still uses one takes a new lease and uploads
     again, so retiring a lease in use costs an upload and nothing else.
     """
-    return [block.first for block in blocks if block.issued_ms <= now_ms - age_ms]
+    return [block.first for block in blocks if has_aged(block.issued_ms, now_ms=now_ms, age_ms=age_ms)]
 
 
 def plan_sweep(

@@ -1,0 +1,51 @@
+"""What was dated by a clock far ahead does not wait for that date once the clock is right."""
+
+import asyncio
+import dataclasses
+import uuid
+
+import pytest
+from automq_broker.metadata.commands import DeleteTopic
+from automq_broker.objects.cleaning_plan import CleaningConfig
+from twins.engine_world import ENGINE_CONFIG, World
+from twins.virtual_time import LoopClock, run_virtual
+from unit_broker.test_engine_cleaner import opened, read
+from unit_broker.test_engine_cleaner_safety import store
+
+YEAR_MS = 365 * 86_400_000
+
+
+@pytest.mark.parametrize("looks_meanwhile", [False, True])
+def test_objects_from_the_future_are_compacted_by_key(looks_meanwhile: bool) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, cleaning=CleaningConfig(interval_s=1e6))
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life, segment_ms="100000")
+            cleaner = life.running.engine.cleaner
+            cleaner._clock.offset_ms += YEAR_MS
+            await store(life, partition, b"old", b"new")
+            if looks_meanwhile:
+                await cleaner.look()
+            cleaner._clock.offset_ms -= YEAR_MS
+            assert await cleaner.look() == 0, "so few bytes wait for segment.ms"
+            await asyncio.sleep(101)
+            assert await cleaner.look() == 1
+            assert await read(partition) == {1: (b"k", b"new")}
+
+    run_virtual(scenario())
+
+
+def test_what_was_deleted_in_the_future_leaves_the_bucket_after_a_whole_grace() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, delete_interval_s=5, delete_grace_ms=60_000)
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life)
+            await store(life, partition, b"v")
+            topic_id = uuid.uuid5(uuid.NAMESPACE_OID, "t")
+            await life.control.submit(DeleteTopic(topic_id=topic_id, now_ms=LoopClock().now_ms() + YEAR_MS))
+            await asyncio.sleep(59)
+            assert life.bucket.store.keys("data/"), "somebody may still read it"
+            await asyncio.sleep(15)
+            assert not life.bucket.store.keys("data/")
+
+    run_virtual(scenario())
