@@ -53,6 +53,8 @@ class Faults:
     """Every request fails as unavailable until it is switched off."""
     denied: bool = False
     """Every request fails as denied until it is switched off."""
+    quota_bytes: int | None = None
+    """Every write fails as unavailable while the store holds so much; reads and deletions go on."""
     withheld: frozenset[str] = frozenset()
     """Keys that a GET is denied, while all others are handed out: archived, or encrypted with a key that is off."""
     spared_bytes: int = 0
@@ -75,6 +77,10 @@ class MemoryStore:
     def keys(self, prefix: str = "") -> list[str]:
         """All keys below `prefix`, sorted."""
         return sorted(key for key in self.objects if key.startswith(prefix))
+
+    def size_bytes(self) -> int:
+        """Of all objects together."""
+        return sum(len(each.data) for each in self.objects.values())
 
     def data(self, key: str) -> bytes:
         """The bytes of an object, past every fault."""
@@ -218,6 +224,8 @@ class MemoryBucket:
 
     async def _write(self, key: str, data: bytes, is_conditional: bool, is_met: Callable[[], bool]) -> str:
         outcome = await self._outcome(is_conditional=is_conditional)
+        if self.faults.quota_bytes is not None and self.store.size_bytes() >= self.faults.quota_bytes:
+            raise BucketUnavailable("403 QuotaExceeded (injected)")
         etag = md5(data, usedforsecurity=False).hexdigest()
         # The condition is judged and the write applied in one step of the loop: that is the store's atomicity.
         if outcome in ("done", "timeout_applied", "conflict_applied"):

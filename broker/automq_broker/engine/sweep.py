@@ -79,10 +79,11 @@ class Sweeper:
     async def delete_expired(self) -> int:
         """Delete what has waited for its grace period, then forget it; returns the number of objects."""
         due = self._past_their_grace()
+        pages = [due[first : first + DELETE_PAGE] for first in range(0, len(due), DELETE_PAGE)]
+        # ORDER: all deletions before any commit. A full bucket takes none until they have made room.
+        refused = [await self._delete([keys.data_key(object_id) for object_id in page]) for page in pages]
         deleted = 0
-        for first in range(0, len(due), DELETE_PAGE):
-            page = due[first : first + DELETE_PAGE]
-            kept = await self._delete([keys.data_key(object_id) for object_id in page])
+        for page, kept in zip(pages, refused, strict=True):
             gone = [object_id for object_id in page if keys.data_key(object_id) not in kept]
             if gone:
                 await self._metadata.submit(ForgetObjects(object_ids=tuple(gone)))
