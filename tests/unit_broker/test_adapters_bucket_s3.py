@@ -112,6 +112,18 @@ def test_errors_without_an_answer_have_a_family_too(error, family):
         raise error
 
 
+@pytest.mark.parametrize(
+    ("status", "code"),
+    [(403, "QuotaExceeded"), (400, "XMinioAdminBucketQuotaExceeded"), (507, "XMinioStorageFull")],
+)
+@pytest.mark.parametrize("library", ["boto3", "obstore"])
+def test_a_full_bucket_is_no_denial_and_names_the_way_out(status, code, library):
+    """A denial makes every broker unready, and refuses its start."""
+    error = boto_error(status, code) if library == "boto3" else obstore_error(obs.GenericError, status, code)
+    with pytest.raises(BucketUnavailable, match=f"{code}.*is full.*raise its quota"), translated("put meta/head"):
+        raise error
+
+
 def test_nothing_that_can_be_printed_shows_a_credential():
     location = S3Location(bucket="bucket", endpoint="http://127.0.0.1:1", region="us-east-1")
     clients = make_clients(location, connections=2)

@@ -31,6 +31,7 @@ _TRUST_HINT = (
     "the endpoint's certificate is checked against caFile in the bucket URI, else AWS_CA_BUNDLE, else the system"
 )
 _PROFILE_HINT = "it must begin with a profile such as [default], and be UTF-8 without a byte-order mark"
+_FULL_HINT = "the bucket is full: raise its quota or give the store room; retention cannot, since it has to write first"
 _CONFLICTS = {"PreconditionFailed", "ConditionalRequestConflict"}
 _TRANSIENT = {
     "BadDigest",
@@ -111,8 +112,9 @@ def family(answer: Answer, subject: str) -> AutomqError:
     text = f"{subject}: {answer}"
     if answer.code in _CONFLICTS or answer.status == 412:
         return PreconditionFailed(text)
-    if answer.code in _TRANSIENT or (answer.status in _TRANSIENT_STATUS and answer.code != _BAD_CERTIFICATE):
-        return BucketUnavailable(text)
+    is_full = answer.code.endswith("QuotaExceeded") or answer.status == 507  # as a full disk, though some say 403
+    if is_full or answer.code in _TRANSIENT or (answer.status in _TRANSIENT_STATUS and answer.code != _BAD_CERTIFICATE):
+        return BucketUnavailable(f"{text}: {_FULL_HINT}" if is_full else text)
     if answer.status == 404 and answer.code != "NoSuchBucket":
         return NotFound(text) if answer.code == "NoSuchKey" else UnnamedNotFound(text)
     if answer.status == 409:
