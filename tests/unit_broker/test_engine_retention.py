@@ -376,6 +376,47 @@ def test_merges_do_not_keep_the_records_of_a_small_partition_from_expiring(topic
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("topics", ["a", "ab"])
+def test_merges_do_not_keep_records_without_a_timestamp_young(topics: str) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(merge_count_min=2, force_age_ms=2000))
+        async with World().life(config=config) as life:
+            partitions = await started(life, {name: {"retention.ms": "20000", "segment.ms": "2000"} for name in topics})
+            for written in range(1, 50):
+                for partition in partitions:
+                    await partition.append(records.encode_batch([Record(timestamp=-1, value=b"v")]))
+                await upload(life)
+                await life.running.engine.compactor.compact()
+                await life.running.engine.retention.look()
+                assert all(min(written, 19) <= written - start <= 28 for start in starts(partitions))
+                await asyncio.sleep(1)
+            assert len(life.control.state.objects) <= 12 * len(topics), "twenty uploads, joined while young"
+
+    run_virtual(scenario())
+
+
+def test_busy_neighbours_do_not_keep_a_record_without_a_timestamp_young() -> None:
+    """What is left when a stream gets its own object moves on to a new one, together."""
+
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(own_bytes=4000, force_age_ms=2000))
+        async with World().life(config=config) as life:
+            quiet, *busy = await started(
+                life, {name: {"retention.ms": "10000", "segment.ms": "2000"} for name in "abc"}
+            )
+            await quiet.append(records.encode_batch([Record(timestamp=-1, value=b"v")]))
+            await write(busy[0], 2000)
+            for _ in range(20):
+                await asyncio.gather(*map(write, busy))
+                await upload(life)
+                await life.running.engine.compactor.compact()
+                await life.running.engine.retention.look()
+                await asyncio.sleep(1)
+            assert quiet.log.start_offset == 1
+
+    run_virtual(scenario())
+
+
 def test_small_partitions_do_not_use_up_the_looks_of_large_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("automq_broker.engine.retention._LOOKS_FOR_AGE_MAX", 1)
 

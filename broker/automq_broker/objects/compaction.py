@@ -38,6 +38,7 @@ from automq_broker.objects.compaction_plan import (
     slice_of,
 )
 from automq_broker.objects.compaction_sets import plan_apart, plan_stream_sets
+from automq_broker.objects.compaction_undated import find_undated
 
 __all__ = [
     "CompactionConfig",
@@ -45,6 +46,7 @@ __all__ = [
     "PlannedObject",
     "PlannedRead",
     "PlannedSlice",
+    "find_undated",
     "plan_apart",
     "plan_checkpoint_reads",
     "plan_merges",

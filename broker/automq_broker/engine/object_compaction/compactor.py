@@ -16,7 +16,7 @@ from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
 from automq_broker.metadata.rows import NodeStatus, ObjectRow
-from automq_broker.objects.compaction import CompactionPlan, plan_merges, plan_stream_sets
+from automq_broker.objects.compaction import CompactionPlan, find_undated, plan_merges, plan_stream_sets
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata
 
@@ -129,19 +129,23 @@ class Compactor:
         left_alone = self._aside.now(state.objects) | self._busy_objects()
         own = {key: row for key, row in state.objects.items() if self._is_own(row) and key not in left_alone}
         streams = [stream for each in written_to if (stream := state.stream(each)) is not None and stream.ranges]
+        now_ms, config = self._clock.now_ms(), self._config.compaction
+        undated = find_undated(own, streams, self.compacted.block_span_ms, now_ms=now_ms, config=config)
+        for object_id in undated.settled:
+            del own[object_id]
         plans = []
         sets = plan_stream_sets(
             own.values(),
             streams,
-            now_ms=self._clock.now_ms(),
-            config=self._config.compaction,
-            alone=self.compacted.among(stream.stream_id for stream in streams),
+            now_ms=now_ms,
+            config=config,
+            alone=self.compacted.among(stream.stream_id for stream in streams) | undated.streams,
         )
         if sets is not None:
             plans.append(sets)
-        is_pressing = len(state.objects) > self._config.compaction.objects_pressing
+        is_pressing = len(state.objects) > config.objects_pressing
         for stream in streams:
-            plans.extend(plan_merges(own, stream, config=self._config.compaction, is_pressing=is_pressing))
+            plans.extend(plan_merges(own, stream, config=config, is_pressing=is_pressing))
         return plans
 
     async def _streams_in_own_objects(self) -> list[StreamId]:

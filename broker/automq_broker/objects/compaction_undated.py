@@ -1,0 +1,46 @@
+"""Records without a timestamp expire by the date of their object, so each rewrite makes them new: which ones to spare that."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.objects.ages import has_aged
+from automq_broker.objects.compaction_plan import CompactionConfig
+from automq_broker.objects.values import ObjectKind
+from automq_broker.objects.views import ObjectView, StreamView
+
+
+class Undated(NamedTuple):
+    """Of streams whose records expire by age."""
+
+    streams: set[StreamId]
+    """Have such records, and get objects of their own: in a shared one they would be rewritten for their neighbours' sake."""
+    settled: set[ObjectId]
+    """Those objects once they are as old as a segment, and have had their turn to be joined: they stay as they are."""
+
+
+def find_undated(
+    objects: Mapping[ObjectId, ObjectView],
+    streams: Iterable[StreamView],
+    span_ms_of: Callable[[StreamId], int],
+    *,
+    now_ms: int,
+    config: CompactionConfig,
+) -> Undated:
+    """Among `objects`. `span_ms_of` tells how much time may expire together; 0 where nothing expires by age."""
+    found = Undated(set(), set())
+    for stream in streams:
+        holders = [piece.object_id for piece in stream.ranges if piece.max_timestamp < 0 and piece.records]
+        if not holders or not (span_ms := span_ms_of(stream.stream_id)):
+            continue
+        found.streams.add(stream.stream_id)
+        age_ms = max(span_ms, config.force_age_ms)
+        found.settled.update(
+            row.object_id
+            for row in map(objects.get, holders)
+            if row and row.kind == ObjectKind.STREAM and has_aged(row.created_ms, now_ms=now_ms, age_ms=age_ms)
+        )
+    return found
+
+
+__all__ = ["Undated", "find_undated"]
