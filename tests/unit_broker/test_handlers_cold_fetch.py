@@ -35,7 +35,7 @@ BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", valu
 
 def peer_with(room: int = 1 << 30, reserve: Any = lambda size: None) -> Any:
     """A connection whose reader may be given `room` bytes at once."""
-    return SimpleNamespace(room=lambda: room, reserve=reserve, fetches_next=None)
+    return SimpleNamespace(room=lambda: room, reserve=reserve, fetches_next=None, end_long_poll=None)
 
 
 async def start(life: Life) -> list[Any]:

@@ -75,6 +75,9 @@ class Peer(Protocol):
     fetches_next: object
     """The partition with which the next Fetch begins, as the last one left it out for want of room; None if none was."""
 
+    end_long_poll: Callable[[], None] | None
+    """Has its Fetch answered now, if that still waits for records."""
+
     principal: str | None
     """Who it is; None until that is proven."""
 

@@ -7,7 +7,7 @@ answered. Partitions share an answer in the order in which they are asked for.
 Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). What two answers waited for in
 vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
 most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
-fetch sessions.
+fetch sessions. A FindCoordinator on the same connection ends the long poll.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
 rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there are no followers.
 """
@@ -21,6 +21,7 @@ from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.handlers.fetch_rows import fill, left_to_read, point_to_leader, read_now, refuse, resolve
+from automq_broker.handlers.long_poll import LongPoll
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k01_fetch import FetchRequest, FetchResponse
 from automq_broker.wire.codes import ErrorCode
@@ -47,7 +48,10 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     is_whole = all([read_now(asks[place], budget, context) for place in left_to_read(asks)])  # noqa: C419 - read each
     if is_whole and _is_enough(request, asks, budget):
         return _finished(response, asks, budget, context)
-    return _wait_and_read(request, response, asks, budget if is_whole else None, context)
+    wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
+    poll = LongPoll(asyncio.get_running_loop().time() + wait_s)
+    context.peer.end_long_poll = poll.end
+    return _wait_and_read(request, response, asks, budget if is_whole else None, poll, context)
 
 
 def _in_turn(asks: list[Ask], context: RequestContext) -> list[Ask]:
@@ -81,16 +85,22 @@ def _finished(response: FetchResponse, asks: list[Ask], budget: Budget, context:
 
 
 async def _wait_and_read(
-    request: FetchRequest, response: FetchResponse, asks: list[Ask], read: Budget | None, context: RequestContext
+    request: FetchRequest,
+    response: FetchResponse,
+    asks: list[Ask],
+    read: Budget | None,
+    poll: LongPoll,
+    context: RequestContext,
 ) -> FetchResponse:
     """`read` is given if memory had all that there is, and that was not enough."""
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
     while True:
-        if read is not None and (news := _wait_for_news(asks, request.min_bytes - read.counted, deadline, context)):
-            await news
-        budget, is_whole = await _read_all(request, asks, deadline, context)
-        if _is_enough(request, asks, budget) or loop.time() >= deadline:
+        if read is not None:
+            poll.news = _wait_for_news(asks, request.min_bytes - read.counted, poll.deadline, context)
+            if poll.news is not None:
+                await poll.news
+        budget, is_whole = await _read_all(request, asks, poll.deadline, context)
+        if _is_enough(request, asks, budget) or loop.time() >= poll.deadline:
             for ask in asks:
                 if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
                     point_to_leader(ask, response, context)

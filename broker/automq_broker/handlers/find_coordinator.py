@@ -6,6 +6,7 @@ asks the client to come again while it opens. From version 4 a request carries m
 Transactional ids are found in `__transaction_state` in the same way. While the cluster has no transactions they are answered
 TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which clients treat as fatal and report, as InitProducerId does. Share coordinators,
 which only brokers ask, and unknown kinds of keys are INVALID_REQUEST.
+Ours: a Fetch that waits for records before it on the connection is answered at once.
 """
 
 import asyncio
@@ -50,11 +51,22 @@ def handle(
     request: FindCoordinatorRequest, context: "RequestContext"
 ) -> "FindCoordinatorResponse | Awaitable[FindCoordinatorResponse]":
     """Who coordinates each key; waits only while the coordinators' topic is being created."""
+    _end_long_poll(context)
     kept = _kept(request.key_type, context)
     topic = None if kept is None else context.services.metadata.state.topic(kept.topic)
     if kept is not None and topic is None:
         return _after_creation(request, kept, context)
     return _answer(request, kept, topic, context)
+
+
+def _end_long_poll(context: "RequestContext") -> None:
+    """Answers leave in order, and librdkafka asks on the connection that it fetches on.
+
+    If the answer takes longer than its retry.backoff.ms, a commit that it repeats fails on the change of address, upon which it
+    gives the new coordinator up and asks again, behind its next fetch. It neither commits nor heartbeats while that goes on.
+    """
+    if context.peer.end_long_poll is not None:
+        context.peer.end_long_poll()
 
 
 def _kept(key_type: int, context: "RequestContext") -> _Kept | None:

@@ -19,6 +19,7 @@ class ConnectionView:
         "client_id",
         "client_port",
         "connection_id",
+        "end_long_poll",
         "ends_for",
         "expires_at",
         "fetches_next",
@@ -93,6 +94,9 @@ class ConnectionView:
         self.is_reserving = False
         self.fetches_next: object = None
         """With which partition the handler of Fetch begins the next answer; see there."""
+
+        self.end_long_poll: Callable[[], None] | None = None
+        """Set by the handler of Fetch, and called by that of FindCoordinator."""
 
         self.waiting_bytes = 0
         """Of answers that wait for an older one."""
