@@ -4,18 +4,25 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from uuid import UUID
 
 import pytest
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.wire import records
 from twins.share_requests import ShareRequests
 from twins.virtual_time import run_virtual
 from unit_broker.test_share_groups import TOPIC_ID, Queue, queue
 
+WIDE = 30
+
 
 @contextmanager
-def full_log(q: Queue) -> Iterator[None]:
+def full_log(q: Queue, batches: int = 0) -> Iterator[None]:
+    """It is full once it has taken so many more."""
     admission = q.engine.appender._admission
+    full_at = admission.waited_total + batches
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(admission, "_free_bytes", lambda: 0)
+        patch.setattr(admission, "_free_bytes", lambda: 300_000 if batches and admission.waited_total <= full_at else 0)
         yield
     admission.drained(1)
 
@@ -34,5 +41,32 @@ def test_a_group_starts_at_the_end_although_a_full_log_refused_its_first_open(se
                 await asyncio.sleep(21)  # the first append has given up, one of the second request would still wait
             await q.put(1, partition=1)
             assert await q.got(q.one.fetch(partitions=[1], max_wait_ms=5000)) == [(3, 3, 1)]
+
+    run_virtual(scenario())
+
+
+async def wide_group(q: Queue) -> ShareRequests:
+    """Of a topic with three old records in each partition. With an id so long, its first states take several batches."""
+    await q.ask(ShareRequests("h", "t", TOPIC_ID).alter_offset(0))
+    await q.engine.metadata.submit(CreateTopic(name="u", topic_id=UUID(int=9), partitions=WIDE))
+    await asyncio.sleep(5)
+    for index in range(WIDE):
+        await q.engine.partition("u", index).append(records.encode_batch([records.Record(value=b"v")] * 3))
+    member = ShareRequests("g" * 10_000, "u", UUID(int=9))
+    await q.ask(member.create_group())
+    return member
+
+
+@pytest.mark.parametrize("first", [0, WIDE - 1])
+def test_a_group_starts_at_the_end_although_the_log_took_only_one_batch_of_its_first_states(first: int) -> None:
+    async def scenario() -> None:
+        async with queue() as q:
+            member = await wide_group(q)
+            with full_log(q, batches=1):
+                await q.ask(member.fetch(partitions=[first]))
+                await asyncio.sleep(31)
+            assert await q.got(member.fetch(partitions=range(WIDE), max_wait_ms=5000)) == []
+            (topic,) = (await q.ask(member.offsets())).groups[0].topics
+            assert [row.start_offset for row in topic.partitions] == [3] * WIDE
 
     run_virtual(scenario())

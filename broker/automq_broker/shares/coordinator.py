@@ -5,14 +5,13 @@ get a state when the first is opened or reset. Decisions rest on what is on its 
 is durable.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from uuid import UUID
 
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.machines import Append, Now, Reply, Token
 from automq_broker.shares.values import (
-    NO_OFFSET,
     Action,
     ShareState,
     StateAnswer,
@@ -24,13 +23,19 @@ from automq_broker.shares.values import (
 from automq_broker.wire.codes import ErrorCode
 
 Effects = Sequence[Reply | Append[StateRecord]]
+_Records = tuple[StateRecord, ...]
 
+_APPEND_BYTES, _RECORD_BYTES = 128 << 10, 100
+"""Half a batch of the log; a record without its group id and without deliveries."""
+_UTF8_BYTES_MAX = 4
 _EPOCH_MAX = 0x7FFFFFFF
+_UNUSED = ShareState()
+"""The first state of a new topic's partition, until it is opened or reset."""
 
 
 @dataclass(slots=True)
 class _Caller:
-    """Waits for `left` more records; among them are the initial states of `new_topics`."""
+    """Waits for `left` more appends; among them are the initial states of `new_topics`."""
 
     token: Token
     answer: StateAnswer
@@ -45,9 +50,11 @@ class ShareCoordinator:
         self._partition_count = partition_count
         self._groups: dict[str, dict[TopicIdPartition, ShareState]] = {}
         self._under_way: dict[tuple[str, TopicIdPartition], StateRecord] = {}
-        self._appends: dict[int, tuple[StateRecord, _Caller | None]] = {}
+        self._appends: dict[int, tuple[_Records, _Caller | None]] = {}
         self._new_topics: set[tuple[str, UUID]] = set()
         """(group, topic) whose initial states are on their way to the log."""
+        self._whole_topics: set[tuple[str, UUID]] = set()
+        """COST: (group, topic) of which no state was missing at the last look, so that not every open looks at all."""
         self._tickets = 0
         self._state_epoch = 0
         """Counted over all states, so that one that is deleted and made anew does not repeat its epochs."""
@@ -61,26 +68,30 @@ class ShareCoordinator:
             decided = {each: self._decide(call, each, initial) for each in self._partitions(call)}
         except ClientFault as fault:
             return [Reply(token, StateAnswer(ErrorCode(fault.code)))]
-        records = [StateRecord(call.group_id, *row) for row in {**initial, **decided}.items()]
-        opened = {key: state for key, state in decided.items() if state and call.action is Action.OPEN}
+        answer = StateAnswer(states={key: each for key, each in decided.items() if each and call.action is Action.OPEN})
+        appends = _in_appends(call.group_id, {**initial, **decided})
+        if len(appends) > 1 and _UNUSED in initial.values():
+            # SAFETY: the log may take some and refuse others, so none is used before all are there. The caller asks again.
+            appends, answer = _in_appends(call.group_id, initial), StateAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         new_topics = {(call.group_id, key.topic_id) for key in initial}
         self._new_topics |= new_topics
-        caller = _Caller(token, StateAnswer(states=opened), len(records), new_topics)
-        return [self._append(record, caller) for record in records] or [Reply(token, caller.answer, needs_log=True)]
+        caller = _Caller(token, answer, len(appends), new_topics)
+        return [self._append(each, caller) for each in appends] or [Reply(token, answer, needs_log=True)]
 
     def on_topics_deleted(self, now: Now) -> Effects:
         """Forget the states of topics that are gone."""
         keys = [(group_id, partition) for group_id, states in self._groups.items() for partition in states]
         gone = [key for key in dict.fromkeys([*keys, *self._under_way]) if not self._partition_count(key[1].topic_id)]
-        return [self._append(StateRecord(*key, None), None) for key in gone]
+        return [self._append((StateRecord(*key, None),), None) for key in gone]
 
     def on_appended(self, ticket: int, fault: ErrorCode, now: Now) -> Effects:
         """See Machine."""
-        record, caller = self._appends.pop(ticket)
-        if self._under_way.get((record.group_id, record.partition)) is record:
-            del self._under_way[record.group_id, record.partition]
-        if fault is ErrorCode.NONE:
-            self._apply(record)
+        records, caller = self._appends.pop(ticket)
+        for record in records:
+            if self._under_way.get((record.group_id, record.partition)) is record:
+                del self._under_way[record.group_id, record.partition]
+            if fault is ErrorCode.NONE:
+                self._apply(record)
         if caller is None:
             return []
         if fault is not ErrorCode.NONE:
@@ -139,8 +150,8 @@ class ShareCoordinator:
     def _initial_states(self, call: StateCall) -> States:
         """For all partitions of the call's topics that have none.
 
-        A topic that is new to the group starts by share.auto.offset.reset. Partitions that were added since start at 0:
-        `latest` would skip what they got before a member learned of them.
+        A topic of which the group has used no state starts by share.auto.offset.reset. Partitions that were added since start
+        at 0: `latest` would skip what they got before a member learned of them.
 
         SAFETY: raises ClientFault, which callers repeat, while the log may still refuse a topic's initial states. If it took
         only this call's record, the topic's other partitions would pass for added ones.
@@ -148,11 +159,17 @@ class ShareCoordinator:
         if any((call.group_id, key.topic_id) in self._new_topics for key in call.states):
             raise ClientFault(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         states: dict[TopicIdPartition, ShareState] = {}
-        for topic_id in {key.topic_id for key in call.states if self._latest(call.group_id, key) is None}:
+        for topic_id in {key.topic_id for key in call.states if self._may_lack_states(call.group_id, key)}:
             keys = [TopicIdPartition(topic_id, index) for index in range(self._partition_count(topic_id))]
-            missing = [key for key in keys if self._latest(call.group_id, key) is None]
-            states |= dict.fromkeys(missing, ShareState(NO_OFFSET if missing == keys else 0))
+            present = {key: state for key in keys if (state := self._latest(call.group_id, key)) is not None}
+            is_new = all(state == _UNUSED for state in present.values())
+            states |= {key: _UNUSED if is_new else ShareState(0) for key in keys if key not in present}
+            if present and len(present) == len(keys):
+                self._whole_topics.add((call.group_id, topic_id))
         return states
+
+    def _may_lack_states(self, group_id: str, key: TopicIdPartition) -> bool:
+        return (group_id, key.topic_id) not in self._whole_topics or self._latest(group_id, key) is None
 
     def _decide(self, call: StateCall, partition: TopicIdPartition, initial: States) -> ShareState | None:
         if call.action in (Action.DELETE, Action.DELETE_GROUP):
@@ -180,12 +197,14 @@ class ShareCoordinator:
         record = self._under_way.get((group_id, partition))
         return self._groups.get(group_id, {}).get(partition) if record is None else record.value
 
-    def _append(self, record: StateRecord, caller: _Caller | None) -> Append[StateRecord]:
-        """One append for each record: those of a large group would not fit one batch."""
+    def _append(self, records: _Records, caller: _Caller | None) -> Append[StateRecord]:
         self._tickets += 1
-        self._appends[self._tickets] = record, caller
-        self._under_way[record.group_id, record.partition] = record
-        return Append(self._tickets, (record,))
+        self._appends[self._tickets] = records, caller
+        for record in records:
+            self._under_way[record.group_id, record.partition] = record
+            if record.value is None:
+                self._whole_topics.discard((record.group_id, record.partition.topic_id))
+        return Append(self._tickets, records)
 
     def _apply(self, record: StateRecord) -> None:
         states = self._groups.setdefault(record.group_id, {})
@@ -195,6 +214,13 @@ class ShareCoordinator:
         states.pop(record.partition, None)
         if not states:
             del self._groups[record.group_id]
+
+
+def _in_appends(group_id: str, states: Mapping[TopicIdPartition, ShareState | None]) -> list[_Records]:
+    """Each is all or nothing, so as few as can be: only those of a large group do not fit one."""
+    records = tuple(StateRecord(group_id, *row) for row in states.items())
+    size = max(1, _APPEND_BYTES // (_RECORD_BYTES + _UTF8_BYTES_MAX * len(group_id)))
+    return [records[at : at + size] for at in range(0, len(records), size)]
 
 
 def _written(present: ShareState | None, asked: ShareState) -> ShareState:
