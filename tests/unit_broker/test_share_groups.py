@@ -155,6 +155,14 @@ async def test_partitions_take_turns_within_max_bytes_and_min_bytes_are_waited_f
         assert waiting.result() == [(2, 11, 1)]
 
 
+@story
+async def test_more_bytes_than_an_answer_may_hold_are_not_waited_for() -> None:
+    async with queue() as q:
+        await q.put(5, 5)
+        async with asyncio.timeout(5):
+            assert await q.got(q.one.fetch(min_bytes=1 << 20, max_bytes=1000, max_wait_ms=20_000)) == [(0, 4, 1)]
+
+
 @pytest.mark.parametrize(("reset", "first"), [("earliest", 0), ("by_duration:PT1M", 2), ("latest", 5)])
 def test_where_a_group_starts_is_fixed_by_its_first_fetch(reset: str, first: int) -> None:
     async def scenario() -> None:

@@ -69,7 +69,8 @@ class ShareFetch:
             is_late = self._loop.time() >= deadline
             ready = [each.leader for each in attachments if self._is_ready(each)]
             ready.sort(key=lambda leader: leader.yields_until > self._loop.time())
-            is_enough = is_late or min_bytes <= 1 or self._has_bytes(ready, min_bytes)
+            awaited = min(min_bytes, self.acquisition.bytes_left)  # no more than the answer may hold
+            is_enough = is_late or awaited <= 1 or self._has_bytes(ready, awaited)
             for leader in ready if is_enough else ():
                 await self._serve(leader)
             if self.found or is_late or self._is_bucket_late:
