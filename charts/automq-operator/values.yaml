@@ -43,7 +43,8 @@ rbac:
   # -- Make Roles and their bindings. With false they are to exist already (docs/kubernetes.md lists the rights).
   create: true
   # -- Make the one ClusterRole: reading nodes, and persistent volumes and their attachments, without which a takeover
-  # waits for Kubernetes to let go of a dead node's volume (about 6 minutes). With watchNamespaces empty it holds all rights.
+  # waits for Kubernetes to let go of a dead node's volume (about 6 minutes), and letting go of the resources in a deleted
+  # namespace, which otherwise stays Terminating. With watchNamespaces empty it holds all rights.
   clusterRole: true
 
 nodeTaints:

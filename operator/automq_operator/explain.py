@@ -121,10 +121,20 @@ def remaining_clusters(settings: Settings) -> list[str]:
 
 async def _remaining_clusters(settings: Settings, api: kube.KubeApi) -> list[str]:
     try:
-        lists = [await api.list_all(kube.CLUSTER, each) for each in settings.namespaces or ("",)]
+        lists = [await _clusters_in(api, each) for each in settings.namespaces or ("",)]
     except kube.NotFoundError:
         return []
     return [f"{each['metadata']['namespace']}/{each['metadata']['name']}" for found in lists for each in found]
+
+
+async def _clusters_in(api: kube.KubeApi, namespace: str) -> list[kube.Object]:
+    """A namespace that was deleted took its Role along. The operator can end nothing there, so keeping it helps nobody."""
+    try:
+        return await api.list_all(kube.CLUSTER, namespace)
+    except kube.ForbiddenError:
+        if not namespace:
+            raise
+        return []
 
 
 def lines(world: World, planned: Plan) -> list[str]:

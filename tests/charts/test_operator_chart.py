@@ -247,9 +247,9 @@ def test_for_named_namespaces_a_role_in_each_and_what_has_no_namespace_in_the_cl
     assert [each["metadata"]["namespace"] for each in roles] == ["a", "b"]
     assert all(rights(each) == IN_NAMESPACES for each in roles)
     assert rights(one(found, "ClusterRole")) == EVERYWHERE | {
-        "automq.io/automqclusters": "get patch",
-        "automq.io/automqtopics": "patch",
-        "automq.io/automqusers": "patch",
+        "automq.io/automqclusters": "get list patch watch",
+        "automq.io/automqtopics": "list patch watch",
+        "automq.io/automqusers": "list patch watch",
     }
 
 

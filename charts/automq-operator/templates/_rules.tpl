@@ -67,11 +67,11 @@
   resources: [volumeattachments]
   verbs: [list, watch, delete]
 {{- if .Values.watchNamespaces }}
-- apiGroups: [automq.io]  # a namespace that ends loses its Role before the cluster in it may go
+- apiGroups: [automq.io]  # a namespace that ends loses its Role before what our finalizers hold in it is found and let go
   resources: [automqclusters]
-  verbs: [get, patch]
+  verbs: [get, list, watch, patch]
 - apiGroups: [automq.io]
   resources: [automqtopics, automqusers]
-  verbs: [patch]
+  verbs: [list, watch, patch]
 {{- end }}
 {{- end }}

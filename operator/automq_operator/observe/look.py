@@ -305,10 +305,18 @@ async def _rivals(shared: Shared, resource: Object) -> list[Object]:
         if is_there and not wants:
             # A cluster that runs does not depend on whether another namespace can be looked at.
             continue
-        uses = bool(await _used_places(shared, each) & places)
+        uses = await _is_seen_to_use(shared, each, places)
         if (wants or uses) and _seniority(each, uses=uses) < _seniority(resource, uses=is_there):
             found.append(each)
     return found
+
+
+async def _is_seen_to_use(shared: Shared, resource: Object, places: set[Place]) -> bool:
+    """Of a namespace without a Role only the resources are seen: no broker is started there, and it must hold up no other."""
+    try:
+        return bool(await _used_places(shared, resource) & places)
+    except ForbiddenError:
+        return False
 
 
 def _seniority(resource: Object, *, uses: bool) -> tuple[bool, str, str]:

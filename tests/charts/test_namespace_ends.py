@@ -1,0 +1,129 @@
+"""With the rights that the chart gives for watchNamespaces, a namespace that loses its Role holds nothing up."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from automq_operator import kube
+from automq_operator.cli import main
+from automq_operator.observe.feeds import Watched
+from automq_operator.platforms.kubernetes.reconcilers import ClaimReconcilers, Reconcilers
+from automq_operator.platforms.kubernetes.topics import TopicReconciler
+from automq_operator.platforms.kubernetes.users import UserReconciler
+from automq_operator.platforms.kubernetes.workers import Workers
+from charts.rendering import OPERATOR, objects
+from click.testing import CliRunner
+from twins.kube_api import copied
+from twins.kube_claims import Claims
+from twins.kube_controllers import Controllers
+from twins.kube_rights import RightsTwin
+from twins.kube_world import KubeWorld
+from twins.virtual_time import run_virtual
+
+WATCHED = ("lab", "shop")
+
+
+class Installed:
+    """A cluster in `shop` with a topic and a user, and the operator's account as the chart makes it."""
+
+    def __init__(self, *, has_cluster_role: bool = True) -> None:
+        found = objects(OPERATOR, {"watchNamespaces": WATCHED, "rbac": {"clusterRole": has_cluster_role}})
+        roles = {each["metadata"]["namespace"]: each["rules"] for each in found if each["kind"] == "Role"}
+        everywhere = [rule for each in found if each["kind"] == "ClusterRole" for rule in each["rules"]]
+        self.api = RightsTwin(everywhere=[*everywhere, *roles["shop"]], roles=roles)
+        self.world = KubeWorld(self.api, Controllers(self.api))
+        for number in range(1, 4):
+            self.world.controllers.add_node(f"n{number}", "a")
+        self.topics, self.users = Claims(TopicReconciler, self.world), Claims(UserReconciler, self.world)
+        self.topics.meta = self.users.meta
+        self.api.everywhere = everywhere  # only now: the operators that set this up list in all namespaces
+        self.topics.apply("payments", deletionPolicy="Delete")
+        self.users.apply("app", authentication={"type": "Certificate"})
+
+    @asynccontextmanager
+    async def operator(self) -> AsyncIterator[None]:
+        """All of its process but kopf."""
+        workers: list[Workers[Any]] = [
+            Reconcilers(lambda _, name: self.world.operator(name, views)),
+            ClaimReconcilers(kube.TOPIC, lambda _, name: self.topics.make(views, name)),
+            ClaimReconcilers(kube.USER, lambda _, name: self.users.make(views, name)),
+        ]
+
+        def told(kind: kube.Kind, obj: kube.Object, before: kube.Object | None) -> None:
+            # The twins' reconcilers know no other namespace.
+            for each in workers if obj["metadata"].get("namespace") != "lab" else ():
+                each.told(kind, obj, before)
+
+        views = Watched(self.api, lambda: self.api.now, WATCHED, told)
+        for kind in (kube.CLUSTER, *kube.CLAIMS):
+            views.follow(kind)
+        yield
+        for each in workers:
+            await each.stop()
+        await views.stop()
+
+    async def live(self, seconds: int) -> None:
+        for _ in range(seconds // 2):
+            await self.api.announce()
+            await asyncio.sleep(2)
+            self.world.pass_time(2)
+
+    async def end_watches(self) -> None:
+        """As the API server does every minute."""
+        self.api.broken = {kind.kind for kind in kube.KINDS.values() if kind.is_namespaced}
+        await self.api.announce()
+        self.api.broken = set()
+
+
+@pytest.mark.parametrize("when", ["watches last", "watches end first", "no operator runs"])
+def test_a_deleted_namespace_ends_and_its_topics_stay(when: str) -> None:
+    installed = Installed()
+
+    async def go() -> None:
+        async with installed.operator():
+            await installed.live(4)
+            assert all(installed.api.of(each.kind)[0]["metadata"]["finalizers"] for each in kube.CLAIMS)
+            if when == "watches end first":
+                del installed.api.roles["shop"]
+                await installed.end_watches()
+            if when != "no operator runs":
+                installed.api.end_namespace("shop")
+                await installed.live(30)
+                return
+        installed.api.end_namespace("shop")
+        async with installed.operator():
+            await installed.live(30)
+
+    run_virtual(go())
+    assert [key for key in installed.api.objects if key[1] == "shop"] == []
+    assert installed.topics.meta.state.topic("payments") is not None
+
+
+def test_a_copy_of_a_cluster_in_a_namespace_without_a_role_does_not_hold_up_the_one_that_runs() -> None:
+    installed = Installed()
+    del installed.api.roles["lab"]
+    copy = {key: copied(installed.world.resource[key]) for key in ("apiVersion", "kind", "spec")}
+    installed.api.put(copy | {"metadata": {"namespace": "lab", "name": "orders"}})
+    installed.world.change(brokers={"replicas": 4})
+
+    async def go() -> None:
+        async with installed.operator():
+            await installed.live(10)
+
+    run_virtual(go())
+    assert len(installed.api.of("Pod")) == 4
+
+
+@pytest.mark.parametrize("has_cluster_role", [True, False])
+def test_a_namespace_that_is_gone_does_not_refuse_the_uninstall_and_hides_no_cluster_of_another(
+    has_cluster_role: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installed = Installed(has_cluster_role=has_cluster_role)
+    monkeypatch.setattr("automq_operator.explain.connect", lambda: installed.api)
+    environment = {"AUTOMQ_OPERATOR_WATCH_NAMESPACES": ",".join(WATCHED)}
+    installed.api.end_namespace("lab")
+    assert "delete them first: shop/orders" in CliRunner().invoke(main, ["remaining"], env=environment).output
+    del installed.api.objects["AutoMQCluster", "shop", "orders"]
+    assert CliRunner().invoke(main, ["remaining"], env=environment).exit_code == 0
