@@ -104,9 +104,9 @@ class UserReconciler(ClaimReconciler):
             await self._secrets.read(names.authority_secret(self.cluster), is_fresh=True)
         await each_of(live, prepare)
         going = [uid for uid, each in by_uid.items() if "deletionTimestamp" in each["metadata"]]
-        asked = [*wanted, *_rights_of_others(live, wanted, by_uid, self._owners or ())]
+        asked = [*wanted, *_rights_of_others(live, wanted, by_uid, self._owners or {})]
         # Without an answer it is not known which users there are.
-        gone, self._owners = (*going, *self._strangers(by_uid)), None
+        gone, self._owners = (*going, *self._left_over(by_uid, users)), None
         conflicts, owners = await acts.apply(brokers, answering, asked, gone)
         self._note(owners)
         for uid, why in conflicts.items():
@@ -127,7 +127,7 @@ class UserReconciler(ClaimReconciler):
             for told in _conditions(each)
             if told not in before[uid]
         )
-        return SOON_S if self._strangers(by_uid) or len(wanted) < len(live) else CALM_S
+        return SOON_S if self._left_over(by_uid, users) or len(wanted) < len(live) else CALM_S
 
     async def _first(self, users: Sequence[User], brokers: Brokers, answering: Sequence[int]) -> dict[str, User]:
         """Who has the say about each name: the one whose user it is, since brokers hear no other; else the oldest."""
@@ -139,9 +139,13 @@ class UserReconciler(ClaimReconciler):
     def _note(self, owners: Mapping[str, str]) -> None:
         self._owners = {uid: name for uid, name in owners.items() if _UID.fullmatch(uid)}
 
-    def _strangers(self, uids: Container[str]) -> list[str]:
-        """Owners of users in the cluster whose resources are not there any more."""
-        return [uid for uid in self._owners or () if uid not in uids]
+    def _left_over(self, uids: Container[str], users: Sequence[User]) -> list[str]:
+        """Owners of users in the cluster whose resources are not there any more, or are about another name by now.
+
+        SAFETY: the old name ends whether or not the new one can be had.
+        """
+        about = {each.uid: each.about for each in users if not each.is_going}
+        return [uid for uid, name in (self._owners or {}).items() if uid not in uids or about.get(uid, name) != name]
 
     async def _tried(
         self, user: User, resource: Object, owner: Object, cluster: Callable[[], AutoMQClusterSpec]
@@ -323,7 +327,7 @@ def _read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
 
 
 def _rights_of_others(
-    users: Sequence[User], prepared: Sequence[admin.WantedUser], by_uid: Mapping[str, Object], owners: Container[str]
+    users: Sequence[User], prepared: Sequence[admin.WantedUser], by_uid: Mapping[str, Object], owners: Mapping[str, str]
 ) -> list[admin.WantedUser]:
     """SAFETY: rights that are taken away end also for a user whose Secret has become another's, or cannot be written.
 
@@ -331,11 +335,17 @@ def _rights_of_others(
     """
     done = {each.owner for each in prepared}
     return [
-        acts.rights_only(each.uid, each.about, each.spec)
+        _without_new_login(each, is_there=owners.get(each.uid) == each.about)
         for each in users
         if each.uid not in done
         and (each.uid in owners or _secret_in_use(by_uid[each.uid]) or each.spec.authentication.type in _WITHOUT_SECRET)
     ]
+
+
+def _without_new_login(user: User, *, is_there: bool) -> admin.WantedUser:
+    """No user is made. One that is there keeps its password only as long as its type has one."""
+    is_password_ended = is_there and user.spec.authentication.type in _WITHOUT_SECRET
+    return (acts.wanted if is_password_ended else acts.rights_only)(user.uid, user.about, user.spec)
 
 
 def _secret_in_use(resource: Object) -> str:
