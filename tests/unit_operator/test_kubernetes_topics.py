@@ -245,3 +245,27 @@ def test_a_typo_in_the_older_resource_does_not_give_the_say_to_the_younger(kafka
     kafka.reconcile()
     assert (kafka.told("payments")[1], kafka.told("copied")[1]) == ("SpecNotUnderstood", "Conflict")
     assert kafka.topic("payments") == (1, {"retention.ms": "-1"})
+
+
+@pytest.mark.parametrize("is_seen_gone", [False, True])
+def test_an_event_tells_once_that_the_records_of_a_topic_are_gone_also_if_a_client_made_it_again(
+    kafka: Topics, is_seen_gone: bool
+) -> None:
+    def warnings() -> list[tuple[str, str]]:
+        for _ in range(2):
+            kafka.claim_reconciler = kafka.make()
+            kafka.reconcile()
+        events = kafka.world.api.of("Event")
+        about = [each for each in events if (each["regarding"]["kind"], each["type"]) == ("AutoMQTopic", "Warning")]
+        return sorted((each["regarding"]["name"], each["reason"]) for each in about)
+
+    kafka.apply("payments", config={"retention.ms": 1000})
+    assert warnings() == []
+    kafka.apply("second", topicName="payments")
+    kafka.meta.do(DeleteTopic(topic_id=kafka.meta.state.topic("payments").topic_id, now_ms=0))
+    lost = [("payments", "TopicLost")] * is_seen_gone
+    if is_seen_gone:
+        assert warnings() == lost
+    kafka.meta.topic("payments", 1)
+    assert warnings() == [*lost, ("payments", "TopicReplaced")]
+    assert kafka.topic("payments") == (1, {"retention.ms": "1000"})

@@ -14,6 +14,8 @@ from automq_operator.decide.verdicts import Verdict, first_of
 
 CONFLICT: Final = "Conflict"
 """The reason of a resource that has no say, since an older one is about its topic."""
+LOST: Final = "TopicLost"
+"""The reason of a resource whose topic somebody deleted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +149,7 @@ def judge(claim: Claim, first: Mapping[str, Claim], topic: Topic | None, refusal
             return Verdict(False, "Making", "the topic is not there yet")
         return Verdict(
             False,
-            "TopicLost",
+            LOST,
             "somebody deleted the topic, and its records with it; delete this resource and apply it again for an empty one",
         )
     if claim.partitions is not None and claim.partitions < topic.partitions:
@@ -164,6 +166,7 @@ def judge(claim: Claim, first: Mapping[str, Claim], topic: Topic | None, refusal
 
 __all__ = [
     "CONFLICT",
+    "LOST",
     "ChangeTopic",
     "Claim",
     "DropTopic",

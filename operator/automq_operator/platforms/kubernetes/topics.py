@@ -14,7 +14,7 @@ from automq_operator import kube, names
 from automq_operator.act import topics as acts
 from automq_operator.act.context import Brokers
 from automq_operator.broker_api import check_size
-from automq_operator.decide.topics import CONFLICT, Claim, DropTopic, Topic, TopicStep, judge, plan_topics
+from automq_operator.decide.topics import CONFLICT, LOST, Claim, DropTopic, Topic, TopicStep, judge, plan_topics
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import NotFoundError, Object
@@ -80,7 +80,7 @@ class TopicReconciler(ClaimReconciler):
             own = topic if first.get(claim.topic, claim) is claim else None
             await self.claims.tell(resource, self._status(resource, claim, own, verdict, cluster_id))
 
-        news = _news(claims, by_uid, steps, refused, topics)
+        news = _losses(claims, first, by_uid, topics) + _news(claims, by_uid, steps, refused, topics)
         await each_of(claims, tell)
         await each_of(wrong.items(), lambda each: self.tell_wrong(by_uid[each[0]], each[1]))
         await self.claims.announce(news)
@@ -202,6 +202,22 @@ def _was_overruled(resource: Object, cluster_id: str) -> bool:
         # Its finalizer is from another cluster: it never had the say in this one.
         return True
     return any(each.get("reason") == CONFLICT for each in status.get("conditions") or ())
+
+
+def _losses(
+    claims: Sequence[Claim], first: Mapping[str, Claim], by_uid: Mapping[str, Object], topics: Mapping[str, Topic]
+) -> list[tuple[Object, str, str, bool]]:
+    """For Events: topics whose records are gone, until the status has taken note. No condition tells of a replaced one."""
+    found = []
+    for claim in (each for each in claims if each.was is not None and first.get(each.topic) is each):
+        resource, topic = dict(by_uid[claim.uid]), topics.get(claim.topic)
+        note = f"somebody deleted topic {claim.topic}, and its records with it"
+        if topic is None:
+            if not any(each["reason"] == LOST for each in resource["status"].get("conditions") or ()):
+                found.append((resource, LOST, note, True))
+        elif topic.topic_id != claim.was:
+            found.append((resource, "TopicReplaced", f"{note}; the topic of that name is another one", True))
+    return found
 
 
 def _news(
