@@ -10,6 +10,7 @@ from automq_operator import kube, names
 from automq_operator.act.users import credential
 from automq_operator.kube import InvalidError
 from twins.admission import with_defaults
+from twins.kube_api import KubeTwin
 from twins.meta_port import MetaPort
 from twins.virtual_time import run_virtual
 from unit_operator.test_certificates import running
@@ -211,3 +212,39 @@ def test_hosts_and_rates_that_brokers_take_pass() -> None:
         kafka.apply("app", **spec)
         kafka.reconcile()
         assert kafka.told("app")[1] == "AsWanted", spec
+
+
+@pytest.mark.parametrize("kind", ["ScramSha512", "Tls"])
+def test_a_deleted_secret_is_back_in_the_next_round_at_rest_and_an_event_tells_of_it(kind: str) -> None:
+    kafka = with_user(running(listeners=MUTUAL)[0]) if kind == "Tls" else Users()
+    kafka.apply("app", authentication={"type": kind})
+
+    async def go() -> None:
+        async with kafka.watched():
+            await kafka.live(3)
+            assert not [each for each in kafka.notes() if "made anew" in each]
+            kafka.world.api.remove(kafka.world.api.objects["Secret", "shop", "app"])
+            await kafka.live(60)
+            assert kafka.secret("app")
+            await kafka.live(60)
+
+    run_virtual(go())
+    assert kind == "Tls" or kafka.logs_in("app", kafka.secret("app")["password"])
+    (told,) = [each for each in kafka.world.api.of("Event") if each["reason"] == "SecretMadeAnew"]
+    assert (told["type"], told["regarding"]["name"]) == ("Warning", "app")
+
+
+def test_rounds_that_follow_each_other_closely_read_no_secret_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    kafka, asked = Users(), []
+    kafka.apply("app")
+    kafka.reconcile()
+    get = type(kafka.world.api).get
+
+    async def noting(api: KubeTwin, kind: kube.Kind, namespace: str, name: str) -> kube.Object:
+        asked.append(kind)
+        return await get(api, kind, namespace, name)
+
+    monkeypatch.setattr(type(kafka.world.api), "get", noting)
+    for _ in range(4):
+        kafka.reconcile()
+    assert kube.SECRET not in asked

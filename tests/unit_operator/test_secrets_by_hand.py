@@ -129,3 +129,12 @@ def test_a_deleted_secret_comes_back_as_it_was_also_while_no_broker_answers() ->
         world.controllers.freeze_node(node["metadata"]["name"])
     world.run(reconciler, 3)
     assert held(world, "orders-internal") == before
+
+
+def test_the_internal_secret_is_back_within_a_minute_since_no_pod_starts_without_it() -> None:
+    world, reconciler = running()
+    before = held(world, "orders-internal")
+    del world.api.objects["Secret", "shop", "orders-internal"]
+    world.run(reconciler, 2, seconds=30.0)
+    world.run(reconciler, 1)
+    assert held(world, "orders-internal") == before

@@ -17,7 +17,7 @@ from automq_operator.world import Proof
 K = TypeVar("K")
 SHARED_MAX_AGE_S = 2.0
 RIGHTS_MAX_AGE_S = 60.0
-SECRET_MAX_AGE_S = 300.0
+SECRET_MAX_AGE_S = 50.0
 COMPLAINTS_MAX_AGE_S = 5.0
 
 
@@ -151,7 +151,7 @@ class Shared:
         return await self._known(self._rights, (kind, verbs), ask)
 
     async def internal_secret(self, namespace: str, cluster: str) -> Object | None:
-        """A cluster's, some minutes old at most: it rarely changes. Not followed, since the operator may not list Secrets."""
+        """A cluster's, less than a minute old: no pod starts without it. Not followed: Secrets may not be listed."""
         seen = self._secrets.get((namespace, cluster))
         if seen is not None and self.clock() - seen[0] < SECRET_MAX_AGE_S:
             return seen[1]

@@ -1,7 +1,7 @@
 """Secrets of AutoMQUsers: passwords that the operator makes or is given, and what clients connect with.
 
 SAFETY: only a Secret that belongs to the resource is written; another one of its name is not ours. Secrets cannot be
-followed, since the operator may not list them: each is read again after some minutes, and when its resource changes.
+followed, since the operator may not list them: each is read again about once a minute, and when its resource changes.
 """
 
 import base64
@@ -14,7 +14,8 @@ from automq_operator import kube, names
 from automq_operator.kube import KubeApi, NotFoundError, Object
 from automq_operator.shapes.client_secret import CERTIFICATE, OPTIONAL_KEYS, PASSWORD, USERNAME
 
-_MAX_AGE_S: Final = 300.0
+_MAX_AGE_S: Final = 50.0
+"""Less than the pause between rounds at rest, so that each of those finds a Secret that was deleted. COST: a GET each."""
 _LETTERS: Final = "abcdefghijkmnopqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789"
 """Without those that look like others, and without any that a shell or a file of settings takes for something else."""
 _LENGTH: Final = 32
@@ -35,7 +36,7 @@ class UserSecrets:
         self._seen: dict[str, tuple[float, Object | None]] = {}
 
     async def read(self, name: str, *, is_fresh: bool = False) -> Object | None:
-        """Some minutes old at most; None if there is none."""
+        """Less than a minute old; None if there is none."""
         seen = self._seen.get(name)
         if seen is None or is_fresh or self._now() - seen[0] >= _MAX_AGE_S:
             try:

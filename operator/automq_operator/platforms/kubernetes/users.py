@@ -176,10 +176,15 @@ class UserReconciler(ClaimReconciler):
         user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self.claims.is_told(resource))
         if kind == "Tls":
-            verdict = await self._with_certificate(user, resource, secret, owner, cluster)
-            return not_moved or verdict, rights
-        verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
-        return not_moved or verdict, acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
+            verdict, wanted = await self._with_certificate(user, resource, secret, owner, cluster), rights
+        else:
+            verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
+            wanted = acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
+        if secret is None and verdict.is_ready and _secret_in_use(resource):
+            # The condition reads as before, though clients may hold a password that logs in no more.
+            note = f"its Secret was gone: {user.secret} is made anew, and clients have to load it"
+            await self.claims.announce([(resource, "SecretMadeAnew", note, True)])
+        return not_moved or verdict, wanted
 
     async def _moved(self, user: User, resource: Object) -> tuple[User, Verdict | None]:
         """Another secretName keeps the login. While that Secret cannot be had: the user with the one before, and why."""
