@@ -70,8 +70,9 @@ class Hearsay:
             await asyncio.sleep(self._config.control.watch_interval_s)
             if self._copy.seq != seq:
                 seq, moved_at, unasked = self._copy.seq, self._clock.monotonic(), []
-            elif self._clock.monotonic() - moved_at >= overdue_s and (unasked := unasked or self._others()):
-                if (later := await self._later_controller(unasked.pop())) is not None:
+            elif self._clock.monotonic() - moved_at >= overdue_s:
+                unasked = unasked or self._others()
+                if unasked and (later := await self._later_controller(unasked.pop())) is not None:
                     return later
 
     def _others(self) -> list[str]:
