@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from automq_broker.adapters import giving_way
+from automq_broker.adapters import giving_way, helper_child
 from automq_broker.adapters.helper import HelperProcess, HelperProcesses
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
@@ -117,6 +117,17 @@ def test_a_process_that_hangs_or_is_stopped_is_given_up_and_ended(is_stopped, mo
             assert helper._process.wait(10) == -signal.SIGKILL
 
     asyncio.run(scenario())
+
+
+def test_the_error_of_a_failed_write_keeps_no_view_lent() -> None:
+    """The interpreter's collector would crash on it."""
+    view = memoryview(bytes(100))
+    reading, writing = os.pipe()
+    os.close(reading)
+    with os.fdopen(writing, "wb", 0) as pipe, pytest.raises(BrokenPipeError) as kept:
+        helper_child.send(pipe, (slice, (view,)))
+    assert kept.tb is not None
+    view.release()  # raises BufferError while it is lent
 
 
 def test_work_that_goes_on_may_take_any_time(monkeypatch) -> None:

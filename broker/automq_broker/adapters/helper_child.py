@@ -32,17 +32,37 @@ _NICE = 5
 
 
 class _Pickler(pickle.Pickler):
+    views: list[memoryview]
+
     def reducer_override(self, held: Any) -> Any:
         """COST: a copy of megabytes would hold up every thread."""
-        return (memoryview, (pickle.PickleBuffer(held),)) if isinstance(held, memoryview) else NotImplemented
+        if not isinstance(held, memoryview):
+            return NotImplemented
+        self.views.append(held.cast("B"))
+        return memoryview, (pickle.PickleBuffer(held),)
+
+
+def _parts(message: object) -> list[memoryview]:
+    """The pickle, then the views in it.
+
+    SAFETY: no view is left lent to a PickleBuffer. A failed write's error keeps its frames in a cycle, and the collector of
+    Python 3.11 crashes on a lent view there.
+    """
+    buffers: list[pickle.PickleBuffer] = []
+    data = BytesIO()
+    pickler = _Pickler(data, protocol=5, buffer_callback=buffers.append)
+    pickler.views = []
+    try:
+        pickler.dump(message)
+    finally:
+        for buffer in buffers:
+            buffer.release()
+    return [memoryview(data.getvalue()), *pickler.views]
 
 
 def send(pipe: IO[bytes], message: object, *, gives_way: bool = False) -> None:
     """Write one message."""
-    buffers: list[pickle.PickleBuffer] = []
-    data = BytesIO()
-    _Pickler(data, protocol=5, buffer_callback=buffers.append).dump(message)
-    parts = [data.getbuffer(), *(buffer.raw() for buffer in buffers)]
+    parts = _parts(message)
     head = _HEAD.pack(len(parts), gives_way) + b"".join(_LENGTH.pack(len(part)) for part in parts)
     for part in (memoryview(head), *parts):
         _in_steps(pipe.write, part, gives_way)
