@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 from urllib.parse import urlencode
 
-from automq_broker.contract import admin, metrics
+from automq_broker.contract import admin, metrics, readiness
 from pydantic import ValidationError
 
 from automq_operator.world import Broker, Status
@@ -134,6 +134,14 @@ class BrokerApi:
     async def is_ready(self, node_id: int) -> bool:
         """Whether it serves clients."""
         return await self._says_yes(node_id, "/readyz")
+
+    async def is_stopping(self, node_id: int) -> bool:
+        """Whether it says that it was asked to stop."""
+        try:
+            _, said = await self._in_thread(self._send, node_id, "GET", "/readyz", None, _ASK_S)
+        except NoAnswerError:
+            return False
+        return said.startswith(readiness.STOPPING.encode())
 
     async def _says_yes(self, node_id: int, path: str) -> bool:
         try:

@@ -310,16 +310,21 @@ def test_a_member_commits_while_it_runs(shell: Shell, topic: str) -> None:
         wait_until(lambda: _committed(shell, topic) == [2, 0], 30, "what was printed is committed")
 
 
-@pytest.mark.parametrize("which", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize(
+    ("which", "times"),
+    [(signal.SIGINT, 1), (signal.SIGTERM, 1), (signal.SIGHUP, 1), pytest.param(signal.SIGTERM, 2, id="by timeout")],
+)
 def test_a_member_that_is_ended_while_its_output_stalls_commits_exactly_what_it_printed(
-    shell: Shell, topic: str, which: signal.Signals
+    shell: Shell, topic: str, which: signal.Signals, times: int
 ) -> None:
     shell("produce", topic, "--partition", 0, text="".join(f"{n:0100}\n" for n in range(5000)))
     with _member(shell, topic, "--from-beginning") as member:
         assert member.stdout is not None
         first = member.stdout.read(1)
         time.sleep(0.5)  # for the pipe to fill; what follows must hold either way
-        member.send_signal(which)
+        for _ in range(times):
+            member.send_signal(which)
+            time.sleep(0.02)  # the kernel merges signals that are pending together
         printed = (first + member.communicate(timeout=20)[0]).split()
     assert member.returncode == 128 + which
     assert list(map(int, printed)) == list(range(len(printed)))

@@ -1,9 +1,11 @@
 """The end of `automq up`: no process is left, and the exit code tells whether every log is flushed."""
 
+import fcntl
 import os
 import select
 import signal
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -68,6 +70,25 @@ def test_a_broker_that_dies_during_the_stop_is_named_too(up: UpProcess, is_inher
     up.signal(1, signal.SIGKILL)
     assert exit_code(up) == 1
     assert UNFLUSHED in up.log()
+
+
+def test_a_sigterm_that_make_relays_too_stops_in_order(up: UpProcess) -> None:
+    pid = serve(up)
+    for _ in range(2):
+        os.kill(pid, signal.SIGTERM)
+        time.sleep(0.01)  # the kernel merges signals that are pending together
+    assert exit_code(up) == 0, up.log()
+
+
+def test_a_broker_that_systemd_has_signalled_too_ends_its_flush(up: UpProcess) -> None:
+    pid = serve(up)
+    with (up.data / "bucket" / ".lock-meta").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # a slow bucket
+        up.signal(1, signal.SIGTERM)
+        os.kill(pid, signal.SIGTERM)
+        up.wait_told("stopping 1 broker", 60)
+        time.sleep(0.5)  # for a second signal to arrive, if one is sent
+    assert exit_code(up) == 0, up.log()
 
 
 def read_until(descriptor: int, words: bytes) -> None:

@@ -104,3 +104,11 @@ def test_the_first_sigterm_behind_a_hangup_does_not_cut_the_flush_short() -> Non
     program = _HUNG_UP.format(before="SIG_DFL", then="SIGTERM")
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
     assert (done.returncode, done.stdout) == (0, "stops\n")
+
+
+@pytest.mark.parametrize(("pause_s", "code"), [(0, 0), (0.5, 130)], ids=["relayed", "asked again"])
+def test_a_sigterm_forces_the_exit_only_if_it_is_no_echo_of_the_first(pause_s: float, code: int) -> None:
+    again = f"await asyncio.sleep({pause_s}); os.kill(os.getpid(), signal.SIGTERM); await asyncio.sleep(0.1)"
+    program = _PROGRAM.replace("limit_s=0.3", "limit_s=40").format(hang=again)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=False)
+    assert done.returncode == code, done.stderr

@@ -47,6 +47,9 @@ class Pages(BrokerApi):
     async def is_ready(self, node_id: int) -> bool:
         return node_id in self.ready
 
+    async def is_stopping(self, node_id: int) -> bool:
+        return False
+
     async def change(self, *_: Any) -> Any:
         raise NoAnswerError("no broker answers")
 

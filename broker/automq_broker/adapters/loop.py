@@ -69,11 +69,11 @@ def on_stop_signals(
     A process that lives `limit_s` after the first signal is ended with code 1, whatever its loop or a thread waits for.
     """
     loop = asyncio.get_running_loop()
-    received: list[signal.Signals] = []
+    received: list[tuple[signal.Signals, float]] = []
 
     def handle(which: signal.Signals) -> None:
         is_first = not received
-        received.append(which)
+        received.append((which, loop.time()))
         if stop_signals.is_forced(received):
             log.warning("forced exit", extra={"signal": which.name, "unfinished": unfinished()})
             sys.stderr.flush()

@@ -2,6 +2,7 @@
 
 import signal
 import sys
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
@@ -124,6 +125,9 @@ def ending_in_order() -> Iterator[list[signal.Signals]]:
 
     def handle(number: int, _frame: object) -> None:
         received.append(signal.Signals(number))
+        if len(received) > 1:
+            return
+        time.sleep(stop_signals.ECHO_S)  # an echo still meets this handler
         # Not by a handler: none runs while the library waits for a broker that is gone. A closed terminal hangs up repeatedly.
         for each in before.keys() - {signal.SIGHUP}:
             signal.signal(each, signal.SIG_DFL)

@@ -2,6 +2,10 @@
 
 import signal
 from collections.abc import Sequence
+from typing import Final
+
+ECHO_S: Final = 0.25
+"""The same signal within this time is one request: under make or timeout it comes by the process group, and relayed."""
 
 
 def heard() -> tuple[signal.Signals, ...]:
@@ -10,9 +14,16 @@ def heard() -> tuple[signal.Signals, ...]:
     return signal.SIGTERM, signal.SIGINT, *(() if is_under_nohup else (signal.SIGHUP,))
 
 
-def is_forced(received: Sequence[signal.Signals]) -> bool:
-    """Whether it was asked twice. Hangups do not count: a closed terminal sends several, and a logout a SIGTERM as well."""
-    return sum(each != signal.SIGHUP for each in received) > 1
+def is_forced(received: Sequence[tuple[signal.Signals, float]]) -> bool:
+    """Whether it was asked twice, by these signals at these monotonic times.
+
+    Hangups do not count: a closed terminal sends several, and a logout a SIGTERM as well.
+    """
+    asked = [(which, at) for which, at in received if which != signal.SIGHUP]
+    if not asked:
+        return False
+    first, first_at = asked[0]
+    return any(which != first or at - first_at > ECHO_S for which, at in asked)
 
 
-__all__ = ["heard", "is_forced"]
+__all__ = ["ECHO_S", "heard", "is_forced"]

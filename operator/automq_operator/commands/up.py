@@ -255,10 +255,10 @@ def _reporter(heading: str, platform: LocalPlatform) -> Iterator[PlainReport | S
 def _on_signals(stop: asyncio.Event) -> asyncio.Event:
     """The first signal sets `stop`; those that would force a broker's end set the event that is returned."""
     forced = asyncio.Event()
-    received: list[signal.Signals] = []
+    received: list[tuple[signal.Signals, float]] = []
 
     def handle(which: signal.Signals) -> None:
-        received.append(which)
+        received.append((which, asyncio.get_running_loop().time()))
         stop.set()
         if stop_signals.is_forced(received):
             forced.set()

@@ -40,9 +40,7 @@ class Stop:
         await self._end_adopters()
         await self._announce(api)
         say(f"stopping {len(self._ran)} brokers; Ctrl-C again kills them, and their logs are then needed")
-        for node_id in self._ran:
-            self._fleet.brokers[node_id].stop()
-        await self._wait_for(map(self._see_end, self._ran))
+        await self._wait_for(self._stop(node_id, api) for node_id in self._ran)
         killed = self._fleet.alive()
         await asyncio.gather(*map(self._kill, killed))
         return [each for each in sorted(self._fleet.brokers) if each in killed or self._is_log_needed(each)]
@@ -74,8 +72,11 @@ class Stop:
         limits = map(self._fleet.stop_limit_s, self._ran)
         return max((_STOP_S if each is None else each + _MARGIN_S for each in limits), default=_STOP_S)
 
-    async def _see_end(self, node_id: int) -> None:
+    async def _stop(self, node_id: int, api: BrokerApi) -> None:
         process = self._fleet.brokers[node_id]
+        # systemd signals every process of a service, and a second signal would cut the flush short.
+        if not await api.is_stopping(node_id):
+            process.stop()
         await process.wait()
         if process.exit_code is None and await self._is_marked_clean(node_id):
             self._flushed.add(node_id)
