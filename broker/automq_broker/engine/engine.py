@@ -13,7 +13,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log import epochs
-from automq_broker.log.admission import TimestampFault
+from automq_broker.log.admission import TimestampFault, lacks_max_timestamp
 from automq_broker.metadata.rows import PartitionRow
 from automq_broker.ports import Buffer
 from automq_broker.wire.codes import ErrorCode
@@ -55,8 +55,8 @@ class Engine(BackgroundParts):
     ) -> None:
         """Append one batch; see `Appender.append`.
 
-        Waits first for a look at its records where the topic needs one, then for producer state in the bucket. Raises
-        ClientFault NOT_LEADER_OR_FOLLOWER once the partition has begun to close.
+        Waits first for a look at its records where topic or header need one, then for producer state in the bucket.
+        Raises ClientFault NOT_LEADER_OR_FOLLOWER once the partition has begun to close.
         """
         if not partition.is_open:
             raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -67,7 +67,8 @@ class Engine(BackgroundParts):
             enter = partial(self.producers.append_marker, partition, marker=marker, done=done)
             self.validator.follow(partition, batch, enter, done)
             return
-        if log.looks_inside or self.validator.is_busy(partition):
+        needs_timestamp = lacks_max_timestamp(batch) and not log.settings.is_log_append_time
+        if log.looks_inside or needs_timestamp or self.validator.is_busy(partition):
             self.validator.append(partition, batch, done, timeout_s)
             return
         try:

@@ -32,6 +32,9 @@ RECORD_BYTES_MIN: Final = 7
 SHRINK_MAX: Final = 16384
 """No codec makes records so many times smaller: gzip at most 1032 times, zstd some thousand with offsets that count."""
 _MAGIC_AT: Final = 16
+_BASE_TIMESTAMP_AT: Final = 27
+_MAX_TIMESTAMP_AT: Final = 35
+_SIGN: Final = 0x80
 _LEGACY_LENGTH_MIN: Final = 14
 """The shortest message of format v0: Kafka calls any length below it corrupt before it looks at the magic."""
 
@@ -213,6 +216,14 @@ def _check_contents(header: BatchHeader) -> None:
         )
 
 
+def lacks_max_timestamp(batch: Buffer) -> bool:
+    """Whether the header has a first timestamp and leaves the largest to the broker, as Sarama did before 1.45.1.
+
+    Retention and lookups by time go by the largest. COST: asked of every batch, so only the two signs are read.
+    """
+    return len(batch) >= BATCH_HEADER_BYTES and batch[_MAX_TIMESTAMP_AT] >= _SIGN > batch[_BASE_TIMESTAMP_AT]
+
+
 class TimestampFault(ClientFault):
     """The header says that a record's timestamp is wrong; which ones, and whether really, the records must tell."""
 
@@ -249,5 +260,6 @@ __all__ = [
     "check_field",
     "check_header",
     "fits",
+    "lacks_max_timestamp",
     "refuse_checksum",
 ]

@@ -1,0 +1,55 @@
+"""Batches whose header lacks the largest timestamp, as Sarama sent them before 1.45.1, and records that have none at all."""
+
+import asyncio
+import dataclasses
+
+import pytest
+from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.wire import records
+from automq_broker.wire.records import Record
+from twins.engine_world import ENGINE_CONFIG, World
+from twins.virtual_time import LoopClock, run_virtual
+from unit_broker.test_engine_cleaner import opened, upload
+
+DAY_S = 86_400
+
+
+def as_sarama(*timestamps: int, **fields: int) -> bytes:
+    batch = bytearray(records.encode_batch([Record(timestamp=each, value=b"v") for each in timestamps], **fields))
+    records.stamp_create_time(batch, -1)
+    return bytes(batch)
+
+
+@pytest.mark.parametrize("codec", [0, 1])
+def test_records_are_found_by_time_although_their_header_does_not_tell_it(codec: int) -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            (partition,) = await opened(life, cleanup_policy="delete")
+            sent = as_sarama(1000, 3000, 2000, compression=codec, producer_id=7, producer_epoch=0, base_sequence=0)
+            behind = records.encode_batch([Record(timestamp=4000)])
+            answers = await asyncio.gather(*map(partition.append, (sent, sent, behind)))
+            assert [each.base_offset for each in answers] == [0, 0, 3]
+            for _ in ("from the tail", "from the bucket"):
+                found = await life.running.engine.timestamps.first_at_or_after(partition, 2500)
+                assert (found.offset, found.timestamp) == (1, 3000)
+                await upload(life)
+
+    run_virtual(scenario())
+
+
+def test_such_records_do_not_expire_with_an_old_one_of_another_client() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(merge_count_min=2))
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life, cleanup_policy="delete")
+            now_ms = LoopClock().now_ms()
+            nearly_a_week_old = records.encode_batch([Record(timestamp=now_ms - (7 * DAY_S - 5) * 1000)])
+            for batch in (nearly_a_week_old, as_sarama(now_ms), as_sarama(now_ms)):
+                await partition.append(batch)
+                await upload(life)
+            assert await life.running.engine.compactor.compact() == 1
+            await asyncio.sleep(10)
+            await life.running.engine.retention.look()
+            assert partition.log.start_offset <= 1
+
+    run_virtual(scenario())
