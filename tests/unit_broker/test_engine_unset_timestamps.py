@@ -9,7 +9,7 @@ from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, World
 from twins.virtual_time import LoopClock, run_virtual
-from unit_broker.test_engine_cleaner import opened, upload
+from unit_broker.test_engine_cleaner import SMALL, opened, read, upload
 
 DAY_S = 86_400
 
@@ -51,5 +51,46 @@ def test_such_records_do_not_expire_with_an_old_one_of_another_client() -> None:
             await asyncio.sleep(10)
             await life.running.engine.retention.look()
             assert partition.log.start_offset <= 1
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_first_dated", [False, True])
+def test_passes_make_records_without_a_timestamp_neither_younger_nor_older(is_first_dated: bool) -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            (partition,) = await opened(
+                life,
+                cleanup_policy="compact,delete",
+                retention_ms="10000",
+                segment_ms="3000",
+                max_compaction_lag_ms="1",
+            )
+            for second in range(20):
+                timestamp = LoopClock().now_ms() if is_first_dated and not second else -1
+                keys = [b"once %d" % second, b"again %d" % (second % 8)]
+                await partition.append(
+                    records.encode_batch([Record(timestamp=timestamp, key=key, value=b"v") for key in keys])
+                )
+                await upload(life)
+                await asyncio.sleep(1)
+                assert await life.running.engine.cleaner.look() == 1
+                await life.running.engine.retention.look()
+                assert min(second + 1, 8) <= second + 1 - partition.log.start_offset // 2 <= 15
+                assert len(life.control.state.objects) <= 7, "one for each segment.ms"
+
+    run_virtual(scenario())
+
+
+def test_the_minimum_lag_spares_records_without_a_timestamp_too() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            (partition,) = await opened(life, segment_ms="1000", min_compaction_lag_ms="10000")
+            await partition.append(records.encode_batch([Record(timestamp=-1, key=b"k", value=b"v")] * 2))
+            await upload(life)
+            for left in (2, 1):
+                await asyncio.sleep(6)
+                await life.running.engine.cleaner.look()
+                assert len(await read(partition)) == left
 
     run_virtual(scenario())

@@ -32,6 +32,7 @@ from automq_broker.metadata.rows import RangeRow
 from automq_broker.objects.cleaning import Cleaning, Piece, Rules, Trail
 from automq_broker.objects.cleaning_plan import CleaningPolicy, Dirt
 from automq_broker.objects.compaction import PlannedRead
+from automq_broker.objects.compaction_undated import NO_RECORDS, Age, age_of
 from automq_broker.objects.objects import Batch, IndexEntry
 from automq_broker.ports import Clock, Helper, Metadata, NotFound, Workers
 
@@ -52,6 +53,7 @@ class _Written:
     markers: list[int] = field(default_factory=list)
     size_bytes: int = 0
     is_changed: bool = False
+    age: Age = NO_RECORDS
 
     def add(self, other: "_Written") -> None:
         """What comes behind it."""
@@ -60,6 +62,7 @@ class _Written:
         self.markers += other.markers
         self.size_bytes += other.size_bytes
         self.is_changed = self.is_changed or other.is_changed
+        self.age = self.age.joined(other.age)
 
     def drop_below(self, start_offset: Offset) -> None:
         """Leave out the ranges that have expired. Retention may take one more often than a run of them is read."""
@@ -165,7 +168,9 @@ class CleanerPass:
                         waiting = _Written()
                     trail = await self._add_rest(cleaning, partition, piece, trail, written)
             position = span.end
-            if waiting.spans and 2 * written.size_bytes >= object_bytes and not written.is_changed:
+            written.age = self._age_of(span, written.batches)
+            is_alone = 2 * written.size_bytes >= object_bytes and not written.is_changed
+            if waiting.spans and (is_alone or not waiting.age.goes_with(written.age)):
                 yield waiting
                 waiting = _Written()
             waiting.add(written)
@@ -173,6 +178,12 @@ class CleanerPass:
             if 2 * waiting.size_bytes >= object_bytes or position >= end:
                 yield waiting
                 waiting = _Written()
+
+    def _age_of(self, span: RangeRow, left: Sequence[Batch]) -> Age:
+        row = self._metadata.state.objects.get(span.object_id)
+        if row is None:  # it expired meanwhile, or was replaced: no commit takes its records
+            return NO_RECORDS
+        return age_of(left, row.created_ms, self._compacted.block_span_ms(span.stream_id))
 
     async def _add_rest(
         self, cleaning: Helper[Cleaning], partition: Partition, piece: Piece, trail: Trail, written: _Written
@@ -218,7 +229,7 @@ class CleanerPass:
         checkpoint = await self._reads.joined_checkpoint(
             last, earlier, compacted_to=pass_end if is_marked else 0, without=frozenset(written.markers)
         )
-        await self._work.replace_run(written.spans, written.batches, checkpoint, self._workers)
+        await self._work.replace_run(written.spans, written.batches, checkpoint, self._workers, written.age.date_ms)
         self._cache.drop_below(last.stream_id, last.end)  # it has records of which the new checkpoint may not tell
 
     def _range_at(self, partition: Partition, offset: int) -> RangeRow:

@@ -121,8 +121,10 @@ def judge(
     head_ms = min(config.head_ms, policy.segment_ms, policy.max_compaction_lag_ms)
 
     def is_cleanable(span: RangeView) -> bool:
-        is_young = policy.min_compaction_lag_ms and span.max_timestamp > now_ms - policy.min_compaction_lag_ms
-        has_rested = has_aged(objects[span.object_id].created_ms, now_ms=now_ms, age_ms=head_ms)
+        created_ms = objects[span.object_id].created_ms
+        newest_ms = created_ms if span.max_timestamp < 0 and span.records else span.max_timestamp
+        is_young = policy.min_compaction_lag_ms and newest_ms > now_ms - policy.min_compaction_lag_ms
+        has_rested = has_aged(created_ms, now_ms=now_ms, age_ms=head_ms)
         return span.end <= stable_end and not is_young and has_rested
 
     cleanable = list(takewhile(is_cleanable, dirty))

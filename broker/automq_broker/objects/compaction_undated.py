@@ -1,12 +1,12 @@
 """Records without a timestamp expire by the date of their object, so each rewrite makes them new: which ones to spare that."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from automq_broker.kernel.ids import ObjectId, StreamId
 from automq_broker.objects.ages import has_aged
 from automq_broker.objects.compaction_plan import CompactionConfig
-from automq_broker.objects.values import ObjectKind
+from automq_broker.objects.values import Batch, ObjectKind
 from automq_broker.objects.views import ObjectView, StreamView
 
 
@@ -43,4 +43,31 @@ def find_undated(
     return found
 
 
-__all__ = ["Undated", "find_undated"]
+class Age(NamedTuple):
+    """How old the records are that the log cleaner left of some objects. It cannot spare an object, so it hands on its date."""
+
+    span: int | None
+    """The span of time, counted on the clock, in which that date lies; -1 where no date is needed, None without records."""
+    date_ms: int | None = None
+
+    def goes_with(self, other: "Age") -> bool:
+        """Whether both may share an object, in which they expire together."""
+        return self.span is None or other.span is None or self.span == other.span
+
+    def joined(self, other: "Age") -> "Age":
+        """The younger of two that go with each other."""
+        return other if self.span is None or (other.date_ms or 0) > (self.date_ms or 0) else self
+
+
+NO_RECORDS: Final = Age(None)
+
+
+def age_of(blocks: Iterable[Batch], created_ms: int, span_ms: int) -> Age:
+    """Of blocks from an object of that date; `span_ms` as in `find_undated`."""
+    oldest_ms = min((block.max_timestamp for block in blocks if block.records_count), default=None)
+    if oldest_ms is None:
+        return NO_RECORDS
+    return Age(created_ms // span_ms, created_ms) if span_ms and oldest_ms < 0 else Age(-1)
+
+
+__all__ = ["NO_RECORDS", "Age", "Undated", "age_of", "find_undated"]

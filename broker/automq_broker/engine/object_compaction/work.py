@@ -8,7 +8,7 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from automq_broker.engine.cold import ColdReader
@@ -144,16 +144,24 @@ class CompactionWork:
             self._cold.forget(object_id)
 
     async def replace_run(
-        self, spans: Sequence[RangeRow], batches: Sequence[objects.Batch], checkpoint: bytes, workers: Workers
+        self,
+        spans: Sequence[RangeRow],
+        batches: Sequence[objects.Batch],
+        checkpoint: bytes,
+        workers: Workers,
+        date_ms: int | None,
     ) -> None:
         """One object with `batches` in the place of those that hold `spans`, which follow each other, and nothing else.
 
-        Raises NotMine if they do not hold them any more.
+        `date_ms` is its date in the metadata, if not now. Its header keeps the true one, by which a rescue finds the later
+        of two objects. Raises NotMine if they do not hold them any more.
         """
         run = self._run(slice_of(spans), batches, checkpoint)
         (object_id,) = await self._ids.take(1)
         header = self._header(objects.ObjectKind.STREAM, object_id)
         row = await self._put(header, await workers.run(self._encode, header, [run]))
+        if date_ms is not None:
+            row = replace(row, created_ms=date_ms)
         try:
             await self._replace([span.object_id for span in spans], [row])
         except NotMine:
