@@ -94,3 +94,25 @@ def test_the_minimum_lag_spares_records_without_a_timestamp_too() -> None:
                 assert len(await read(partition)) == left
 
     run_virtual(scenario())
+
+
+def test_merges_and_passes_in_turn_do_not_keep_a_record_without_a_timestamp_young() -> None:
+    """Each pass leaves so little that the next merge takes it."""
+
+    async def scenario() -> None:
+        config = dataclasses.replace(SMALL, compaction=CompactionConfig(merge_count_min=2, force_age_ms=1000))
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life, cleanup_policy="compact,delete", retention_ms="3000", segment_ms="3000")
+            engine = life.running.engine
+            await partition.append(records.encode_batch([Record(timestamp=-1, key=b"once", value=b"v")]))
+            for _ in range(12):
+                for _ in range(2):
+                    await partition.append(records.encode_batch([Record(timestamp=-1, key=b"k", value=b"v")] * 100))
+                    await upload(life)
+                await engine.compactor.compact()
+                assert await engine.cleaner.look() == 1
+                await engine.retention.look()
+                await asyncio.sleep(1)
+            assert partition.log.start_offset > 0
+
+    run_virtual(scenario())

@@ -1,6 +1,6 @@
 """Records without a timestamp expire by the date of their object, so each rewrite makes them new: which ones to spare that."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from automq_broker.kernel.ids import ObjectId, StreamId
@@ -24,10 +24,15 @@ def find_undated(
     streams: Iterable[StreamView],
     span_ms_of: Callable[[StreamId], int],
     *,
+    compacted: Container[StreamId],
     now_ms: int,
     config: CompactionConfig,
 ) -> Undated:
-    """Among `objects`. `span_ms_of` tells how much time may expire together; 0 where nothing expires by age."""
+    """Among `objects`. `span_ms_of` tells how much time may expire together; 0 where nothing expires by age.
+
+    Objects of `compacted` streams settle when their span on the clock ends: the log cleaner keeps them small, so they would
+    be joined again and again before they are old.
+    """
     found = Undated(set(), set())
     for stream in streams:
         holders = [piece.object_id for piece in stream.ranges if piece.max_timestamp < 0 and piece.records]
@@ -35,6 +40,8 @@ def find_undated(
             continue
         found.streams.add(stream.stream_id)
         age_ms = max(span_ms, config.force_age_ms)
+        if stream.stream_id in compacted:
+            age_ms = now_ms % age_ms + 1
         found.settled.update(
             row.object_id
             for row in map(objects.get, holders)

@@ -130,7 +130,10 @@ class Compactor:
         own = {key: row for key, row in state.objects.items() if self._is_own(row) and key not in left_alone}
         streams = [stream for each in written_to if (stream := state.stream(each)) is not None and stream.ranges]
         now_ms, config = self._clock.now_ms(), self._config.compaction
-        undated = find_undated(own, streams, self.compacted.block_span_ms, now_ms=now_ms, config=config)
+        compacted = self.compacted.among(stream.stream_id for stream in streams)
+        undated = find_undated(
+            own, streams, self.compacted.block_span_ms, compacted=compacted, now_ms=now_ms, config=config
+        )
         for object_id in undated.settled:
             del own[object_id]
         plans = []
@@ -139,7 +142,7 @@ class Compactor:
             streams,
             now_ms=now_ms,
             config=config,
-            alone=self.compacted.among(stream.stream_id for stream in streams) | undated.streams,
+            alone=compacted | undated.streams,
         )
         if sets is not None:
             plans.append(sets)
