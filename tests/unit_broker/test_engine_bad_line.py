@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.objects.compaction import CompactionConfig
@@ -102,3 +103,33 @@ def test_retention_reads_an_index_again() -> None:
         assert await life.running.engine.retention.look() == 1
 
     play(scenario, SMALL_BLOCKS, cleanup_policy="delete", retention_ms="50000", segment_ms="1000")
+
+
+def test_a_merge_keeps_the_aborts_of_a_checkpoint_that_was_read_again() -> None:
+    async def scenario() -> None:
+        world = World()
+        await with_transactions(world, 1)
+        async with world.life(config=EAGER) as life:
+            (partition,) = await opened(life)
+            await store(life, partition, b"behind the abort")
+            damage_most_reads(life)
+            assert await life.running.engine.compactor.compact() == 1
+        async with world.life(config=EAGER) as life:
+            (partition,) = await opened(life)
+            assert await life.running.engine.reader.aborted.among(partition, Offset(0), Offset(7)) == [(8, 4, 5)]
+
+    run_virtual(scenario())
+
+
+def test_a_pass_keeps_blocks_that_were_read_again_and_lose_no_record() -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        for key in (b"a", b"b", b"c"):
+            await partition.append(encode_batch([Record(timestamp=0, key=key, value=key * 1000)]))
+        await upload(life)
+        before, get = await read(partition), life.bucket.get
+        damage_most_reads(life)
+        assert await life.running.engine.cleaner.look() == 1
+        life.bucket.get = get  # type: ignore[method-assign]
+        assert await read(partition) == before
+
+    play(scenario, EAGER)

@@ -5,6 +5,7 @@ import dataclasses
 
 import pytest
 from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.keys import data_key
 from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, World
@@ -114,5 +115,24 @@ def test_merges_and_passes_in_turn_do_not_keep_a_record_without_a_timestamp_youn
                 await engine.retention.look()
                 await asyncio.sleep(1)
             assert partition.log.start_offset > 0
+
+    run_virtual(scenario())
+
+
+def test_records_without_a_timestamp_stay_when_their_objects_are_merged_during_a_look() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(merge_count_min=2))
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life, cleanup_policy="delete", retention_ms="5000")
+            for size, pause_s in ((1000, 6), (1, 0), (1, 0)):
+                await partition.append(records.encode_batch([Record(timestamp=-1, value=bytes(size))]))
+                await upload(life)
+                await asyncio.sleep(pause_s)
+            life.bucket.faults.withheld = frozenset({data_key(min(life.control.state.objects))})
+            look = asyncio.ensure_future(life.running.engine.retention.look())
+            await asyncio.sleep(0.01)
+            assert await life.running.engine.compactor.compact() == 1
+            life.bucket.faults.withheld = frozenset()
+            assert await look == 0
 
     run_virtual(scenario())
