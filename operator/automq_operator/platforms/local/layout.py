@@ -154,7 +154,7 @@ def lay_out(
     admin_port: int | None = None,
     named: frozenset[str] = frozenset(),
 ) -> Layout:
-    """Choose ports, make secrets once, write every broker's settings.
+    """Choose ports, make secrets, write every broker's settings.
 
     Each port is broker 1's, and the others follow. Without one those of an earlier run stay. Raises PortTakenError if
     another process has one that clients know, or that was asked for; of new Kafka ports that holds for broker 1's alone.
@@ -172,6 +172,10 @@ def lay_out(
         named=named,
         left_out={node_id: each for node_id, each in known.items() if node_id not in ports},
     )
+    if not any(_running(data, node_id) for node_id in known):
+        # SAFETY: this may be a copy, whose bucket names the original's controller. With the same secret its brokers
+        # would register there, and the original's logs would count as rolled back.
+        layout.secret_file.unlink(missing_ok=True)
     for path in (layout.token_file, layout.secret_file):
         _write_secret_once(path)
     _write_properties(layout)
