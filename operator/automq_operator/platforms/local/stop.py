@@ -43,6 +43,7 @@ class Stop:
         await self._wait_for(self._stop(node_id, api) for node_id in self._ran)
         killed = self._fleet.alive()
         await asyncio.gather(*map(self._kill, killed))
+        await self._wait_for(map(self._look_into_log, filter(self._is_in_doubt, self._fleet.brokers)))
         return [each for each in sorted(self._fleet.brokers) if each in killed or self._is_log_needed(each)]
 
     async def _end_adopters(self) -> None:
@@ -90,21 +91,34 @@ class Stop:
 
     async def _is_marked_clean(self, node_id: int) -> bool:
         """Only a parent learns an exit code, so of a broker that an earlier `automq up` started the log itself is asked."""
+        report = await self._inspect(node_id)
+        return bool(report and report["newest"]["is_clean"])
+
+    async def _look_into_log(self, node_id: int) -> None:
+        if not (await self._inspect(node_id)).get("streams"):
+            self._flushed.add(node_id)
+
+    async def _inspect(self, node_id: int) -> dict[str, Any]:
+        """Empty where no log can be read."""
         command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json"]
         command += ["--config", str(self._layout.properties_file(node_id))]
         try:
-            return bool(json.loads(await _output_of(command, self._layout.environment(node_id)))["newest"]["is_clean"])
+            return dict(json.loads(await _output_of(command, self._layout.environment(node_id))))
         except (OSError, ValueError):
-            return False
+            return {}
+
+    def _is_in_doubt(self, node_id: int) -> bool:
+        """Only its log can tell: it had ended before this run and no broker told, or a rescue has forgotten it."""
+        if self._known is None:
+            return node_id not in self._ran and self._fleet.brokers[node_id].exit_code is None
+        return self._is_log_needed(node_id) and all(each.node_id != node_id for each in self._known)
 
     def _is_log_needed(self, node_id: int) -> bool:
         process = self._fleet.brokers[node_id]
         if process.exit_code == 0 or node_id in self._flushed:
             return False
-        if self._known is None:
-            # Nothing at all is known of one that had ended before this run.
-            return node_id in self._ran or process.exit_code is not None
-        return any(each.node_id == node_id and _may_have_records(each) for each in self._known)
+        told = next((each for each in self._known or () if each.node_id == node_id), None)
+        return told is None or _may_have_records(told)
 
 
 def _may_have_records(broker: Broker) -> bool:

@@ -1,0 +1,64 @@
+"""What `automq up` makes of a data directory that another run has left, or still uses."""
+
+import asyncio
+import fcntl
+import json
+import shutil
+from dataclasses import asdict
+from pathlib import Path
+
+import pytest
+from automq_operator.broker_api import BrokerApi
+from automq_operator.platforms.local.fleet import Fleet
+from automq_operator.platforms.local.layout import Layout, lay_out
+from automq_operator.platforms.local.processes import Mark
+from automq_operator.platforms.local.stop import Stop
+from automq_operator.world import Broker
+from twins.child_process import free_port_range
+from twins.virtual_time import run_virtual
+
+
+def _lay_out(data: Path, brokers: int) -> Layout:
+    return lay_out(data, brokers=brokers, bucket=None, port=free_port_range(brokers), settings=())
+
+
+def _lock_of_one_that_ran(layout: Layout, node_id: int) -> Path:
+    lock = layout.broker(node_id) / "process.lock"
+    lock.write_text(json.dumps(asdict(Mark(pid=0, started_at=0.0, about={}))))
+    return lock
+
+
+def test_a_copy_does_not_get_the_secret_with_which_brokers_of_its_original_run(tmp_path: Path) -> None:
+    original = _lay_out(tmp_path / "original", 2)
+    secret = original.secret_file.read_text()
+    with _lock_of_one_that_ran(original, 2).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        shutil.copytree(original.data, tmp_path / "copy")
+        assert _lay_out(tmp_path / "copy", 2).secret_file.read_text() != secret
+        for brokers in (2, 1):
+            assert _lay_out(original.data, brokers).secret_file.read_text() == secret
+
+
+@pytest.mark.parametrize("known", [None, ()], ids=["no broker told", "rescued metadata"])
+@pytest.mark.parametrize(
+    ("report", "unflushed"),
+    [(b'{"streams": [{"records": 7}]}', [2]), (b'{"streams": []}', []), (b"", []), (None, [2])],
+    ids=["records", "empty", "never made", "no answer"],
+)
+def test_a_stop_asks_the_log_of_a_broker_that_the_metadata_did_not_tell_of(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    known: tuple[Broker, ...] | None,
+    report: bytes | None,
+    unflushed: list[int],
+) -> None:
+    async def inspect(*_: object) -> bytes:
+        return await asyncio.Future[bytes]() if report is None else report
+
+    async def stop(layout: Layout) -> list[int]:
+        api = BrokerApi({}, "")
+        return await Stop(layout, Fleet(layout, api, asyncio.Event()), known, asyncio.Event()).run(api)
+
+    monkeypatch.setattr("automq_operator.platforms.local.stop._output_of", inspect)
+    _lock_of_one_that_ran(_lay_out(tmp_path, 2), 2)
+    assert run_virtual(stop(_lay_out(tmp_path, 1))) == unflushed
