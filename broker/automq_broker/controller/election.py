@@ -65,6 +65,10 @@ class Candidate:
         self._config = config
         self._rng = rng
         self._must_load = True
+        self._is_behind_tail = False
+        """The controller has forgotten what follows the copy. The bucket's deltas reach further back."""
+        self.is_loading = False
+        """Whether the whole state is being read from the bucket."""
         self._is_linked = False
         self._was_linked = False
         self._sign_of_life = (-1, -1)
@@ -261,8 +265,8 @@ class Candidate:
             return False
         # Only a tail proves who leads at its epoch: other answers wait for a commit, and may leave at the successor's.
         self._link.epoch = response.controller_epoch
-        if response.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            self._must_load = True
+        self._is_behind_tail = response.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+        if self._is_behind_tail:
             return False
         for batch in split_batches(bytes(response.batches)):
             self._copy.add_batch(batch)
@@ -283,7 +287,8 @@ class Candidate:
             await self._catch_up(head)
         except (NotFound, MetadataLost) as missing:
             # The controller has them in memory, and its next snapshot makes them anew; without one this has to be told.
-            if not (self._must_load and await self._ask_for_snapshot(head, missing)):
+            needs_bucket = self._must_load or self._is_behind_tail
+            if not (needs_bucket and await self._ask_for_snapshot(head, missing)):
                 self._leadership.missed(head, missing)
             return False
         return True
@@ -291,7 +296,11 @@ class Candidate:
     async def _catch_up(self, head: Head) -> None:
         """Bring the copy to `head` from the bucket. Raises NotFound if the head moved on meanwhile."""
         if self._must_load or self._copy.seq < head.snapshot_seq:
-            loaded = await load_state(self._bucket, head, self._config.control)
+            self.is_loading = True
+            try:
+                loaded = await load_state(self._bucket, head, self._config.control)
+            finally:
+                self.is_loading = False
             self._must_load = False
             self._copy.replace(loaded.state, head.seq, loaded.recent)
         elif self._copy.seq < head.seq:

@@ -5,6 +5,7 @@ first attempt. The head is read back; own nonce = applied; the head that ours wa
 nothing else, since the first attempt may still be on its way; any other head = leadership is lost.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from random import Random
@@ -88,7 +89,22 @@ class RetryingBucket:
     async def get_large(self, key: str) -> Buffer:
         """As `get`, with patience that fits its size: copies of the call would take the line from each other."""
         stat = await self._ask(lambda: self.bucket.head(key))
-        return await self._ask(lambda: self.bucket.get(key), stat.size)
+        under_way: set[asyncio.Future[Buffer]] = set()
+        return await self._ask(lambda: self._get_beside(key, under_way), stat.size)
+
+    async def _get_beside(self, key: str, under_way: set[asyncio.Future[Buffer]]) -> Buffer:
+        """A GET that has begun outlives the deletion of its object: a later copy that finds nothing must not end it."""
+        own = asyncio.ensure_future(self.bucket.get(key))
+        earlier = set(under_way)
+        under_way.add(own)
+        try:
+            return await own
+        except NotFound:
+            if earlier:
+                await asyncio.wait(earlier)
+            raise
+        finally:
+            under_way.discard(own)
 
     async def put(self, key: str, segments: Sequence[Buffer]) -> None:
         """Store an object whose name no other writer uses; repeating that is harmless."""

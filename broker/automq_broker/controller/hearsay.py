@@ -7,17 +7,21 @@ beyond all that this process built on: a PUT of its own that is still under way 
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Coroutine
 from random import Random
 from typing import Any
 
 from automq_broker.controller.image import MetadataImage
+from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink
 from automq_broker.controller.values import ClusterConfig, Identity, KnownController
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.ports import Clock, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20005_describe_nodes import DescribeNodesRequest
+
+_log = logging.getLogger(__name__)
 
 _MAY_ANSWER = (NodeStatus.ACTIVE, NodeStatus.FENCED, NodeStatus.RECOVERING)
 
@@ -32,6 +36,7 @@ class Hearsay:
         identity: Identity,
         copy: MetadataImage,
         link: ControllerLink,
+        leadership: ControllerLeadership,
         config: ClusterConfig,
         rng: Random,
     ) -> None:
@@ -39,26 +44,41 @@ class Hearsay:
         self._identity = identity
         self._copy = copy
         self._link = link
+        self._leadership = leadership
         self._config = config
         self._rng = rng
 
-    async def interrupts(self, work: Callable[[], Coroutine[Any, Any, None]]) -> KnownController | None:
-        """Do `work`, and cancel it once a broker knows a later controller, which is returned; None if it came to its end."""
+    async def interrupts(self, work: Callable[[], Coroutine[Any, Any, None]], is_loading: Callable[[], bool]) -> bool:
+        """Do `work`, and cancel it once a broker knows a later controller, which is followed; False if it came to its end.
+
+        A load of the metadata goes on: it is as good under the next controller, and may take longer than each of them leads.
+        """
         worker = asyncio.current_task()
         assert worker is not None
-        asking = asyncio.get_running_loop().create_task(self._interrupt(worker), name="who leads")
+        asking = asyncio.get_running_loop().create_task(self._interrupt(worker, is_loading), name="who leads")
         try:
             await work()
         except asyncio.CancelledError:
             if not asking.done() or asking.cancelled() or worker.uncancel():
                 raise
-            return asking.result()
+            # ORDER: only now that the term is over, which would else answer at its successor's epoch.
+            self._follow(asking.result())
+            return True
         finally:
             asking.cancel()
-        return None
+        return False
 
-    async def _interrupt(self, worker: "asyncio.Task[Any]") -> KnownController:
+    def _follow(self, later: KnownController) -> None:
+        """The copy holds confirmed commits alone, so it goes on from the successor's tail, without the bucket."""
+        _log.info("another broker knows a later controller: %s", later)
+        self._leadership.yield_to(later)
+        self._link.learn(later.epoch, later.endpoint)
+
+    async def _interrupt(self, worker: "asyncio.Task[Any]", is_loading: Callable[[], bool]) -> KnownController:
         later = await self._ask_around()
+        while is_loading():
+            self._follow(later)
+            later = await self._ask_around()
         worker.cancel(str(later))  # the reason that those are told who wait for a commit
         return later
 

@@ -33,14 +33,11 @@ async def load_state(bucket: RetryingBucket, head: Head, config: ControllerConfi
     process). Raises MetadataLost when bytes stay wrong, Refused for a newer format.
     """
     loaded = Loaded(State(head.cluster_id), RecentBatches(config.recent_bytes, head.snapshot_seq))
+    # ORDER: deltas first. The next snapshot has them deleted, and it may always come before this one is loaded.
+    batches = await load_batches(bucket, head, head.snapshot_seq, config)
     if head.snapshot:
         loaded.state = await _load_snapshot(bucket, head)
-    last_seq = head.snapshot_seq
-    for begin in range(0, len(head.deltas), config.load_concurrency):
-        keys = head.deltas[begin : begin + config.load_concurrency]
-        for batches in await _load_deltas(bucket, keys):
-            last_seq = await _replay(loaded, batches, last_seq)
-    last_seq = await _replay(loaded, list(head.inline_batches()), last_seq)
+    last_seq = await _replay(loaded, batches, head.snapshot_seq)
     if last_seq > head.seq:
         raise MetadataLost(f"metadata goes up to commit {last_seq}, its head only to {head.seq}")
     return loaded

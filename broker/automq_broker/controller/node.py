@@ -110,7 +110,13 @@ class MetadataNode:
             rng=self._rng,
         )
         self._hearsay = Hearsay(
-            clock=clock, identity=identity, copy=self._copy, link=self._link, config=self.config, rng=self._rng
+            clock=clock,
+            identity=identity,
+            copy=self._copy,
+            link=self._link,
+            leadership=self._leadership,
+            config=self.config,
+            rng=self._rng,
         )
         self.service = MetadataService(self, self._copy, clock, self.config)
         self.term: Term | None = None
@@ -214,12 +220,7 @@ class MetadataNode:
         if self._is_alone:
             await self._follow_and_lead()
             return
-        while (later := await self._hearsay.interrupts(self._follow_and_lead)) is not None:
-            _log.info("another broker knows a later controller: %s", later)
-            # ORDER: only now that the term is over, which would else answer at its successor's epoch.
-            # The copy holds confirmed commits alone, so it goes on from the successor's tail, without the bucket.
-            self._leadership.yield_to(later)
-            self._link.learn(later.epoch, later.endpoint)
+        while await self._hearsay.interrupts(self._follow_and_lead, lambda: self._candidate.is_loading):
             self._is_giving_way = False
             self._bucket.trouble = None  # nothing is asked of it any more that could tell when it is well again
 
