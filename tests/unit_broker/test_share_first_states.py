@@ -70,3 +70,21 @@ def test_a_group_starts_at_the_end_although_the_log_took_only_one_batch_of_its_f
             assert [row.start_offset for row in topic.partitions] == [3] * WIDE
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("batches", [1, 3])
+def test_a_deletion_of_offsets_that_the_log_took_in_part_brings_no_old_records_back(batches: int) -> None:
+    async def scenario() -> None:
+        async with queue() as q:
+            member = await wide_group(q)
+            assert await q.got(member.fetch(partitions=range(WIDE), max_wait_ms=5000)) == []
+            await q.ask(member.close())
+            with full_log(q, batches):
+                await q.ask(member.delete_offsets())
+                await asyncio.sleep(31)
+            assert await q.got(member.fetch(partitions=range(WIDE), max_wait_ms=5000)) == []
+            await q.ask(member.close())
+            assert not (await q.ask(member.delete_offsets())).error_code
+            assert (await q.ask(member.offsets())).groups[0].topics == []
+
+    run_virtual(scenario())

@@ -29,6 +29,7 @@ _APPEND_BYTES, _RECORD_BYTES = 128 << 10, 100
 """Half a batch of the log; a record without its group id and without deliveries."""
 _UTF8_BYTES_MAX = 4
 _EPOCH_MAX = 0x7FFFFFFF
+_DELETIONS = (Action.DELETE, Action.DELETE_GROUP)
 _UNUSED = ShareState()
 """The first state of a new topic's partition, until it is opened or reset."""
 
@@ -70,9 +71,8 @@ class ShareCoordinator:
             return [Reply(token, StateAnswer(ErrorCode(fault.code)))]
         answer = StateAnswer(states={key: each for key, each in decided.items() if each and call.action is Action.OPEN})
         appends = _in_appends(call.group_id, {**initial, **decided})
-        if len(appends) > 1 and _UNUSED in initial.values():
-            # SAFETY: the log may take some and refuse others, so none is used before all are there. The caller asks again.
-            appends, answer = _in_appends(call.group_id, initial), StateAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        if len(appends) > 1 and (first := self._first_step(call, initial)):
+            appends, answer = _in_appends(call.group_id, first), StateAnswer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         new_topics = {(call.group_id, key.topic_id) for key in initial}
         self._new_topics |= new_topics
         caller = _Caller(token, answer, len(appends), new_topics)
@@ -147,6 +147,21 @@ class ShareCoordinator:
         under_way = [partition for group_id, partition in self._under_way if group_id == call.group_id]
         return [*self._groups.get(call.group_id, ()), *under_way]
 
+    def _first_step(self, call: StateCall, initial: States) -> States:
+        """What must be durable before a call that takes several appends; the caller asks again then.
+
+        SAFETY: the log may take some and refuse others, and a partition without a state beside a used one passes for an added
+        one. So no state is used before all are there, and none goes before all are unused.
+        """
+        if call.action not in _DELETIONS:
+            return initial if _UNUSED in initial.values() else {}
+        durable = self._groups.get(call.group_id, {})
+        return {
+            key: _UNUSED
+            for key in self._partitions(call)
+            if {durable.get(key), self._latest(call.group_id, key)} - {None, _UNUSED}
+        }
+
     def _initial_states(self, call: StateCall) -> States:
         """For all partitions of the call's topics that have none.
 
@@ -172,7 +187,7 @@ class ShareCoordinator:
         return (group_id, key.topic_id) not in self._whole_topics or self._latest(group_id, key) is None
 
     def _decide(self, call: StateCall, partition: TopicIdPartition, initial: States) -> ShareState | None:
-        if call.action in (Action.DELETE, Action.DELETE_GROUP):
+        if call.action in _DELETIONS:
             return None
         asked, present = call.states[partition], self._latest(call.group_id, partition)
         if call.action is Action.WRITE:
