@@ -1,10 +1,11 @@
-"""What was dated by a clock far ahead does not wait for that date once the clock is right."""
+"""What was dated far ahead does not wait for that date, and what was dated too early is not hurried by it."""
 
 import asyncio
 import dataclasses
 import uuid
 
 import pytest
+from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.objects.cleaning_plan import CleaningConfig
 from twins.engine_world import ENGINE_CONFIG, World
@@ -46,6 +47,25 @@ def test_what_was_deleted_in_the_future_leaves_the_bucket_after_a_whole_grace() 
             await asyncio.sleep(59)
             assert life.bucket.store.keys("data/"), "somebody may still read it"
             await asyncio.sleep(15)
+            assert not life.bucket.store.keys("data/")
+
+    run_virtual(scenario())
+
+
+def test_a_deletion_whose_commit_waited_for_the_bucket_gets_a_whole_grace() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, delete_interval_s=5, delete_grace_ms=60_000)
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life)
+            await store(life, partition, b"v")
+            life.bucket.faults.outage = True
+            with pytest.raises(Retry):
+                await life.control.submit(DeleteTopic(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
+            await asyncio.sleep(40)
+            life.bucket.faults.outage = False
+            await asyncio.sleep(59)
+            assert life.bucket.store.keys("data/"), "somebody may still read it"
+            await asyncio.sleep(20)
             assert not life.bucket.store.keys("data/")
 
     run_virtual(scenario())

@@ -31,6 +31,9 @@ from automq_broker.store.retries import Backoff, Retries
 
 log = logging.getLogger("automq.sweep")
 
+_FRESH_ROUNDS = 1.5
+"""In delete intervals: by then a round has seen what was committed without delay."""
+
 
 class Sweeper:
     """`forget(object_id)` tells caches that an object is gone. `held_back` is why the last sweep kept its orphans, or ""."""
@@ -50,7 +53,8 @@ class Sweeper:
         self._bucket = bucket
         self._deletions = Retries(lambda: Backoff(rng), _end_if_kept)
         self._kept_told_at = float("-inf")
-        self._seen_ahead: dict[ObjectId, float] = {}
+        self._seen = set(metadata.state.deleting)
+        self._misdated: dict[ObjectId, float] = {}
         self._metadata = metadata
         self._config = config
         self._clock = clock
@@ -67,6 +71,7 @@ class Sweeper:
         while True:
             await asyncio.sleep(self._config.delete_interval_s * self._rng.uniform(0.8, 1.2))
             if not self._metadata.is_active_controller:
+                self._note_misdated()  # or each new controller would begin every grace anew
                 continue
             try:
                 await self.delete_expired()
@@ -96,16 +101,25 @@ class Sweeper:
         return deleted
 
     def _past_their_grace(self) -> list[ObjectId]:
-        """SAFETY: what is dated in the future gets a whole grace too, from when it was first seen here."""
+        self._note_misdated()
         now_ms, now = self._clock.now_ms(), self._clock.monotonic()
-        grace_ms, deleting = self._config.delete_grace_ms, self._metadata.state.deleting
-        self._seen_ahead = {
-            object_id: self._seen_ahead.get(object_id, now)
+        ages_ms = {object_id: now_ms - since_ms for object_id, since_ms in self._metadata.state.deleting.items()}
+        ages_ms |= {object_id: int((now - seen) * 1000) for object_id, seen in self._misdated.items()}
+        return sorted(object_id for object_id, age_ms in ages_ms.items() if age_ms >= self._config.delete_grace_ms)
+
+    def _note_misdated(self) -> None:
+        """SAFETY: these get a whole grace from when they were first seen here.
+
+        A date in the future is of a wrong clock. One that is old when it appears is of a commit that waited for the bucket.
+        """
+        now_ms, now, deleting = self._clock.now_ms(), self._clock.monotonic(), self._metadata.state.deleting
+        fresh_ms = now_ms - _FRESH_ROUNDS * self._config.delete_interval_s * 1000
+        self._misdated = {
+            object_id: self._misdated.get(object_id, now)
             for object_id, since_ms in deleting.items()
-            if since_ms > now_ms or object_id in self._seen_ahead
+            if object_id in self._misdated or since_ms > now_ms or (since_ms < fresh_ms and object_id not in self._seen)
         }
-        due = {object_id for object_id, seen in self._seen_ahead.items() if (now - seen) * 1000 >= grace_ms}
-        return sorted(due | {object_id for object_id, since_ms in deleting.items() if since_ms <= now_ms - grace_ms})
+        self._seen = set(deleting)
 
     async def _delete(self, names: Sequence[str]) -> frozenset[str]:
         """Delete keys; returns those that the store keeps. They are tried again by a later round, and hold up no other."""
