@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 from automq_broker.controller.link import ControllerLink, Outbox
+from automq_broker.controller.same_bucket import SameBucket
 from automq_broker.controller.term import Answered, Term
 from automq_broker.kernel.errors import AutomqError, Retry
 from automq_broker.metadata.command_codec import encode_command
@@ -28,6 +29,7 @@ class Delivery:
         own_term: Callable[[], Term | None],
         outbox: Outbox,
         link: ControllerLink,
+        same_bucket: SameBucket,
         clock: Clock,
         rng: Random,
         pause_s_max: float,
@@ -35,6 +37,7 @@ class Delivery:
         self._own_term = own_term
         self._outbox = outbox
         self._link = link
+        self._same_bucket = same_bucket
         self._clock = clock
         self._rng = rng
         self._pause_s_max = pause_s_max
@@ -46,9 +49,10 @@ class Delivery:
         is_repeat = False
         pause_s, began = _FIRST_RETRY_S, self._clock.monotonic()
         while True:
-            term = self._own_term()
+            leads = self._own_term() is not None
             try:
-                answered = await self._ask(term, number, command)
+                await self._same_bucket.check(leads=leads)
+                answered = await self._ask(self._own_term(), number, command)
                 if not retries_forever or not isinstance(answered.answer, Retry):
                     return answered, is_repeat
                 number, pause_s = self._outbox.next_number(), answered.answer.delay_s

@@ -91,11 +91,11 @@ class Hearsay:
             if self._copy.seq != seq:
                 seq, moved_at, unasked = self._copy.seq, self._clock.monotonic(), []
             elif self._clock.monotonic() - moved_at >= overdue_s:
-                unasked = unasked or self._others()
+                unasked = unasked or self.others()
                 if unasked and (later := await self._later_controller(unasked.pop())) is not None:
                     return later
 
-    def _others(self) -> list[str]:
+    def others(self) -> list[str]:
         """Where they listen, in an order of its own for each broker."""
         endpoints = [
             node.address(self._identity.listener)

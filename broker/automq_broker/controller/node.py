@@ -22,18 +22,12 @@ from automq_broker.controller.hearsay import Hearsay
 from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink, Outbox
+from automq_broker.controller.same_bucket import SameBucket
 from automq_broker.controller.service import MetadataService, quorum_of
 from automq_broker.controller.snapshots import TermFigures
 from automq_broker.controller.statistics import ControlStatistics, statistics
 from automq_broker.controller.term import Answered, Term
-from automq_broker.controller.values import (
-    OWN_SPEECH,
-    ClusterConfig,
-    Identity,
-    KnownController,
-    Quorum,
-    Role,
-)
+from automq_broker.controller.values import OWN_SPEECH, ClusterConfig, Identity, KnownController, Quorum, Role
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
 from automq_broker.metadata.commands import Command, TakeOverNode
 from automq_broker.metadata.repeats import settle_repeat
@@ -91,14 +85,6 @@ class MetadataNode:
         self._copy = MetadataImage(self.config.control.recent_bytes)
         self._is_alone = peers is None
         self._link = ControllerLink(peers)
-        self._delivery = Delivery(
-            own_term=self._own_term,
-            outbox=Outbox(self._link, identity.incarnation, self.config, self._start_task),
-            link=self._link,
-            clock=clock,
-            rng=self._rng,
-            pause_s_max=self.config.retry_s,
-        )
         self._candidate = Candidate(
             bucket=self._bucket,
             clock=clock,
@@ -117,6 +103,15 @@ class MetadataNode:
             leadership=self._leadership,
             config=self.config,
             rng=self._rng,
+        )
+        self._delivery = Delivery(
+            own_term=self._own_term,
+            outbox=Outbox(self._link, identity.incarnation, self.config, self._start_task),
+            link=self._link,
+            same_bucket=SameBucket(self._bucket, self._link, self._hearsay, self.config),
+            clock=clock,
+            rng=self._rng,
+            pause_s_max=self.config.retry_s,
         )
         self.service = MetadataService(self, self._copy, clock, self.config)
         self.term: Term | None = None
