@@ -52,18 +52,21 @@ def _loses_volume(world: World, instance: Instance) -> bool:
 
 def _is_held(world: World, instance: Instance, due: list[Instance], paused: frozenset[int]) -> bool:
     """It is paused; or one above it in its zone is, and the platform would restart that one along with it."""
-    if instance.node_id in paused:
-        return True
+    return instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance, due))
+
+
+def _outdated_above(world: World, instance: Instance, others: list[Instance]) -> list[int]:
+    """Those that the platform gives the new form when it is told to give it to this one."""
     if not world.rolls_downwards or instance.revision == world.revision:
-        return False
+        return []
     zones = {slot.node_id: slot.zone for slot in world.slots}
-    return any(
-        each.node_id in paused
-        and each.node_id > instance.node_id
+    return [
+        each.node_id
+        for each in others
+        if each.node_id > instance.node_id
         and each.revision != world.revision
         and zones[each.node_id] == zones[instance.node_id]
-        for each in due
-    )
+    ]
 
 
 def _restart_order(world: World, memory: Memory, instance: Instance) -> tuple[bool, bool, int]:
@@ -81,7 +84,14 @@ def _is_done(world: World, node_id: int) -> bool:
     """Whether it has the wanted form, or serves and will not get that one soon: then it was emptied in vain."""
     instance, broker = world.instance(node_id), world.broker(node_id)
     is_there = is_well(world, instance) and broker is not None and broker.status is Status.ACTIVE
-    return is_there and instance is not None and not (_is_due(world, instance) and world.is_form_known)
+    if not is_there or instance is None:
+        return False
+    return not (_is_due(world, instance) and world.is_form_known) or _takes_others_along(world, instance)
+
+
+def _takes_others_along(world: World, instance: Instance) -> bool:
+    """After another change or a scale-out, brokers above it are in an old form: the platform would restart them undrained."""
+    return bool(_outdated_above(world, instance, _wanted_instances(world)))
 
 
 def _give_back(world: World, memory: Memory, node_id: int) -> Plan:

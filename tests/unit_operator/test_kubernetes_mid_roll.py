@@ -1,0 +1,24 @@
+"""A change of the resource in the middle of a rollout leaves brokers in an old form above the one whose turn it is."""
+
+import pytest
+from automq_operator.kube import Object
+from unit_operator.test_kubernetes_failover import running
+
+
+@pytest.mark.parametrize(
+    ("turn_of", "change"),
+    [(0, {"image": "broker:3"}), (0, {"image": "broker:typo"}), (2, {"brokers": {"replicas": 5}})],
+)
+def test_brokers_still_go_one_at_a_time_and_emptied(turn_of: int, change: Object) -> None:
+    world, reconciler = running()
+    world.controllers.missing_images = {"broker:typo"}
+    world.change(image="broker:2")
+    while not world.brokers[turn_of].cordoned:
+        world.run(reconciler, 1)
+    world.change(**change)
+    for _ in range(45):
+        world.run(reconciler, 1)
+        assert [each.cordoned for each in world.brokers.values() if each.status == "STOPPED"] in ([], [True])
+    wanted = world.resource["spec"]["image"]
+    is_new = [each["spec"]["containers"][0]["image"] == wanted for each in world.api.of("Pod")]
+    assert sum(is_new) == (1 if wanted == "broker:typo" else len(is_new))
