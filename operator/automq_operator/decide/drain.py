@@ -72,13 +72,21 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
         return "", False
     instance = world.instance(broker.node_id)
     host = world.host(instance.host) if instance else None
-    if host is not None and host.is_leaving and is_well(world, instance):
+    if host is not None and host.is_leaving and is_well(world, instance) and _does_any_stay(world):
         return f"its machine {host.name} is about to end", True
     if instance is not None and instance.leaving and is_well(world, instance):
         return f"its pod is about to end ({instance.leaving})", True
     if not world.is_wanted(broker.node_id):
         return "it is no longer wanted", False
     return "", False
+
+
+def _does_any_stay(world: World) -> bool:
+    """Whether a broker serves on a machine that stays. Else drains would pile all partitions on one broker, whose own drain
+    never ends, and hold up the rollout or scale-out that brings brokers to other machines."""
+    staying = {each.name for each in world.hosts if not each.is_leaving}
+    active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
+    return any(each.node_id in active and each.host in staying for each in world.instances)
 
 
 def _give_away_kept(world: World, paused: frozenset[int]) -> list[Step]:
@@ -159,7 +167,7 @@ def _why_no_target(world: World, drained: Broker) -> str:
 
 
 def why_leaving(world: World, memory: Memory) -> str:
-    """The drained broker that is still there. It serves no client, so what all carry says nothing of how many are needed."""
+    """The drained broker that is still there. It serves no client, and may stay so for as long as its machine does."""
     found = next((each for each in _active(world, memory) if world.instance(each.node_id) is not None), None)
     return f"broker {found.node_id} is empty, since its machine or pod is about to end" if found else ""
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from automq_operator.decide.configs import plan_configs
 from automq_operator.decide.cordons import with_cordons
 from automq_operator.decide.departed import plan_departed
-from automq_operator.decide.drain import plan_drain, why_draining, why_leaving
+from automq_operator.decide.drain import plan_drain, why_draining
 from automq_operator.decide.end import plan_end
 from automq_operator.decide.failover import plan_failover
 from automq_operator.decide.features import plan_features
@@ -37,7 +37,7 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     drain = plan_drain(world, failover.memory, busy, policy.paused)
     busy = busy or why_draining(world, drain.memory, policy.paused)
     rollout = plan_rollout(world, drain.memory, now, policy, busy)
-    busy = busy or _why_rolling(rollout) or why_leaving(world, drain.memory)
+    busy = busy or _why_rolling(rollout)
     scale = plan_scale(world, rollout.memory, now, policy.scale, busy)
     configs = plan_configs(world, scale.memory)
     departed = plan_departed(world, policy.paused)

@@ -8,6 +8,7 @@ tell of the disturbance.
 from dataclasses import replace
 from math import ceil
 
+from automq_operator.decide.drain import why_leaving
 from automq_operator.decide.values import Deferral, Plan, ScalePolicy
 from automq_operator.decide.waits import elapsed
 from automq_operator.memory import Memory, Scaling
@@ -31,7 +32,7 @@ def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy,
     if policy.maximum <= policy.minimum:
         # The number is set from outside. The watermark begins with that number, and not with its own last one.
         return Plan(memory=replace(memory, scaling=Scaling(changed_at=memory.scaling.changed_at)))
-    sample, lack = _sample(world, now, policy)
+    sample, lack = _sample(world, memory, now, policy)
     # A disturbance ends the window: what follows it must be seen whole.
     kept = () if busy else _within(memory.scaling.samples, now, max(policy.window_s, policy.in_window_s))
     samples = kept if sample is None else (*kept, (now, sample))
@@ -43,9 +44,10 @@ def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy,
     return _decide(world, scaling, now, policy, plan)
 
 
-def _sample(world: World, now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
-    """The mean utilisation of all ACTIVE brokers that are wanted, or why there is none."""
+def _sample(world: World, memory: Memory, now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
+    """The mean utilisation of all ACTIVE brokers that are wanted and were not emptied, or why there is none."""
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE and world.is_wanted(each.node_id)}
+    active -= set(memory.drains)
     loads = [each for each in world.loads if each.node_id in active]
     fresh = [each for each in loads if elapsed(each.measured_at, now) <= policy.stale_s]
     if not active or len(fresh) < len(active):
@@ -88,6 +90,8 @@ def _decide(world: World, scaling: Scaling, now: float, policy: ScalePolicy, pla
         return _scale_out(world, mean, count, since_s, policy, plan, scaling, now)
     longest = _mean(scaling, now, policy.in_window_s)
     if longest is not None and longest < policy.low and mean < policy.low:
+        if leaving := why_leaving(world, plan.memory):
+            return _defer(plan, "busy", leaving)
         return _scale_in(longest, count, since_s, policy, plan, scaling, now)
     return plan
 

@@ -1,0 +1,42 @@
+"""Nodes that are cordoned and stay, as an old pool does until its pods have been sent to the new one."""
+
+import pytest
+from twins.kube_mishaps import BASELINE
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_failover import node_of, running
+
+
+def cordon_node_of(world: KubeWorld, node_id: int) -> None:
+    world.controllers.taint(node_of(world, node_id), "node.kubernetes.io/unschedulable")
+
+
+@pytest.mark.parametrize("looks_between", [0, 2])
+def test_where_all_nodes_are_cordoned_no_broker_is_left_with_all_partitions(looks_between: int) -> None:
+    world, reconciler = running()
+    for node_id in range(3):
+        cordon_node_of(world, node_id)
+        world.run(reconciler, looks_between)
+    world.run(reconciler, 3)
+    assert all(each.open for each in world.brokers.values())
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_rollout_takes_brokers_from_a_cordoned_pool_to_the_next(count: int) -> None:
+    world, reconciler = running(count, brokers={"replicas": count})
+    for node_id in range(count):
+        cordon_node_of(world, node_id)
+    world.controllers.add_node("n9", "a")
+    world.run(reconciler, 2)
+    world.change(brokers={"replicas": count, "template": {"nodeSelector": {"kubernetes.io/hostname": "n9"}}})
+    world.run(reconciler, 10 * count)
+    assert {node_of(world, each) for each in range(count)} == {"n9"}
+    assert all(each.open and not each.cordoned for each in world.brokers.values())
+
+
+@pytest.mark.parametrize("utilisation", [0.95, 0.05])
+def test_beside_a_cordoned_node_the_watermark_adds_brokers_and_takes_none_away(utilisation: float) -> None:
+    world, reconciler = running(autoscaling={"mode": "Watermark", "minReplicas": 2, "maxReplicas": 4})
+    cordon_node_of(world, 0)
+    world.traffic = utilisation * BASELINE
+    world.run(reconciler, 40, seconds=30.0)
+    assert len(world.api.of("Pod")) == (4 if utilisation > 0.8 else 3)
