@@ -169,6 +169,12 @@ def is_at_work(adopter: Adopter | None, now: float, pending_max_s: float) -> boo
     return adopter.state is AdopterState.RUNNING
 
 
+def without_adopter_s(case: Case, now: float) -> float:
+    """How long its takeover has been granted while no adopter is there. A clock that was set back counts as time, too."""
+    recovery = case.recovery
+    return abs(now - recovery.entered[-1][1]) if recovery is not None and recovery.stage is Stage.GRANTED else 0.0
+
+
 def entered(recovery: Recovery | None, stage: Stage, now: float) -> tuple[tuple[Stage, float], ...]:
     """The recovery's history with this stage as the newest."""
     before = recovery.entered if recovery else ()
@@ -177,4 +183,4 @@ def entered(recovery: Recovery | None, stage: Stage, now: float) -> tuple[tuple[
     return (*(each for each in before if each[0] is not stage), (stage, now))
 
 
-__all__ = ["Case", "case_of", "entered", "is_at_work", "is_without_machine", "survivors"]
+__all__ = ["Case", "case_of", "entered", "is_at_work", "is_without_machine", "survivors", "without_adopter_s"]

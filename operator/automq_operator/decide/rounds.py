@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from automq_operator.decide.cases import Case, is_at_work, survivors
+from automq_operator.decide.cases import Case, is_at_work, survivors, without_adopter_s
 from automq_operator.decide.values import FailoverPolicy
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import Step
@@ -58,6 +58,8 @@ def _drains(case: Case, now: float, policy: FailoverPolicy) -> bool:
         return False
     if case.adopter is not None:
         return is_at_work(case.adopter, now, policy.adopter_pending_max_s)
+    if without_adopter_s(case, now) >= policy.adopter_pending_max_s:
+        return False
     attempts = case.recovery.attempts if case.recovery else 0
     return case.proof is not None and attempts < policy.attempts_max and bool(survivors(case, frozenset()))
 

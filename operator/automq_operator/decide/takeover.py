@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from automq_operator.decide.cases import Case, is_without_machine, survivors
+from automq_operator.decide.cases import Case, is_without_machine, survivors, without_adopter_s
 from automq_operator.decide.proof import proof_of_lost_adopter
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.starting import (
@@ -21,6 +21,8 @@ _ANYWHERE_FROM: Final = 2
 """Attempts from this one on run on any machine of the zone, and ask for the least."""
 _PAUSE_S: Final = 10.0
 """Between adopters where nothing else can recover the log. It does not grow: a log that was mended is soon drained."""
+_TURN_S: Final = 30.0
+"""Where no adopter comes to be, asking for one and starting the broker take turns of this length."""
 
 
 def grant(case: Case, this_round: Round) -> Outcome:
@@ -62,6 +64,8 @@ def create_adopter(case: Case, this_round: Round) -> Outcome:
     attempts = case.recovery.attempts if case.recovery else 0
     if attempts >= this_round.policy.attempts_max:
         return start(case, this_round, f"{attempts} adopters failed; it recovers its log itself")
+    if (instead := _instead_of_adopter(case, this_round)) is not None:
+        return instead
     beside = survivors(case, this_round.busy_survivors)
     if not beside:
         if survivors(case, frozenset()):
@@ -78,6 +82,13 @@ def create_adopter(case: Case, this_round: Round) -> Outcome:
         reason=reason,
     )
     return Outcome(step, reason=reason)
+
+
+def _instead_of_adopter(case: Case, this_round: Round) -> Outcome | None:
+    """A quota or a policy may refuse every adopter, and there may be no machine for the broker: neither way is given up."""
+    if without_adopter_s(case, this_round.now) % (2 * _TURN_S) < _TURN_S or not survivors(case, frozenset()):
+        return None
+    return start(case, this_round, f"no adopter could be made for {_TURN_S:.0f} s; it recovers its log itself")
 
 
 def _survivors_busy(case: Case) -> Outcome:
