@@ -68,6 +68,8 @@ class KubeTwin:
     """Called before each write; may raise what an operator that is killed meets."""
     before_create: Callable[[Object], None] | None = None
     """May raise what admission says of an object."""
+    before_apply: Callable[[Object], None] | None = None
+    """Admission of what an apply would store: it may change that, or raise."""
     lists: int = 0
     dropped: dict[Key, Object] = field(default_factory=dict)
     """What is gone, as it was last."""
@@ -159,10 +161,10 @@ class KubeTwin:
 
         def do() -> Object:
             live = self.objects.get(key)
-            before, self._applied[key] = self._applied.get(key, {}), copied(obj)
-            if live is None:
-                return self.put(copied(obj))
-            merged = _merge(live, obj, before)
+            merged = _merge(live, obj, self._applied.get(key, {}))
+            if self.before_apply is not None:
+                self.before_apply(merged := copied(merged))
+            self._applied[key] = copied(obj)
             return self.put(merged) if merged != live else live
 
         return self._write("apply", kind, obj["metadata"]["name"], do)

@@ -4,15 +4,24 @@ People help in one case alone: `Mishaps.lift_awaited_cordon`. One more seed of o
 """
 
 import pytest
+from automq_operator.kube import Object
 from twins.kube_mishaps import Mishaps
+from unit_operator.test_kubernetes_admission import refuse_adopters
 
 EVENTS = 12
 TURNS_MAX = 400
 
 
-def play(seed: int) -> int:
+def always_pull(obj: Object) -> None:
+    if obj["kind"] == "StatefulSet":
+        obj["spec"]["template"]["spec"]["containers"][0]["imagePullPolicy"] = "Always"
+
+
+def play(seed: int, *, has_policies: bool = False) -> int:
     """Reconciles that it took after the last fault."""
     story = Mishaps(seed)
+    if has_policies:
+        story.world.api.before_apply, story.world.api.before_create = always_pull, refuse_adopters
     story.turns(10, 3.0)
     for _ in range(EVENTS):
         story.happen()
@@ -48,3 +57,7 @@ def end(story: Mishaps) -> None:
 @pytest.mark.parametrize("seed", [*range(12), 2111, 2154, 3100])
 def test_once_faults_end_a_cluster_is_what_its_resource_says(seed: int) -> None:
     play(seed)
+
+
+def test_also_beside_admission_policies_which_never_end() -> None:
+    play(12, has_policies=True)

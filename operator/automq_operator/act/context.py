@@ -41,6 +41,8 @@ class StepContext:
     cluster: Cluster
     world: World
     wanted: list[Manifest]
+    admitted: dict[tuple[str, str], str]
+    """Where an apply notes what came of it, for `Look.admitted` of later looks."""
     brokers: Brokers
     answering: tuple[int, ...]
     provider: Provider | None = None

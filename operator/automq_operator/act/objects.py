@@ -12,7 +12,7 @@ from automq_operator.observe.certificates import value
 from automq_operator.observe.frame import bases_of
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.secret_rotation import has_previous, requests
-from automq_operator.shapes.drift import marked
+from automq_operator.shapes.drift import marked, outcome
 from automq_operator.shapes.manifests import internal_secret
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, LetGo
 
@@ -47,6 +47,10 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
             await _hold_or_free(_seen(context.look.pods, step), context)
         case "PersistentVolume":
             await _keep_volume(_seen(context.look.volumes or [], step), context)
+        case "StatefulSet" if context.world.is_ending:
+            same = _uid(_seen(context.look.stateful_sets, step))
+            stop = {"op": "add", "path": "/spec/replicas", "value": 0}
+            await context.api.patch(kube.STATEFUL_SET, context.cluster.namespace, step.name, [same, stop])
         case _:
             wanted = next(
                 (m for m in context.wanted if m["kind"] == step.kind and m["metadata"]["name"] == step.name), None
@@ -58,7 +62,8 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
                 raise StepFailedError(
                     f"it belongs to {rival}: another name of a listener, or of a cluster, keeps them apart"
                 )
-            await context.api.apply(KINDS[step.kind], marked(wanted))
+            stored = await context.api.apply(KINDS[step.kind], marked(wanted))
+            context.admitted[step.kind, step.name] = outcome(wanted, stored)
 
 
 async def _secret(name: str, context: StepContext) -> None:

@@ -32,6 +32,12 @@ def held_pods(look: Look, cluster: Cluster) -> tuple[StaleObject, ...]:
     return tuple(_stale(each, "how it ends must be seen") for each in alive if not is_held(each))
 
 
+def running_sets(look: Look) -> tuple[StaleObject, ...]:
+    """StatefulSets that still want pods. Nothing else of them counts at the end: admission may refuse or change their form."""
+    found = (each["metadata"]["name"] for each in look.stateful_sets if each["spec"].get("replicas"))
+    return tuple(StaleObject(kind="StatefulSet", name=each, why="its brokers are to stop") for each in found)
+
+
 def _is_over(pod: Object) -> bool:
     """Whether its kubelet, or a forced deletion, has said the last word on it."""
     metadata = pod["metadata"]
@@ -58,4 +64,4 @@ def disks(look: Look, clean: tuple[str, ...]) -> tuple[Disk, ...]:
     return tuple(sorted(found, key=lambda each: each.node_id))
 
 
-__all__ = ["disks", "held_pods", "is_held"]
+__all__ = ["disks", "held_pods", "is_held", "running_sets"]

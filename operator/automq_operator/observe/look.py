@@ -42,6 +42,8 @@ class Look:
     """All other objects of the cluster that the operator makes."""
     taken: Mapping[str, str] = field(default_factory=dict)
     """Services under names of this cluster that belong to another one, and to which."""
+    admitted: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """What came of this operator's last apply of each object (shapes.drift.outcome), by kind and name."""
     secret: Object | None = None
     lost_secret: Object | None = None
     """As it was before it was deleted or damaged: brokers that run have read it, and trust no peer with another one."""

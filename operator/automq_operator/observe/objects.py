@@ -4,7 +4,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
-from automq_operator.observe.ending import held_pods
+from automq_operator.observe.ending import held_pods, running_sets
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
@@ -12,17 +12,16 @@ from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
 from automq_operator.shapes.config import unknown_addresses
-from automq_operator.shapes.drift import difference
+from automq_operator.shapes.drift import difference, outcome
 from automq_operator.shapes.manifests import manifests
 from automq_operator.world import StaleObject
 
 
 def wanted_objects(look: Look, cluster: Cluster) -> list[Manifest]:
-    """All that is to exist. StatefulSets wait until every broker's address is known; at the end only they are wanted."""
-    found = manifests(cluster, existing_of(look, cluster))
+    """All that is to exist. StatefulSets wait until every broker's address is known; at the end nothing is wanted."""
     if is_ending(look.resource):
-        alive = {each["metadata"]["name"] for each in look.stateful_sets}
-        return [each for each in found if each["kind"] == "StatefulSet" and each["metadata"]["name"] in alive]
+        return []
+    found = manifests(cluster, existing_of(look, cluster))
     found += _older_configurations(look, cluster)
     if unknown_addresses(cluster):
         return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
@@ -62,26 +61,23 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
     ORDER: the resource itself comes first and alone: no broker exists before its zone's node ids are on record, nor
     without the finalizer that lets it end in order. At the end pods come first and alone: none is stopped that is not held.
     """
-    held = held_pods(look, cluster)
-    if held:
-        return held
+    if is_ending(look.resource):
+        return held_pods(look, cluster) or running_sets(look)
     unclaimed = _unclaimed(look, cluster)
     if unclaimed:
         return (StaleObject(kind="AutoMQCluster", name=cluster.name, why=unclaimed),)
     live = {(each["kind"], each["metadata"]["name"]): each for each in (*look.objects, *look.stateful_sets)}
     found = []
-    if (why := _why_internal_secret(look)) and not is_ending(look.resource):
+    if why := _why_internal_secret(look):
         found.append(StaleObject(kind="Secret", name=names.internal_secret(cluster.name), why=why))
-    if cluster.has_authority and not is_ending(look.resource):
+    if cluster.has_authority:
         found += stale_certificates(look, cluster, now)
     for manifest in wanted:
         key = manifest["kind"], manifest["metadata"]["name"]
         where = difference(manifest, live[key]) if key in live else "it is missing"
-        if where:
+        if where and not (key in live and look.admitted.get(key) == outcome(manifest, live[key])):
             why = where if key not in live else f"{where} differs"
             found.append(StaleObject(kind=key[0], name=key[1], why=why))
-    if is_ending(look.resource):
-        return tuple(found)
     return (*found, *_superfluous(look, wanted), *_volumes(look, cluster))
 
 
@@ -95,8 +91,6 @@ def _why_internal_secret(look: Look) -> str:
 
 def _unclaimed(look: Look, cluster: Cluster) -> str:
     metadata = look.resource["metadata"]
-    if is_ending(look.resource):
-        return ""
     if names.FINALIZER not in metadata.get("finalizers", []):
         return "it is new"
     known = {each["name"] for each in look.resource.get("status", {}).get("zones") or ()}

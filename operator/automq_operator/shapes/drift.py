@@ -28,6 +28,13 @@ def difference(manifest: Manifest, live: Manifest) -> str:
     return _first(manifest, live, "")
 
 
+def outcome(manifest: Manifest, live: Manifest) -> str:
+    """A digest of both, without what changes by itself. A webhook changes what is applied and other managers' list entries
+    stay, so an apply may leave a difference; another one is of no use while this is the same."""
+    metadata = {key: live["metadata"].get(key) for key in ("uid", "labels", "annotations", "ownerReferences")}
+    return _digest({"wanted": manifest, "stored": live | {"metadata": metadata, "status": None}})
+
+
 def _digest(manifest: Manifest) -> str:
     return hashlib.sha256(json.dumps(manifest, sort_keys=True).encode()).hexdigest()[:12]
 
@@ -59,4 +66,4 @@ def _is_same_quantity(wanted: Any, live: Any) -> bool:
         return False
 
 
-__all__ = ["APPLIED", "difference", "marked"]
+__all__ = ["APPLIED", "difference", "marked", "outcome"]

@@ -103,6 +103,7 @@ class KubernetesPlatform:
         self._metadata: Metadata | None = None
         self._resource: Object = {}
         self._wanted: int | None = None
+        self._admitted: dict[tuple[str, str], str] = {}
 
     @property
     def title(self) -> str:
@@ -148,6 +149,7 @@ class KubernetesPlatform:
         seen = await self._with_secrets_accepted(seen, brokers, answering)
         seen = await self._with_stranded(seen, cluster, brokers, answering)
         wanted = wanted_objects(seen, cluster)
+        seen = self._with_admitted(seen, wanted)
         world = world_of(
             seen,
             cluster,
@@ -165,11 +167,18 @@ class KubernetesPlatform:
             cluster=cluster,
             world=world,
             wanted=wanted,
+            admitted=self._admitted,
             brokers=brokers,
             answering=answering,
             provider=self._provider,
             now=self._now(),
         )
+
+    def _with_admitted(self, seen: Look, wanted: Sequence[Object]) -> Look:
+        """Objects that are no longer wanted are forgotten."""
+        keys = {(each["kind"], each["metadata"]["name"]) for each in wanted}
+        self._admitted = {key: each for key, each in self._admitted.items() if key in keys}
+        return replace(seen, admitted=dict(self._admitted))
 
     async def _with_proofs(self, seen: Look, memory: Memory) -> Look:
         """Ask the provider about machines that are silent, where the resource says that there is one."""
