@@ -40,3 +40,12 @@ def test_beside_a_cordoned_node_the_watermark_adds_brokers_and_takes_none_away(u
     world.traffic = utilisation * BASELINE
     world.run(reconciler, 40, seconds=30.0)
     assert len(world.api.of("Pod")) == (4 if utilisation > 0.8 else 3)
+
+
+def test_a_scale_in_ends_although_those_that_remain_are_on_cordoned_nodes() -> None:
+    world, reconciler = running(brokers={"replicas": 2})
+    cordon_node_of(world, 0)
+    world.run(reconciler, 2)
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 8)
+    assert (world.pod(1), world.brokers[0].cordoned) == (None, False)

@@ -82,10 +82,11 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
 
 
 def _does_any_stay(world: World) -> bool:
-    """Whether a broker serves on a machine that stays. Else drains would pile all partitions on one broker, whose own drain
+    """Whether a wanted broker serves on a machine that stays. Else drains would pile all partitions on one, whose own drain
     never ends, and hold up the rollout or scale-out that brings brokers to other machines."""
     staying = {each.name for each in world.hosts if not each.is_leaving}
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
+    active &= {slot.node_id for slot in world.slots}
     return any(each.node_id in active and each.host in staying for each in world.instances)
 
 
