@@ -119,6 +119,21 @@ def test_a_rollout_halts_at_an_image_that_is_not_there_and_who_crashes_meanwhile
     roll(kubectl, clients, {"image": next_image(platform)}, "image that is there", figure)
 
 
+def test_brokers_move_from_a_cordoned_pool_to_the_next(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    def on(pool: list[str]) -> dict[str, Any]:
+        term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": pool}]}
+        required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+        return {"template": {"affinity": {"nodeAffinity": required}}}
+
+    old, new = ([one.name for one in NODES[first::2]] for first in (0, 1))
+    clients = load(orders(brokers=on(old)))
+    kubectl.run("cordon", *old)
+    roll(kubectl, clients, {"brokers": on(new)}, "pool cordoned and changed", figure)
+    assert set(brokers(kubectl).values()) == set(new)
+
+
 def next_image(platform: Platform) -> str:
     """The brokers' image under another name, on every node."""
     image = f"{platform.broker_image}-next"
