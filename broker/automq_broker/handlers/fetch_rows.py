@@ -22,6 +22,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.fetch import response_row
 
 _IDS_SINCE = 13
+_ENDPOINTS_SINCE = 16
 
 _COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
@@ -184,7 +185,13 @@ def refuse(ask: Ask, fault: ClientFault) -> None:
 
 
 def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) -> None:
-    """From v12 on the row names the leader it knows; from v16 on its endpoint too (KIP-951)."""
+    """From v16 on the row names the leader, and the answer its endpoint (KIP-951).
+
+    Earlier versions have a place for the leader alone, which Kafka leaves empty too: kafka-python's `poll` raises if that is a
+    broker that has started since its last Metadata.
+    """
+    if context.api_version < _ENDPOINTS_SINCE:
+        return
     if ask.row.error_code not in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH):
         return
     topic = ask.topic
@@ -192,7 +199,7 @@ def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) 
     if leader is None:
         return
     ask.row.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.leader_epoch)
-    if context.api_version >= 16 and all(known.node_id != leader.node_id for known in response.node_endpoints):
+    if all(known.node_id != leader.node_id for known in response.node_endpoints):
         response.node_endpoints.append(
             NodeEndpoint(node_id=leader.node_id, host=leader.host, port=leader.port, rack=leader.rack)
         )

@@ -36,9 +36,14 @@ from automq_broker.wire.apis.k03_metadata import (
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.schema import ZERO_UUID
 
+_Found = TopicRow | MetadataResponseTopic
+"""A topic, or the row that refuses it."""
+
 
 async def handle(request: MetadataRequest, context: RequestContext) -> MetadataResponse:
     """Brokers and topics as the confirmed metadata has them."""
+    topics = _visible(context) if _is_all(request, context) else await _named(request, context)
+    # ORDER: brokers and leaders in one step. kafka-python's `poll` raises for a leader that is not among the brokers.
     response = MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=broker.node_id, host=broker.host, port=broker.port, rack=broker.rack)
@@ -46,19 +51,10 @@ async def handle(request: MetadataRequest, context: RequestContext) -> MetadataR
         ],
         cluster_id=context.services.metadata.state.cluster_id,
         controller_id=controller_id(context),
+        topics=[_known(each, request, context) if isinstance(each, TopicRow) else each for each in topics],
     )
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = authorized_operations(THE_CLUSTER, context)
-    if _is_all(request, context):
-        topics = sorted(context.services.metadata.state.topics(), key=lambda each: each.name)
-        seen = (each for each in topics if context.would_allow(Operation.DESCRIBE, topic_named(each.name)))
-        response.topics = [_known(each, request, context) for each in seen]
-    else:
-        wanted = request.topics or []
-        if any(want.topic_id != ZERO_UUID for want in wanted):  # as in Kafka, ids and names do not mix: ids win
-            wanted = [want for want in wanted if want.topic_id != ZERO_UUID]
-        asked = list({(want.name, want.topic_id): want for want in wanted}.values())
-        response.topics = list(await asyncio.gather(*(_asked(want, request, context) for want in asked)))
     return response
 
 
@@ -66,20 +62,31 @@ def _is_all(request: MetadataRequest, context: RequestContext) -> bool:
     return request.topics is None or (context.api_version == 0 and not request.topics)
 
 
-async def _asked(
-    want: MetadataRequestTopic, request: MetadataRequest, context: RequestContext
-) -> MetadataResponseTopic:
+def _visible(context: RequestContext) -> list[_Found]:
+    topics = sorted(context.services.metadata.state.topics(), key=lambda each: each.name)
+    return [each for each in topics if context.would_allow(Operation.DESCRIBE, topic_named(each.name))]
+
+
+async def _named(request: MetadataRequest, context: RequestContext) -> list[_Found]:
+    wanted = request.topics or []
+    if any(want.topic_id != ZERO_UUID for want in wanted):  # as in Kafka, ids and names do not mix: ids win
+        wanted = [want for want in wanted if want.topic_id != ZERO_UUID]
+    asked = {(want.name, want.topic_id): want for want in wanted}.values()
+    return await asyncio.gather(*(_asked(want, request, context) for want in asked))
+
+
+async def _asked(want: MetadataRequestTopic, request: MetadataRequest, context: RequestContext) -> _Found:
     if want.topic_id != ZERO_UUID:
-        return _by_id(want, request, context)
+        return _by_id(want, context)
     if want.name is None:
         return MetadataResponseTopic(name="", topic_id=want.topic_id, error_code=ErrorCode.INVALID_REQUEST)
     if not context.allows(Operation.DESCRIBE, topic_named(want.name)):
         return _none(want.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     known = context.services.metadata.state.topic(want.name)
-    return await _missing(want.name, request, context) if known is None else _known(known, request, context)
+    return await _missing(want.name, request, context) if known is None else known
 
 
-async def _missing(name: str, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
+async def _missing(name: str, request: MetadataRequest, context: RequestContext) -> _Found:
     """A topic that does not exist: it is created, if client and broker want that."""
     may_create = request.allow_auto_topic_creation and context.services.settings.auto_create_topics
     if may_create and not may_create_topic(name, context):
@@ -88,7 +95,7 @@ async def _missing(name: str, request: MetadataRequest, context: RequestContext)
         check_name(name)
         if not may_create or name == QUORUM_TOPIC:
             raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        return _known(await create_automatically(name, context), request, context)
+        return await create_automatically(name, context)
     except ClientFault as fault:
         row = _none(name, ErrorCode(fault.code))
     if request.include_topic_authorized_operations:
@@ -100,7 +107,7 @@ def _none(name: str, code: ErrorCode) -> MetadataResponseTopic:
     return MetadataResponseTopic(name=name, error_code=code, is_internal=name in INTERNAL_TOPICS)
 
 
-def _by_id(want: MetadataRequestTopic, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
+def _by_id(want: MetadataRequestTopic, context: RequestContext) -> _Found:
     if context.api_version < 12:
         return MetadataResponseTopic(name=want.name or "", error_code=ErrorCode.INVALID_REQUEST)
     known = context.services.metadata.state.topic_by_id(want.topic_id)
@@ -109,7 +116,7 @@ def _by_id(want: MetadataRequestTopic, request: MetadataRequest, context: Reques
     if not context.allows(Operation.DESCRIBE, topic_named(known.name)):
         code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
         return MetadataResponseTopic(name=None, topic_id=want.topic_id, error_code=code)
-    return _known(known, request, context)
+    return known
 
 
 def _known(known: TopicRow, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
