@@ -10,6 +10,7 @@ With require_stable, positions that an open transaction may still change are UNS
 Reads always wait for commits that were sent before them.
 Members of the consumer protocol name their epoch: a commit or a fetch with another one is a STALE_MEMBER_EPOCH, except a
 commit for partitions that the member has had since.
+Ours: OffsetFetch 2-7 repeats in every partition that the coordinator is elsewhere, loading or not available.
 """
 
 import asyncio

@@ -5,6 +5,7 @@ from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeAlias
 
 from automq_broker.groups import values
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.groups.written import NO_TOPIC_ID, CommittedOffset
 from automq_broker.handlers.access import Operation, group_named, topic_named
 from automq_broker.kernel.errors import ClientFault
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 _MANY_GROUPS_FROM = 8
 _TOPIC_IDS_FROM = 10
 _TOP_LEVEL_ERROR_FROM = 2
+_NOT_NOW = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 _NOTHING = CommittedOffset(-1)
 """What a partition without a committed offset looks like."""
 
@@ -80,7 +82,20 @@ def _group(asked: OffsetFetchRequestGroup, is_stable_wanted: bool, context: "Req
     try:
         return context.services.groups.fetch(request, respond)
     except ClientFault as fault:
-        return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=fault.code)
+        return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=_refusal(fault, asked.group_id, context))
+
+
+def _refusal(fault: ClientFault, group_id: str, context: "RequestContext") -> int:
+    """The next coordinator is loading from the moment that it is chosen: FindCoordinator names it before its partition opens.
+
+    After NOT_COORDINATOR librdkafka never asks again, and never reads the partitions that it asked about.
+    """
+    services = context.services
+    topic = services.metadata.state.topic(GROUPS_TOPIC)
+    if fault.code != ErrorCode.NOT_COORDINATOR or topic is None:
+        return fault.code
+    is_next = topic.partitions[services.groups.partition_of(group_id)].owner == services.settings.node_id
+    return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_next else fault.code
 
 
 def _named(
@@ -144,8 +159,12 @@ def _partition(index: int, value: CommittedOffset, error: ErrorCode) -> OffsetFe
 
 
 def _single(request: OffsetFetchRequest, group: OffsetFetchResponseGroup, version: int) -> OffsetFetchResponse:
-    """The form of v1-7. Version 1 has no place for an error but in every partition."""
-    if group.error_code and version < _TOP_LEVEL_ERROR_FROM:
+    """The form of v1-7. Version 1 has no place for an error but in every partition.
+
+    aiokafka looks only there in later versions too: without rows it takes a coordinator's move for "nothing committed".
+    """
+    has_top_level = version >= _TOP_LEVEL_ERROR_FROM
+    if group.error_code in _NOT_NOW or (group.error_code and not has_top_level):
         topics = [
             OffsetFetchResponseTopic(
                 name=topic.name,
@@ -158,7 +177,7 @@ def _single(request: OffsetFetchRequest, group: OffsetFetchResponseGroup, versio
             )
             for topic in request.topics or []
         ]
-        return OffsetFetchResponse(topics=topics)
+        return OffsetFetchResponse(topics=topics, error_code=group.error_code if has_top_level else ErrorCode.NONE)
     topics = [
         OffsetFetchResponseTopic(name=topic.name, partitions=[_old_partition(row) for row in topic.partitions])
         for topic in group.topics
