@@ -42,8 +42,14 @@ def test_a_copy_does_not_get_the_secret_with_which_brokers_of_its_original_run(t
 @pytest.mark.parametrize("known", [None, ()], ids=["no broker told", "rescued metadata"])
 @pytest.mark.parametrize(
     ("report", "unflushed"),
-    [(b'{"streams": [{"records": 7}]}', [2]), (b'{"streams": []}', []), (b"", []), (None, [2])],
-    ids=["records", "empty", "never made", "no answer"],
+    [
+        (b'{"streams": [{"records": 7}]}', [2]),
+        (b'{"streams": []}', []),
+        (b"", []),
+        (None, [2]),
+        (b'{"streams": [], "damage": {"lsn": 0}}', [2]),
+    ],
+    ids=["records", "empty", "never made", "no answer", "damaged before its first record"],
 )
 def test_a_stop_asks_the_log_of_a_broker_that_the_metadata_did_not_tell_of(
     tmp_path: Path,

@@ -95,7 +95,8 @@ class Stop:
         return bool(report and report["newest"]["is_clean"])
 
     async def _look_into_log(self, node_id: int) -> None:
-        if not (await self._inspect(node_id)).get("streams"):
+        report = await self._inspect(node_id)
+        if not (report.get("streams") or report.get("damage")):  # records in and behind damage are not listed
             self._flushed.add(node_id)
 
     async def _inspect(self, node_id: int) -> dict[str, Any]:
