@@ -77,3 +77,23 @@ def test_one_load_is_enough_although_much_is_committed_meanwhile(control):
         await world.settle()
 
     run_virtual(scenario())
+
+
+def test_a_broker_far_behind_serves_between_the_commits_that_it_catches_up_on():
+    async def scenario():
+        world = ClusterWorld(config=ClusterConfig(control=ControllerConfig(recent_bytes=200, inline_bytes_max=0)))
+        controller, behind = await world.cluster(2)
+        world.network.isolate(behind.endpoint, [controller.endpoint])
+        behind.bucket.faults.outage = True
+        await asyncio.sleep(5)
+        for number in range(1, 11):
+            await controller.node.submit(topic(number))
+        seen, soon = set(), asyncio.get_running_loop().call_soon
+        behind.node.subscribe(lambda _: soon(lambda: seen.add(behind.node.seq)))
+        world.network.heal()
+        behind.bucket.faults.outage = False
+        await behind.node.submit(topic(11))
+        assert len(seen) >= 10
+        await world.settle()
+
+    run_virtual(scenario())

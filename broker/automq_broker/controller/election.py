@@ -306,6 +306,7 @@ class Candidate:
         elif self._copy.seq < head.seq:
             for batch in await load_batches(self._bucket, head, self._copy.seq, self._config.control):
                 self._copy.add_batch(batch)
+                await asyncio.sleep(0)  # COST: there may be a snapshot's worth of them, and this broker serves
             self._copy.advance(head.seq)
 
 
