@@ -108,3 +108,21 @@ def test_a_controller_that_was_succeeded_follows_again_beside_damage(
         assert "automq rescue" not in caplog.text
 
     run_virtual(scenario())
+
+
+def test_a_broker_behind_the_tail_has_a_damaged_delta_replaced_at_once() -> None:
+    async def scenario() -> None:
+        world = ClusterWorld(config=ClusterConfig(control=ControllerConfig(recent_bytes=200, inline_bytes_max=0)))
+        controller, behind = await world.cluster(2)
+        world.network.isolate(behind.endpoint, [controller.endpoint])
+        behind.bucket.faults.outage = True
+        await asyncio.sleep(5)
+        for number in range(10):
+            await controller.node.submit(topic(number))
+        spoil(world, "delta", "damaged")
+        world.network.heal()
+        behind.bucket.faults.outage = False
+        await asyncio.sleep(60)
+        assert behind.node.state.topic("topic-9") is not None
+
+    run_virtual(scenario())

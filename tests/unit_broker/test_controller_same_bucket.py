@@ -64,3 +64,17 @@ def test_a_copy_serves_when_the_original_has_ended() -> None:
         assert member.node.is_active_controller
 
     run_virtual(main())
+
+
+def test_a_clone_with_a_secret_of_its_own_leads_beside_the_original() -> None:
+    async def main() -> None:
+        world = ClusterWorld()
+        controller, _ = await world.cluster(2)
+        world.store = MemoryStore(objects=dict(world.store.objects))
+        await asyncio.sleep(10)
+        clone = await world.started(0, wal=controller.node.state.cluster_id)
+        world.network.denied.add(clone.endpoint)
+        await asyncio.wait_for(register(world, clone), 1)
+        assert world.controllers() == [controller, clone]
+
+    run_virtual(main())

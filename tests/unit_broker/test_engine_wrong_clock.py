@@ -5,6 +5,7 @@ import dataclasses
 import uuid
 
 import pytest
+from automq_broker.controller.values import Role
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.objects.cleaning_plan import CleaningConfig
@@ -67,5 +68,20 @@ def test_a_deletion_whose_commit_waited_for_the_bucket_gets_a_whole_grace() -> N
             assert life.bucket.store.keys("data/"), "somebody may still read it"
             await asyncio.sleep(20)
             assert not life.bucket.store.keys("data/")
+
+    run_virtual(scenario())
+
+
+def test_a_new_controller_does_not_begin_a_grace_anew() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, delete_interval_s=5, delete_grace_ms=60_000)
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life)
+            await store(life, partition, b"v")
+            life.control.role = Role.FOLLOWER
+            await life.control.submit(DeleteTopic(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
+            await asyncio.sleep(61)
+            life.control.role = Role.ACTIVE
+            assert await life.running.engine.sweeper.delete_expired() == 1
 
     run_virtual(scenario())

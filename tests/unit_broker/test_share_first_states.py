@@ -7,7 +7,10 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from automq_broker.kernel.machines import Now
 from automq_broker.metadata.commands import CreateTopic
+from automq_broker.shares.coordinator import ShareCoordinator
+from automq_broker.shares.values import Action, ShareState, StateCall, StateRecord, TopicIdPartition
 from automq_broker.wire import records
 from twins.share_requests import ShareRequests
 from twins.virtual_time import run_virtual
@@ -88,3 +91,12 @@ def test_a_deletion_of_offsets_that_the_log_took_in_part_brings_no_old_records_b
             assert (await q.ask(member.offsets())).groups[0].topics == []
 
     run_virtual(scenario())
+
+
+def test_a_repeated_deletion_writes_no_tombstone_while_the_log_may_refuse_its_first_step() -> None:
+    group_id, now = "g" * 10_000, Now(0, 0)
+    machine = ShareCoordinator(lambda _: WIDE)
+    machine.load(StateRecord(group_id, TopicIdPartition(TOPIC_ID, index), ShareState(3)) for index in range(WIDE))
+    for token in range(2):
+        appends = machine.on_call(StateCall(Action.DELETE_GROUP, group_id), token, now)
+        assert [record.value for each in appends for record in each.records] == [ShareState()] * WIDE
