@@ -178,14 +178,14 @@ spec:
                     properties:
                       labels:
                         type: object
-                        description: Labels of the pods; those of the operator come after.
+                        description: Labels of the pods, adopters included; those of the operator come after.
                         default: {}
                         additionalProperties:
                           type: string
                         maxProperties: 50
                       annotations:
                         type: object
-                        description: Annotations of the pods.
+                        description: Annotations of the pods, adopters included.
                         default: {}
                         additionalProperties:
                           type: string
@@ -1419,14 +1419,14 @@ spec:
                     properties:
                       labels:
                         type: object
-                        description: Labels of the pods; those of the operator come after.
+                        description: Labels of the pods, adopters included; those of the operator come after.
                         default: {}
                         additionalProperties:
                           type: string
                         maxProperties: 50
                       annotations:
                         type: object
-                        description: Annotations of the pods.
+                        description: Annotations of the pods, adopters included.
                         default: {}
                         additionalProperties:
                           type: string

@@ -20,6 +20,9 @@ _LEAST_CPU: Final = "100m"
 """What fits on a node that is full, as a survivor's often is."""
 _FILES: Final = frozenset({"configMap", "secret", "projected", "downwardAPI", "csi", "hostPath", "emptyDir"})
 """Kinds of volumes that are there on any node at once. A claim may be held by the dead broker's node."""
+_APPARMOR: Final = "container.apparmor.security.beta.kubernetes.io"
+_NEVER_READY: Final = "automq.io/serves-clients"
+"""A condition that is never set: a user's Service that selects by the template's labels sends no client to an adopter."""
 
 
 def adopter(
@@ -37,12 +40,14 @@ def adopter(
     }
     name = names.adopter(cluster.name, key.node_id, step.granted_epoch, step.attempt)
     priority = cluster.installation.adopter_priority_class
+    labels = _given_labels(cluster)
     return {
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {
-            **cluster.metadata(name, names.labels(cluster.name) | names.adopter_selector(cluster.name)),
+            **cluster.metadata(name, labels | names.labels(cluster.name) | names.adopter_selector(cluster.name)),
             "annotations": {
+                **_given_annotations(cluster),
                 names.RECOVERY: json.dumps(about, sort_keys=True),
                 names.REVISION: revision(cluster),
                 "karpenter.sh/do-not-disrupt": "true",
@@ -55,11 +60,30 @@ def adopter(
             "activeDeadlineSeconds": DEADLINE_S,
             "terminationGracePeriodSeconds": 5,
             **({"priorityClassName": priority} if priority else {}),
+            **({"readinessGates": [{"conditionType": _NEVER_READY}]} if labels else {}),
             **({"affinity": _beside(beside, hosts)} if beside else {}),
             "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
             "volumes": [*volumes(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
         },
     }
+
+
+def _given_labels(cluster: Cluster) -> dict[str, str]:
+    """Of the brokers' template, since admission, egress rules and workload identities go by them. Not those by which brokers
+    keep apart: the scheduler holds a survivor's anti-affinity against every pod that comes to its node."""
+    given = cluster.spec.brokers.template
+    match given.affinity:
+        case {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": list(terms)}}:
+            # By their text: they are free form, and one that is malformed must not stop a takeover.
+            apart = "".join(each for each in map(json.dumps, terms) if '"app.kubernetes.io/component"' not in each)
+            return {key: value for key, value in given.labels.items() if json.dumps(key) not in apart}
+    return given.labels
+
+
+def _given_annotations(cluster: Cluster) -> dict[str, str]:
+    """The API server refuses a pod whose AppArmor annotation names a container that it lacks."""
+    renamed = {f"{_APPARMOR}/{names.CONTAINER}": f"{_APPARMOR}/{names.ADOPTER}"}
+    return {renamed.get(key, key): value for key, value in cluster.spec.brokers.template.annotations.items()}
 
 
 def _log(cluster: Cluster, node_id: int) -> list[Manifest]:

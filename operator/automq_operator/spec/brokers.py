@@ -18,9 +18,9 @@ class Template(Part):
     """What is added to the brokers' pods. A change rolls the brokers, one at a time."""
 
     labels: Annotated[dict[str, str], Field(max_length=50)] = {}
-    """Labels of the pods; those of the operator come after."""
+    """Labels of the pods, adopters included; those of the operator come after."""
     annotations: Annotated[dict[str, str], Field(max_length=50)] = {}
-    """Annotations of the pods."""
+    """Annotations of the pods, adopters included."""
     env: Annotated[list[FreeForm], Field(max_length=100)] = []
     """Environment of the broker's container, as in a pod; adopters have it too."""
     volumes: Annotated[list[FreeForm], Field(max_length=50)] = []

@@ -1173,6 +1173,7 @@ metadata:
   name: orders-adopt-1001-9-1
   namespace: shop
   labels:
+    team: payments
     app.kubernetes.io/name: automq
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
@@ -1185,6 +1186,7 @@ metadata:
     controller: true
     blockOwnerDeletion: true
   annotations:
+    example.com/note: x
     automq.io/recovery: '{"attempt": 1, "beside": 1000, "brokerEpoch": 7, "grantedEpoch": 9, "nodeId": 1001, "volume": "5d0b3f5e-0000-4000-8000-000000000001"}'
     automq.io/revision: ba657b5cc1
     karpenter.sh/do-not-disrupt: 'true'
@@ -1212,6 +1214,8 @@ spec:
   activeDeadlineSeconds: 900
   terminationGracePeriodSeconds: 5
   priorityClassName: automq-adopter
+  readinessGates:
+  - conditionType: automq.io/serves-clients
   affinity:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
