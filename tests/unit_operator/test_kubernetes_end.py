@@ -243,3 +243,26 @@ def test_no_place_is_made_for_a_silent_broker_that_never_had_one(wal: str) -> No
     world.brokers[40] = Node(BrokerStatus.FENCED, epoch=1, open=4)
     world.run(reconciler, 5)
     assert len(world.api.of("Pod")) == 3
+
+
+@pytest.mark.parametrize(("is_tainting", "looks_before"), [(False, 0), (True, 0), (True, 5)])
+def test_a_cluster_ends_beside_a_stopped_machine_and_leaves_its_log_and_no_taint(
+    is_tainting: bool, looks_before: int
+) -> None:
+    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": is_tainting}}
+    world, reconciler = running(failover=failover, deletionPolicy="Delete")
+    lost = world.pod(0)["spec"]["nodeName"]
+    world.controllers.kill_node(lost)
+    world.run(reconciler, looks_before, seconds=5.0)
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    assert [each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim")] == ["wal-orders-broker-0"]
+    assert not world.controllers.node(lost)["spec"].get("taints")
+
+
+def test_a_silent_machine_keeps_its_pod_at_the_end_too() -> None:
+    world, reconciler = running(failover={"proof": {"cloudApi": "EC2"}})
+    world.controllers.freeze_node(world.pod(0)["spec"]["nodeName"])
+    world.api.remove(world.resource)
+    world.run(reconciler, 6, seconds=60.0)
+    assert world.lives(0)

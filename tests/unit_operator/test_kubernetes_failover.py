@@ -303,3 +303,10 @@ def test_the_end_of_a_nodes_former_machine_proves_nothing_about_its_present_one(
     assert world.harmed == []
     world.controllers.kill_node(name)
     until_recovered(world, reconciler)
+
+
+def test_the_volume_of_a_lone_broker_is_released_although_no_broker_answers() -> None:
+    world, reconciler = running(brokers={"replicas": 1}, failover={"proof": {"cloudApi": "EC2"}})
+    world.controllers.kill_node(node_of(world, 0))
+    world.run(reconciler, 12, seconds=5.0)
+    assert (world.brokers[0].status, world.harmed) == ("ACTIVE", [])

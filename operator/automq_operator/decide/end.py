@@ -6,6 +6,8 @@ others are gone, with what the platform has behind them, before the cluster is l
 
 from dataclasses import replace
 
+from automq_operator.decide.cases import case_of
+from automq_operator.decide.starting import release_unwanted
 from automq_operator.decide.values import Deferral, Plan
 from automq_operator.memory import Memory
 from automq_operator.steps import DeleteAdopter, DeleteVolume, LetGo, Step
@@ -21,11 +23,17 @@ def plan_end(world: World, *, is_deleting_volumes: bool) -> Plan:
     there = _still_there(world)
     if there:
         waits = Deferral(subject="end", gate="brokers", reason=f"still there: {', '.join(there)}")
-        return Plan(steps=adopters, deferrals=(waits,), memory=memory)
+        return Plan(steps=(*adopters, *_release_dead(world)), deferrals=(waits,), memory=memory)
     go = LetGo(reason="all brokers have ended")
     if not is_deleting_volumes:
         return Plan(steps=(*_delete_empty(world), go), memory=memory)
     return _delete_volumes(world, memory) or Plan(steps=(go,), deferrals=_kept(world, memory), memory=memory)
+
+
+def _release_dead(world: World) -> list[Step]:
+    """A dead machine has no kubelet to confirm the end of its pods."""
+    found = (release_unwanted(case_of(world, each.node_id)).step for each in world.instances)
+    return [each for each in found if each is not None]
 
 
 def _still_there(world: World) -> list[str]:

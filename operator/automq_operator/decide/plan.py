@@ -23,14 +23,13 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     """The whole plan for this moment; at most one step about each broker, that of the highest planner."""
     if world.held:
         return Plan(deferrals=(Deferral(subject="cluster", gate="held", reason=world.held),), memory=world.memory)
-    objects = plan_objects(world)
+    objects, hosts = plan_objects(world), plan_hosts(world)
     if world.is_ending:
         end = plan_end(world, is_deleting_volumes=policy.ends_with_volumes)
-        return merge((objects, end), end.memory)
+        return merge((objects, hosts, end), end.memory)
     failover = plan_failover(world, now, policy.failover, policy.paused)
     if policy.failover.remembers_machines:
         failover = replace(failover, memory=with_machines(world, failover.memory))
-    hosts = plan_hosts(world)
     busy = _why_busy(world, failover)
     if not world.is_metadata_known:
         return merge((objects, failover, hosts), failover.memory)

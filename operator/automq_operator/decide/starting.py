@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from automq_operator.decide.cases import Case
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.waits import elapsed
+from automq_operator.memory import RecoveryKey
 from automq_operator.steps import ReleaseVolume, StartBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status
 
@@ -36,8 +37,8 @@ def start_clean(case: Case, this_round: Round) -> Outcome:
     return start(case, this_round, "nothing depends on its log, so it starts clean")
 
 
-def release_unwanted(case: Case, _: Round) -> Outcome:
-    """It is not started again, but a dead machine lets go of neither pod nor volume, and a scale-in waits for both."""
+def release_unwanted(case: Case, _: Round | None = None) -> Outcome:
+    """It is not started again, but a dead machine keeps its pod and volume, which a scale-in or an end waits for."""
     if case.proof not in PROOFS_ABOUT_HOSTS:
         return Outcome()
     if _is_volume_in_the_way(case):
@@ -93,15 +94,17 @@ def _leave_to_platform(case: Case, instance: Instance) -> Outcome:
 
 def _is_volume_in_the_way(case: Case) -> bool:
     """What is restarted where it is needs its own volume, and that is not taken away for it."""
-    return case.is_held_by_the_dead and case.key is not None and not case.is_restarted_in_place
+    is_certain = case.key is not None or case.proof in PROOFS_ABOUT_HOSTS
+    return case.is_held_by_the_dead and is_certain and not case.is_restarted_in_place
 
 
 def _release(case: Case, seen: str = "the volume is still with the dead instance") -> Outcome:
     assert case.instance is not None
     assert case.proof is not None
-    assert case.key is not None
+    # While no broker answers the epoch is unknown; a release goes by the holder's uid alone.
+    key = case.key or RecoveryKey(node_id=case.node_id, broker_epoch=0, volume="")
     why = f"{seen}: {case.proof}"
-    return Outcome(ReleaseVolume(key=case.key, holder=case.instance.uid, proof=case.proof, reason=why), reason=why)
+    return Outcome(ReleaseVolume(key=key, holder=case.instance.uid, proof=case.proof, reason=why), reason=why)
 
 
 def _pause(instance: Instance, this_round: Round) -> Outcome | None:

@@ -6,7 +6,6 @@ ends with its volumes, its brokers' pods are held from before they are stopped u
 
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.frame import is_ending
 from automq_operator.observe.look import Look
 from automq_operator.observe.pods import node_id_of
 from automq_operator.shapes.cluster import Cluster
@@ -20,8 +19,6 @@ def is_held(pod: Object) -> bool:
 
 def held_pods(look: Look, cluster: Cluster) -> tuple[StaleObject, ...]:
     """Pods that are to be held before anything is stopped, and those that can go since their end is final."""
-    if not is_ending(look.resource):
-        return ()
     brokers = [each for each in look.pods if node_id_of(each) is not None]
     ended = [each for each in brokers if is_held(each) and _is_over(each)]
     if ended:
