@@ -22,3 +22,12 @@ def test_brokers_still_go_one_at_a_time_and_emptied(turn_of: int, change: Object
     wanted = world.resource["spec"]["image"]
     is_new = [each["spec"]["containers"][0]["image"] == wanted for each in world.api.of("Pod")]
     assert sum(is_new) == (1 if wanted == "broker:typo" else len(is_new))
+
+
+def test_a_paused_broker_that_is_no_longer_wanted_is_not_taken_along() -> None:
+    world, reconciler = running(brokers={"replicas": 2})
+    uid = world.pod(1)["metadata"]["uid"]
+    world.change(image="broker:2", brokers={"replicas": 1, "paused": [1]})
+    world.run(reconciler, 8)
+    assert world.pod(1)["metadata"]["uid"] == uid
+    assert [each["gate"] for each in world.status["blocked"] if each["subject"] == "rollout"] == ["paused"]

@@ -28,7 +28,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
         # The last one may be away between its old form and its new: it is still to be given its partitions back.
         is_coming = any(slot.node_id == memory.rolling for slot in world.slots)
         return Plan(memory=replace(memory, moving_since=None, rolling=memory.rolling if is_coming else None))
-    free = [each for each in due if not _is_held(world, each, due, policy.paused)]
+    free = [each for each in due if not _is_held(world, each, policy.paused)]
     target = min(free, key=lambda each: _restart_order(world, memory, each), default=None)
     gate, why = _why_halted(world, memory, now, policy, target, busy)
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
@@ -50,22 +50,22 @@ def _loses_volume(world: World, instance: Instance) -> bool:
     return volume is not None and volume.is_going and is_anybody_else_there(world, instance.node_id)
 
 
-def _is_held(world: World, instance: Instance, due: list[Instance], paused: frozenset[int]) -> bool:
-    """It is paused; or one above it in its zone is, and the platform would restart that one along with it."""
-    return instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance, due))
+def _is_held(world: World, instance: Instance, paused: frozenset[int]) -> bool:
+    """It is paused; or one above it in its zone is, wanted or not, and the platform would restart that one along with it."""
+    return instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance))
 
 
-def _outdated_above(world: World, instance: Instance, others: list[Instance]) -> list[int]:
+def _outdated_above(world: World, instance: Instance) -> list[int]:
     """Those that the platform gives the new form when it is told to give it to this one."""
     if not world.rolls_downwards or instance.revision == world.revision:
         return []
-    zones = {slot.node_id: slot.zone for slot in world.slots}
+    zones = {slot.node_id: slot.zone for slot in (*world.slots, *world.places)}
     return [
         each.node_id
-        for each in others
+        for each in world.instances
         if each.node_id > instance.node_id
         and each.revision != world.revision
-        and zones[each.node_id] == zones[instance.node_id]
+        and zones.get(each.node_id) == zones.get(instance.node_id)
     ]
 
 
@@ -91,7 +91,7 @@ def _is_done(world: World, node_id: int) -> bool:
 
 def _takes_others_along(world: World, instance: Instance) -> bool:
     """After another change or a scale-out, brokers above it are in an old form: the platform would restart them undrained."""
-    return bool(_outdated_above(world, instance, _wanted_instances(world)))
+    return any(map(world.is_wanted, _outdated_above(world, instance)))
 
 
 def _give_back(world: World, memory: Memory, node_id: int) -> Plan:
