@@ -49,3 +49,20 @@ def test_a_scale_in_ends_although_those_that_remain_are_on_cordoned_nodes() -> N
     world.change(brokers={"replicas": 1})
     world.run(reconciler, 8)
     assert (world.pod(1), world.brokers[0].cordoned) == (None, False)
+
+
+def test_a_broker_that_people_drained_is_no_reason_to_pile_partitions_on_another() -> None:
+    world, reconciler = running()
+    world.brokers[2].cordoned = True
+    cordon_node_of(world, 0)
+    cordon_node_of(world, 1)
+    world.run(reconciler, 3)
+    assert [each.cordoned for each in world.brokers.values()] == [False, False, True]
+
+
+def test_emptied_brokers_are_not_taken_to_carry_as_much_as_the_others() -> None:
+    world, reconciler = running(autoscaling={"mode": "Watermark", "minReplicas": 2, "maxReplicas": 9})
+    cordon_node_of(world, 0)
+    world.traffic = 0.88 * BASELINE
+    world.run(reconciler, 7, seconds=20.0)
+    assert [each[:2] for each in world.scalings] == [(3, 4)]

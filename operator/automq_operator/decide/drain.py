@@ -87,6 +87,7 @@ def _does_any_stay(world: World) -> bool:
     staying = {each.name for each in world.hosts if not each.is_leaving}
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     active &= {slot.node_id for slot in world.slots}
+    active -= {each.node_id for each in world.brokers if each.is_cordoned and not is_ours(each, world.memory)}
     return any(each.node_id in active and each.host in staying for each in world.instances)
 
 

@@ -101,7 +101,8 @@ def _scale_out(
 ) -> Plan:
     seen = f"utilisation {mean:.0%} is above {policy.high:.0%}"
     target = (policy.high + policy.low) / 2
-    wanted = min(ceil(count * mean / target), count + policy.out_step, policy.maximum)
+    empty = sum(map(world.is_wanted, plan.memory.drains))
+    wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
     usable = min(wanted, max(world.partitions, count))
     if world.unplaced:
         return _defer(plan, "limit", f"{seen}, but there is no machine for broker {world.unplaced[0][0]} yet")
