@@ -1,6 +1,8 @@
 """What users, machines and Kubernetes do to a cluster, drawn from a seed; and the end of all faults."""
 
 import random
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -9,7 +11,8 @@ from automq_operator.kube import InvalidError, KubeError, Object
 from automq_operator.observe import pods
 from automq_operator.observe.nodes import is_own_taint
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from automq_operator.shapes.zones import wanted_node_ids
+from automq_operator.shapes.zones import bases, wanted_node_ids
+from twins.kube_restarts import Restarts
 from twins.kube_world import S3, KubeWorld
 
 FIRST, IMAGE, MISSING = "automq/broker:0.1.0", "automq/broker:0.2.0", "automq/broker:nowhere"
@@ -59,30 +62,22 @@ class Mishaps:
         spec["storage"] = _at(TYPO if self.chance.random() < 0.15 else self._store)
         self.told.append(f"create {spec}")
         self.world.create(**spec)
+        self.restarts = Restarts(self.world)
         self.reconciler = self.world.operator()
 
     def turns(self, count: int, seconds: float) -> None:
         """Some reconciles; one that fails is tried again, as a reconciler does."""
         for _ in range(count):
-            try:
-                self.world.run(self.reconciler, 1, seconds=0.0)
-            except KubeError:
-                pass
-            self.world.pass_time(seconds)
+            with self.restarts.watched(self.wanted()):
+                with suppress(KubeError):
+                    self.world.run(self.reconciler, 1, seconds=0.0)
+                self.world.pass_time(seconds)
 
     def happen(self) -> None:
         """One thing."""
         by_users = (self._scale, self._change, self._image, self._annotate, self._pause, self._grow, self._cordon)
-        by_machines = (
-            self._power,
-            self._power,
-            self._replace,
-            self._drain,
-            self._full,
-            self._pod,
-            self._pod,
-            self._crash,
-        )
+        by_machines = (self._power, self._power, self._replace, self._drain, self._full)
+        by_pods = (self._pod, self._pod, self._crash)
         what = self.chance.choice(
             (
                 *by_users,
@@ -90,6 +85,7 @@ class Mishaps:
                 self._restart,
                 self._traffic,
                 *by_machines,
+                *by_pods,
                 self._slow,
                 self._api,
                 self._refuse,
@@ -102,6 +98,14 @@ class Mishaps:
                 self._revoke,
             )
         )
+        self._tell(what)
+
+    def work(self) -> None:
+        """One thing of a day's work. Among all faults a rollout mostly halts; among these it goes on, and is met halfway."""
+        by_users = (self._annotate, self._annotate, self._scale, self._pause, self._restart, self._cordon, self._zones)
+        self._tell(self.chance.choice((*by_users, self._annotate, self._scale, self._drain, self._pod, self._cut)))
+
+    def _tell(self, what: Callable[[], str]) -> None:
         at = self.world.api.now - 1.7e9
         try:
             self.told.append(f"{at:.0f} {what()}")
@@ -317,31 +321,53 @@ class Mishaps:
 
     # --- the end
 
-    def heal(self) -> None:
-        """Every fault ends; what users want stays, but for an image, a key or an endpoint that there is not."""
+    def heal(self, lasting: float) -> None:
+        """Faults end; what users want stays, but for an image, a key or an endpoint that there is not.
+
+        `lasting` is the chance of each to stay that nobody has to mend: a node that is cordoned, full or proven dead, and volumes
+        that cannot grow. Each zone then gets a machine with room.
+        """
         world, controllers = self.world, self.world.controllers
-        self.told.append(f"{world.api.now - 1.7e9:.0f} all faults end")
+        self.told.append(f"{world.api.now - 1.7e9:.0f} faults end")
         world.api.fault_rate, world.api.denied = 0.0, frozenset()
-        controllers.crashing, controllers.full, controllers.disrupted = set(), set(), {}
-        controllers.is_resizing = controllers.is_reclaiming = controllers.has_driver = True
+        controllers.crashing, controllers.disrupted = set(), {}
+        controllers.is_resizing |= self.chance.random() >= lasting
+        controllers.is_reclaiming = controllers.has_driver = True
         controllers.cores_max = None
         world.traffic = 0.6 * BASELINE
         for name in self._nodes():
-            if name in controllers.dead | controllers.frozen:
-                controllers.boot_node(name)
-            spec = controllers.node(name)["spec"]
-            spec["taints"] = [each for each in spec.get("taints", ()) if is_own_taint(each)]
+            if self.chance.random() >= lasting or self._is_in_doubt(name):
+                self._mend(name)
+            else:
+                self.told.append(f"{name} stays as it is")
+        for number, zone in enumerate(self.zones if lasting else (), start=self._machines + 1):
+            controllers.add_node(f"n{number}", zone)
         wanted = world.resource["spec"]["brokers"] | {"paused": []}
         is_bad = world.resource["spec"].get("image") in {MISSING, *controllers.denied_images}
         image = {"image": self._image_wanted} if is_bad else {}
         world.change(paused=False, brokers=wanted, storage=_at(self._store), **image)
 
+    def _is_in_doubt(self, name: str) -> bool:
+        """Silent without proof of its end, or back in spite of one: that waits for people."""
+        controllers = self.world.controllers
+        taints = controllers.node(name)["spec"].get("taints", ())
+        is_declared = any(each["key"] == names.OUT_OF_SERVICE and not is_own_taint(each) for each in taints)
+        if name in controllers.dead:
+            return not is_declared and self.world.resource["spec"]["failover"]["proof"].get("cloudApi") != "EC2"
+        return is_declared or name in controllers.frozen
+
+    def _mend(self, name: str) -> None:
+        controllers = self.world.controllers
+        if name in controllers.dead | controllers.frozen:
+            controllers.boot_node(name)
+        controllers.full.discard(name)
+        spec = controllers.node(name)["spec"]
+        spec["taints"] = [each for each in spec.get("taints", ()) if is_own_taint(each)]
+
     def lift_awaited_cordon(self) -> None:
         """The one wait that needs a person: people have drained every broker that is to stay, and those that go hold the
         partitions. Either way out would undo a person's word or leave partitions unserved. The status must name the cordons."""
-        world, spec = self.world, self.world.resource["spec"]
-        bases = {each["name"]: each["base"] for each in world.status["zones"]}
-        staying = sorted(wanted_node_ids(self._count(), spec["zones"], bases))
+        world, staying = self.world, sorted(self.wanted())
         serving = {node_id for node_id, each in world.brokers.items() if each.status == "ACTIVE" and each.open}
         asked = f"lift the cordon of broker {' or '.join(map(str, staying))}"
         is_asked = world.condition("Progressing").get("message", "").endswith(asked)
@@ -350,34 +376,18 @@ class Mishaps:
             self.drained.remove(staying[0])
             self.told.append(f"{world.api.now - 1.7e9:.0f} as asked, people lift the cordon of {staying[0]}")
 
-    def _count(self) -> int:
-        return self.world.status.get("scaling", {}).get("desired") or self.world.resource["spec"]["brokers"]["replicas"]
+    def wanted(self) -> set[int]:
+        """Brokers that are to run."""
+        spec, status = self.world.resource["spec"], self.world.status
+        desired = status.get("scaling", {}).get("desired") if spec["autoscaling"]["mode"] == "Watermark" else None
+        first = bases(spec["zones"], {each["name"]: each["base"] for each in status.get("zones", ())})
+        return set(wanted_node_ids(desired or spec["brokers"]["replicas"], spec["zones"], first))
 
-    def lack(self) -> str:
-        """What the cluster still differs in from its resource; "" if in nothing."""
-        world = self.world
-        found = {pods.node_id_of(each): each for each in world.api.of("Pod")}
-        wanted = self._count()
-        if len(found) != wanted or None in found:
-            return f"{wanted} brokers are wanted, there are {sorted(map(str, found))}"
-        used = [each["spec"]["template"] for each in world.api.of("StatefulSet") if each["spec"]["replicas"]]
-        revisions = {each["metadata"]["annotations"][names.REVISION] for each in used}
-        for node_id, pod in found.items():
-            broker = world.brokers.get(node_id)
-            if broker is None or broker.status != "ACTIVE" or broker.cordoned != (node_id in self.drained):
-                return f"broker {node_id} is not as it is to be: {broker}, drained by people: {sorted(self.drained)}"
-            if not broker.open and not broker.cordoned:
-                return f"broker {node_id} has no partitions: {broker}"
-            if {pod["metadata"]["annotations"][names.REVISION]} != revisions:
-                return f"broker {node_id} is on an old revision"
-        if missed := [
-            node_id for node_id, each in world.brokers.items() if node_id not in found and each.status != "STOPPED"
-        ]:
-            return f"brokers {missed} are gone, and the cluster still misses them"
-        conditions = {each["type"]: each["status"] for each in world.status["conditions"]}
-        if (conditions["Ready"], conditions["Progressing"], conditions["Degraded"]) != ("True", "False", "False"):
-            return f"conditions {world.status['conditions']}"
-        return ""
+    def leaving(self) -> set[int]:
+        """Those of them that are to be empty since their nodes are cordoned: none, if no other may have partitions."""
+        tainted = {each["metadata"]["name"] for each in self.world.api.of("Node") if each["spec"].get("taints")}
+        there = {pods.node_id_of(each) for each in self.world.api.of("Pod") if each["spec"].get("nodeName") in tainted}
+        return self.wanted() & there if self.wanted() - there - self.drained else set()
 
 
 def _at(host: str) -> Object:
