@@ -20,6 +20,7 @@ from automq_broker.engine.overdue_reads import GLANCE_S, READS_S
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
+from automq_broker.handlers.fetch_gaps import SINGLE_GAPS_UNTIL, with_single_gaps
 from automq_broker.handlers.fetch_rows import fill, left_to_read, point_to_leader, read_now, refuse, resolve
 from automq_broker.handlers.long_poll import LongPoll
 from automq_broker.kernel.errors import ClientFault
@@ -235,11 +236,12 @@ async def _read_slowly(ask: Ask, limit: int, context: RequestContext) -> ReadAns
     assert ask.partition is not None
     reader = f"{context.client_host}/{context.client_id}"
     try:
-        return await context.services.engine.reader.read(
+        answer = await context.services.engine.reader.read(
             ask.partition, ask.want.fetch_offset, limit, reader, ask.isolation
         )
     except ClientFault as fault:
         return fault
+    return with_single_gaps(answer) if context.api_version <= SINGLE_GAPS_UNTIL else answer
 
 
 def _take(ask: Ask, outcome: ReadAnswer | ClientFault, budget: Budget) -> None:
