@@ -47,7 +47,7 @@ def play(
         quiet = quiet + 1 if not lack(story) and len(story.world.api.writes) == writes else 0
         if len(story.world.api.writes) == writes:
             story.lift_awaited_cordon()
-        if quiet == 3:
+        if quiet == 5:
             harmed = [each for each in story.world.harmed if not each.startswith("delete Pod")]
             assert harmed + story.restarts.broken == [], "\n".join((*story.told, *harmed, *story.restarts.broken))
             end(story)
