@@ -40,7 +40,7 @@ def test_a_stopped_instance_is_proof_enough(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, taints: bool
 ) -> None:
     failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": taints}}
-    spec = {"template": {"affinity": ALONE}, "config": RARE_UPLOADS}
+    spec = {"template": {"affinity": ALONE, "labels": {"team": "orders"}}, "config": RARE_UPLOADS}
     clients = load(orders(brokers=spec, failover=failover))
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
@@ -110,3 +110,23 @@ def test_a_silent_machine_that_ec2_calls_running_is_left_alone(
     figure("EC2 called it running, thawed -> everything is writable", clients.writable_after(thawed, seconds=120))
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=120)
     clients.judge()
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_cluster_that_is_deleted_beside_a_stopped_instance_ends_and_keeps_that_brokers_volume(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+    spec = {"template": {"affinity": ALONE}, "config": RARE_UPLOADS}
+    load(orders(brokers=spec, failover=failover, deletionPolicy="Delete")).judge()
+    pod = one_of_two(kubectl)
+    victim = layout.node(brokers(kubectl)[pod])
+    Instances().stop(victim)
+    waiting.until(lambda: not node.is_running(victim), f"{victim.name} has no power", seconds=20)
+    began = time.monotonic()
+    kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER + budgets.CLUSTER_ENDED)
+    figure("deleted beside a stopped node -> gone", time.monotonic() - began)
+    claims = [each["metadata"] for each in kubectl.list("pvc")]
+    assert any(each["name"].endswith(pod) and "deletionTimestamp" not in each for each in claims)
+    taints = kubectl.get("node", victim.name)["spec"].get("taints", [])
+    assert not any(each["key"].endswith("/out-of-service") for each in taints)
