@@ -316,6 +316,22 @@ def test_a_batch_whose_records_claim_one_offset_stays_whole() -> None:
     assert cleaned(cleaned([bytes(batch)], 1000), 3 * DAY_MS) == [batch]
 
 
+@pytest.mark.parametrize("producer", [-1, 7], ids=["a tombstone", "a marker"])
+def test_a_last_batch_outlives_its_time_until_another_follows(producer: int) -> None:
+    log, rng = Log(ranges=[[]]), random.Random(0)
+    tombstone = records.encode_batch([Record(key=b"a")], producer_id=producer, is_transactional=producer >= 0)
+    log.append(tombstone, producer=producer)
+    if producer >= 0:
+        log.finish(producer, is_commit=False)
+    for day in (1, 3, 5):
+        log.cleaned_to = 0  # as after a restart, where checkpoints do not tell it yet
+        clean(log, rng, day * DAY_MS, ends_early=False, map_bytes=1 << 16)
+        assert log.batches()[-1][0].records_count == 1
+    log.append(records.encode_batch([Record(key=b"b", value=b"1")]))
+    clean(log, rng, 7 * DAY_MS, ends_early=False, map_bytes=1 << 16)
+    assert [header.records_count for header, _ in log.batches()] == [0, 1]
+
+
 MUTANTS = {
     "a key's last value is dropped": ("last(key) > header", "last(key) >= header"),
     "an aborted record supersedes a key's last value": (" and not undone.has(header):", ":"),

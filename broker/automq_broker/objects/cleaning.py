@@ -189,7 +189,7 @@ class Cleaning:
         """Whether anything is left of a batch. Raises ClientFault if it cannot be read."""
         body, found = self._scan(header, batch)
         horizon_ms, last = header.delete_horizon_ms, self._keys.last
-        keeps_tombstones = is_blind or horizon_ms is None or self._rules.now_ms <= horizon_ms
+        keeps_tombstones = is_blind or not self._has_expired(header)
         has_tombstones = False
         kept = []
         for record in found:
@@ -221,11 +221,20 @@ class Cleaning:
         if header.delete_horizon_ms is None:
             rest.put(thinned(header, *self._scan(header, batch), self._horizon_ms))
             return False
-        if self._rules.now_ms <= header.delete_horizon_ms:
+        if not self._has_expired(header):
             rest.keep(header, batch)
             return False
         rest.empty(header, batch)
         return True
+
+    def _has_expired(self, header: BatchHeader) -> bool:
+        """Whether its tombstones, or its marker, may go.
+
+        Not in the last dirty batch, so that the log does not end in a gap: kafka-go starts over after an answer of only that.
+        """
+        if header.base_offset in self._dirty and header.last_offset + 1 == self._dirty.stop:
+            return False
+        return header.delete_horizon_ms is not None and self._rules.now_ms > header.delete_horizon_ms
 
     @property
     def _horizon_ms(self) -> int:
