@@ -8,6 +8,7 @@ Topics that the client may not describe are left out of "all topics", and refuse
 """
 
 import asyncio
+from typing import TypeAlias
 
 from automq_broker.handlers.access import THE_CLUSTER, Operation, authorized_operations, topic_named
 from automq_broker.handlers.auto_create import create_automatically
@@ -36,7 +37,7 @@ from automq_broker.wire.apis.k03_metadata import (
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.schema import ZERO_UUID
 
-_Found = TopicRow | MetadataResponseTopic
+_Found: TypeAlias = TopicRow | MetadataResponseTopic
 """A topic, or the row that refuses it."""
 
 
