@@ -36,6 +36,11 @@ class HandClock:
 
     def __init__(self) -> None:
         self.pushed = 0.0
+        self._stopped_at: float | None = None
+
+    def stop(self) -> None:
+        """From now on it moves only when it is pushed."""
+        self._stopped_at = time.monotonic()
 
     def now_ms(self) -> int:
         """Wall time."""
@@ -43,7 +48,7 @@ class HandClock:
 
     def monotonic(self) -> float:
         """Seconds since an unknown start, plus what was pushed."""
-        return time.monotonic() + self.pushed
+        return (self._stopped_at or time.monotonic()) + self.pushed
 
 
 class CountingMeters:

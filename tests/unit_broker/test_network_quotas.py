@@ -210,9 +210,11 @@ def test_an_address_may_open_so_many_connections_a_second() -> None:
     async def scenario() -> None:
         async with running_server(lambda *_: HeartbeatResponse()) as f:
             limit(f, who=(("ip", None),), connection_creation_rate=50)
+            f.clock.stop()  # else a pause of 20 ms earns another connection
             count = 0
             while f.server.quotas.connection_wait_s("127.0.0.1") == 0:
                 count += 1
+                f.clock.pushed += 1e-5
             assert 500 <= count < 510
             assert f.server.quotas.connection_wait_s("127.0.0.2") == 0
             assert await (await f.client()).is_closed()
