@@ -45,9 +45,7 @@ def test_a_stopped_instance_is_proof_enough(
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
     victim = layout.node(brokers(kubectl)[pod])
-    Instances().stop(victim)
-    waiting.until(lambda: not node.is_running(victim), f"{victim.name} has no power", seconds=20)
-    killed = time.monotonic()
+    killed = stop(victim)
     took = clients.writable_after(killed, seconds=180)
     way = "taint" if taints else "detach"
     figure(f"node stopped, EC2 says so -> everything is writable, by {way}", took, most=LIMITS[taints])
@@ -121,12 +119,32 @@ def test_a_cluster_that_is_deleted_beside_a_stopped_instance_ends_and_keeps_that
     load(orders(brokers=spec, failover=failover, deletionPolicy="Delete")).judge()
     pod = one_of_two(kubectl)
     victim = layout.node(brokers(kubectl)[pod])
-    Instances().stop(victim)
-    waiting.until(lambda: not node.is_running(victim), f"{victim.name} has no power", seconds=20)
-    began = time.monotonic()
+    began = stop(victim)
     kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER + budgets.CLUSTER_ENDED)
     figure("deleted beside a stopped node -> gone", time.monotonic() - began)
     claims = [each["metadata"] for each in kubectl.list("pvc")]
     assert any(each["name"].endswith(pod) and "deletionTimestamp" not in each for each in claims)
     taints = kubectl.get("node", victim.name)["spec"].get("taints", [])
     assert not any(each["key"].endswith("/out-of-service") for each in taints)
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_broker_whose_adopters_a_quota_refuses_recovers_its_log_itself(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+    clients = load(orders(brokers={"config": RARE_UPLOADS}, failover=failover))
+    # The scope is pods with a deadline: adopters, and no broker.
+    kubectl.run("create", "quota", "no-jobs", "--hard=pods=0", "--scopes=Terminating")
+    stopped = stop(layout.node(brokers(kubectl)[one_of_two(kubectl)]))
+    figure("node stopped, adopters refused -> everything is writable", clients.writable_after(stopped, seconds=180))
+    assert any("exceeded quota" in each.get("message", "") for each in kubectl.list("events"))
+    waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=budgets.CLUSTER_READY)
+    clients.judge()
+
+
+def stop(victim: layout.Node) -> float:
+    """Stop its instance; returns when the power was gone."""
+    Instances().stop(victim)
+    waiting.until(lambda: not node.is_running(victim), f"{victim.name} has no power", seconds=20)
+    return time.monotonic()

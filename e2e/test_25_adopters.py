@@ -128,22 +128,6 @@ def test_an_adopter_that_hangs_while_no_operator_is_there_makes_way_for_the_brok
     clients.judge()
 
 
-def test_a_broker_whose_adopters_a_quota_refuses_recovers_its_log_itself(
-    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
-) -> None:
-    clients = load(orders(brokers={"config": RARE_UPLOADS}))
-    # The scope is pods with a deadline: adopters, and no broker.
-    kubectl.run("create", "quota", "no-jobs", "--hard=pods=0", "--scopes=Terminating")
-    victim = layout.node(brokers(kubectl)[one_of_two(kubectl)])
-    killed = kill_node(kubectl, victim)
-    local.vouch_dead(victim)
-    took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER)
-    figure("node killed, adopters refused -> everything is writable", took)
-    assert any("exceeded quota" in each.get("message", "") for each in kubectl.list("events"))
-    waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=budgets.CLUSTER_READY)
-    clients.judge()
-
-
 def uids(kubectl: Kubectl) -> dict[str, str]:
     """Broker's pod -> which one it is."""
     return {pod: uid_of(kubectl, pod) for pod in brokers(kubectl)}
