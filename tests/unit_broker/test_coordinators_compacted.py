@@ -177,14 +177,15 @@ def test_a_load_that_passes_overtake_misses_no_tombstone_and_no_marker(monkeypat
         whole.append(encode_batch([Record(key=b"aborted", value=b"v")], producer_id=7, is_transactional=True))
         whole.append(encode_batch([Record(key=b"deleted")]))
         whole.append(marker(7, 0, is_commit=False))
-        for reads in range(4):
+        whole.append(encode_batch([Record(key=b"last", value=b"v")]))  # a marker at the very end would stay
+        for reads in range(5):
             stream = replace(whole, batches=list(whole.batches))
             loading = asyncio.ensure_future(load(stream))
             await asyncio.sleep(0.001 * reads + 0.0005)
             compact(stream)
             compact(stream, now_ms=1)
             found = await loading
-            assert (stream.removed, found.values, found.pending()) == (4, {b"kept": b"v"}, [])
+            assert (stream.removed, found.values, found.pending()) == (4, {b"kept": b"v", b"last": b"v"}, [])
 
     monkeypatch.setattr(reading, "READ_BYTES", 1)
     run_virtual(play())
