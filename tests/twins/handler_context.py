@@ -23,7 +23,7 @@ def context_of(life: Life, client_id: str = "rdkafka", api_version: int = 8, **s
         "engine": life.running.engine,
         "metadata": life.control,
         "groups": SimpleNamespace(partition_of=lambda _: 0),
-        "settings": replace(_DEFAULTS, node_id=1, **settings),
+        "settings": replace(_DEFAULTS, **{"node_id": 1, **settings}),
         "clock": LoopClock(),
         "workers": None,
         "rng": None,

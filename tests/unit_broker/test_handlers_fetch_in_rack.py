@@ -1,4 +1,4 @@
-"""A read replica whose bucket is slow, or withholds an object, beside the other partitions of a consumer."""
+"""A read replica whose bucket is slow, or withholds an object, beside other partitions; and one that becomes the leader."""
 
 import asyncio
 import random
@@ -98,3 +98,35 @@ def test_a_bucket_that_is_slower_than_max_wait_sends_nobody_to_the_leader() -> N
         assert rows == [LATER, LATER, LATER, SERVED]
 
     at_a_replica(scenario)
+
+
+def after_the_replica_took_the_lead(asked: int, rack: str, epoch: int) -> tuple[int, int, int]:
+    """Error, preferred replica and named leader; the partition has moved from 1 in "far" to 2 in "near", at epoch 1."""
+    rows = []
+
+    async def play(cluster: Cluster) -> None:
+        nodes = {1: await cluster.start(1), 2: await cluster.start(2)}
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await nodes[1].serves(streams)
+        await cluster.assign(streams, 2)
+        await nodes[2].serves(streams)
+        node = nodes[asked]
+        node.control = node.link
+        request = catch_up([0], [0], 1 << 20)
+        request.rack_id, request.topics[0].topic_id = rack, node.link.state.topic("t").topic_id
+        request.topics[0].partitions[0].current_leader_epoch = epoch
+        context = context_of(node, api_version=16, node_id=asked, rack={1: "far", 2: "near"}[asked])
+        rows.extend((await FetchInRack(1)(request, context)).responses[0].partitions)
+
+    run_virtual(in_cluster(play))
+    return rows[0].error_code, rows[0].preferred_read_replica, rows[0].current_leader.leader_id
+
+
+def test_a_replica_that_took_the_lead_names_itself_only_to_other_racks() -> None:
+    assert after_the_replica_took_the_lead(2, "near", epoch=0) == (ErrorCode.FENCED_LEADER_EPOCH, -1, -1)
+    assert after_the_replica_took_the_lead(2, "far", epoch=0) == (ErrorCode.FENCED_LEADER_EPOCH, -1, 2)
+
+
+def test_the_old_leader_sends_on_a_consumer_that_knows_the_new_epoch_and_still_asks_there() -> None:
+    assert after_the_replica_took_the_lead(1, "near", epoch=1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 2, 2)
+    assert after_the_replica_took_the_lead(1, "near", epoch=0) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, 2)

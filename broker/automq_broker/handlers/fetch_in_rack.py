@@ -3,6 +3,9 @@
 The leader names that broker as the preferred read replica. The replica answers NOT_LEADER_OR_FOLLOWER at the bucket's end and
 for every trouble, upon which clients return to the leader. A slow read holds up other partitions once,
 for the request's max wait at most; later fetches pick it up, and after 3 s it counts as trouble.
+
+Ours: two answers for librdkafka, whose replica may become the leader. If it hears so while it turns back to the old leader, it
+fetches there for good, in the belief that it talks to the new one. See `_drop_own_name` and `_send_on_strays`.
 """
 
 import asyncio
@@ -79,6 +82,7 @@ class FetchInRack:
                 topic.partitions = [want for want in topic.partitions if want.partition not in sent]
                 request.max_wait_ms = 0
         response = await _fetched(request, context)
+        _send_on_strays(request, response, context)
         response.responses += redirects
         return response
 
@@ -122,6 +126,33 @@ async def _fetched(request: FetchRequest, context: RequestContext) -> FetchRespo
     return await answer if inspect.isawaitable(answer) else answer
 
 
+def _wants(request: FetchRequest) -> list[tuple[FetchTopic, FetchPartition]]:
+    return [(topic, want) for topic in request.topics for want in topic.partitions]
+
+
+def _rows(response: FetchResponse) -> list[PartitionData]:
+    """In the order of `_wants`."""
+    return [row for topic in response.responses for row in topic.partitions]
+
+
+def _send_on_strays(request: FetchRequest, response: FetchResponse, context: RequestContext) -> None:
+    """A consumer that knows the leader's epoch and asks here is not moved by metadata, but by a preferred replica."""
+    services = context.services
+    for row, (topic, want) in zip(_rows(response), _wants(request), strict=True):
+        if row.error_code != ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            continue
+        leader = services.engine.leader(topic.topic, topic.topic_id, want.partition, context.listener)
+        if leader and leader.node_id != services.settings.node_id and leader.leader_epoch == want.current_leader_epoch:
+            row.preferred_read_replica = leader.node_id
+
+
+def _drop_own_name(rows: list[PartitionData], node_id: int) -> None:
+    """That this broker leads now is left to Metadata: by then a consumer has turned back, and can turn again."""
+    for row in rows:
+        if row.current_leader.leader_id == node_id:
+            row.current_leader = LeaderIdAndEpoch()
+
+
 def _behind(asked: FetchTopic, want: FetchPartition, context: RequestContext) -> _Behind | None:
     """None also for whatever the leader would refuse or has to check."""
     state = context.services.metadata.state
@@ -145,11 +176,11 @@ async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchRe
     wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
     deadline = asyncio.get_running_loop().time() + wait_s
     response = await _fetched(request, context)
-    wants = [(topic, want) for topic in request.topics for want in topic.partitions]
-    rows = [row for topic in response.responses for row in topic.partitions]
+    rows = _rows(response)
+    _drop_own_name(rows, context.services.settings.node_id)
     foreign = [
         (row, behind)
-        for row, asked in zip(rows, wants, strict=True)
+        for row, asked in zip(rows, _wants(request), strict=True)
         if row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER and (behind := _behind(*asked, context))
     ]
     if foreign:
