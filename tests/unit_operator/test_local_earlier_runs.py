@@ -28,6 +28,11 @@ def _lock_of_one_that_ran(layout: Layout, node_id: int) -> Path:
     return lock
 
 
+async def _stop(layout: Layout, known: tuple[Broker, ...] | None) -> list[int]:
+    api = BrokerApi({}, "")
+    return await Stop(layout, Fleet(layout, api, asyncio.Event()), known, asyncio.Event()).run(api)
+
+
 def test_a_copy_does_not_get_the_secret_with_which_brokers_of_its_original_run(tmp_path: Path) -> None:
     original = _lay_out(tmp_path / "original", 2)
     secret = original.secret_file.read_text()
@@ -45,7 +50,7 @@ def test_a_copy_does_not_get_the_secret_with_which_brokers_of_its_original_run(t
     [
         (b'{"streams": [{"records": 7}]}', [2]),
         (b'{"streams": []}', []),
-        (b"", []),
+        (b"{}", []),
         (None, [2]),
         (b'{"streams": [], "damage": {"lsn": 0}}', [2]),
     ],
@@ -61,10 +66,18 @@ def test_a_stop_asks_the_log_of_a_broker_that_the_metadata_did_not_tell_of(
     async def inspect(*_: object) -> bytes:
         return await asyncio.Future[bytes]() if report is None else report
 
-    async def stop(layout: Layout) -> list[int]:
-        api = BrokerApi({}, "")
-        return await Stop(layout, Fleet(layout, api, asyncio.Event()), known, asyncio.Event()).run(api)
-
     monkeypatch.setattr("automq_operator.platforms.local.stop._output_of", inspect)
     _lock_of_one_that_ran(_lay_out(tmp_path, 2), 2)
-    assert run_virtual(stop(_lay_out(tmp_path, 1))) == unflushed
+    assert run_virtual(_stop(_lay_out(tmp_path, 1), known)) == unflushed
+
+
+@pytest.mark.parametrize(("content", "unflushed"), [(None, []), (b"overwritten", [2])])
+def test_a_stop_tells_a_log_that_cannot_be_read_from_one_that_was_never_made(
+    tmp_path: Path, content: bytes | None, unflushed: list[int]
+) -> None:
+    before = _lay_out(tmp_path, 2)
+    _lock_of_one_that_ran(before, 2)
+    if content:
+        before.log(2).parent.mkdir()
+        before.log(2).write_bytes(content * 4096)
+    assert asyncio.run(_stop(_lay_out(tmp_path, 1), None)) == unflushed

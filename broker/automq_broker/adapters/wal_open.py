@@ -10,6 +10,7 @@ from automq_broker.adapters.wal_device import DirectWal
 from automq_broker.adapters.wal_file import open_file_wal
 from automq_broker.adapters.wal_pacing import Pacing
 from automq_broker.kernel.errors import Refused
+from automq_broker.wal.inspect import NeverWritten
 
 _ID_PREFIX = re.compile(r"^-?\d+@")
 _PARAMETERS = {"capacity": "bytes", "iops": "writes/s", "iobandwidth": "bytes/s", "iodepth": "ignored"}
@@ -51,7 +52,8 @@ def is_in_use(uri: str) -> bool:
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except OSError as error:
-        raise Refused(f"WAL {path}: {error.strerror}") from error
+        refusal = NeverWritten if isinstance(error, FileNotFoundError) else Refused
+        raise refusal(f"WAL {path}: {error.strerror}") from error
     try:
         fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -9,7 +9,7 @@ import click
 from automq_broker.commands.output import print_json, print_table, progress, size_text
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.commands.wal_copy import accept_copy
-from automq_broker.commands.wal_place import wal_place
+from automq_broker.commands.wal_place import WalPlace, wal_place
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -56,15 +56,28 @@ Examples:
 @click.option("--node", "node_id", type=click.IntRange(0, 2**31 - 1), help="Whose log of the bucket or data directory.")
 @click.option("--records", "with_records", is_flag=True, help="List every record: LSN, stream, offsets, bytes.")
 @click.option("--json", "as_json", is_flag=True, help="For machines.")
+@click.option("--missing-ok", is_flag=True, help="A log that was never made is no error; its JSON is {}.")
 @settings_options
-def inspect(settings: Settings, path: str | None, node_id: int | None, with_records: bool, as_json: bool) -> None:
+def inspect(
+    settings: Settings, path: str | None, node_id: int | None, *, with_records: bool, as_json: bool, missing_ok: bool
+) -> None:
     """Show superblocks, ring, records per stream, and whether the WAL is whole.
 
     Reads only, takes no lock, and works beside a running broker. PATH is a file, file:///path or block:///dev/x; with
     --node it is a bucket that holds logs without a disk. Without PATH it is the log that the settings name.
     Exit codes: 0 whole (a torn tail, which no producer was told about, is whole), 1 damaged or refused.
     """
-    place = wal_place(path, node_id, settings)
+    from automq_broker.wal.inspect import NeverWritten  # noqa: PLC0415 - commands start fast
+
+    try:
+        _show(wal_place(path, node_id, settings), with_records, as_json)
+    except NeverWritten as missing:
+        if not missing_ok:
+            raise
+        click.echo("{}" if as_json else str(missing))
+
+
+def _show(place: WalPlace, with_records: bool, as_json: bool) -> None:
     listed: list[dict[str, Any]] = []
     sizes: list[LogSize] = []
     is_in_use = False

@@ -96,17 +96,18 @@ class Stop:
 
     async def _look_into_log(self, node_id: int) -> None:
         report = await self._inspect(node_id)
-        if not (report.get("streams") or report.get("damage")):  # records in and behind damage are not listed
+        # Records in and behind damage are not listed.
+        if report is not None and not report.get("streams") and not report.get("damage"):
             self._flushed.add(node_id)
 
-    async def _inspect(self, node_id: int) -> dict[str, Any]:
-        """Empty where no log can be read."""
-        command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json"]
+    async def _inspect(self, node_id: int) -> dict[str, Any] | None:
+        """Empty where there is no log; None where it cannot be read."""
+        command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json", "--missing-ok"]
         command += ["--config", str(self._layout.properties_file(node_id))]
         try:
             return dict(json.loads(await _output_of(command, self._layout.environment(node_id))))
         except (OSError, ValueError):
-            return {}
+            return None
 
     def _is_in_doubt(self, node_id: int) -> bool:
         """Only its log can tell: it had ended before this run and no broker told, or a rescue has forgotten it."""
