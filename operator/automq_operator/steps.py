@@ -26,7 +26,7 @@ class GrantRescue:
 class ReleaseVolume:
     """Make the platform let go of a dead instance, and of its volume if it has one. Only for the instance with this uid."""
 
-    key: RecoveryKey
+    node_id: int
     holder: str
     proof: Proof
     reason: str
@@ -201,7 +201,7 @@ def node_of(step: Step) -> int | None:
     match step:
         case SetConfigs() | RaiseFeatures() | ScaleTo() | ApplyObject() | DeleteObject() | UntaintHost() | LetGo():
             return None
-        case GrantRescue() | ReleaseVolume() | CreateAdopter() | ConfirmDrained() | RetireBroker():
+        case GrantRescue() | CreateAdopter() | ConfirmDrained() | RetireBroker():
             return step.key.node_id
         case _:
             return step.node_id

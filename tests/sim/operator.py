@@ -154,7 +154,7 @@ class Operator:
         )  # fmt: skip
 
     def _release(self, step: ReleaseVolume) -> None:
-        machine = self._world.machine(step.key.node_id)
+        machine = self._world.machine(step.node_id)
         if machine.volume.holder != step.holder:
             return
         if machine.process is not None and machine.instance and machine.instance.uid == step.holder:

@@ -198,10 +198,10 @@ class ClusterTwin:
             case GrantRescue() | RetireBroker():
                 self._grant(step)
             case ReleaseVolume():
-                if step.key.node_id in self.truly_alive:
+                if step.node_id in self.truly_alive:
                     self.harmed.append(step)
-                if self.holders[step.key.node_id] == step.holder:
-                    self.holders[step.key.node_id] = None
+                if self.holders[step.node_id] == step.holder:
+                    self.holders[step.node_id] = None
             case CreateAdopter():
                 self._create(step)
             case DeleteAdopter():

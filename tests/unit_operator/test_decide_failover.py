@@ -16,6 +16,7 @@ from automq_operator.steps import (
     ReleaseVolume,
     StartBroker,
     Step,
+    node_of,
 )
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Host, InstanceState, Proof, Status, World
 from hypothesis import given, settings
@@ -414,7 +415,7 @@ def assert_proven(world: World, planned: Plan) -> None:
     """Stated anew, without the planner's own predicate: a destructive step names something that is dead for certain."""
     for step in planned.steps:
         if isinstance(step, DESTRUCTIVE):
-            instance = world.instance(step.key.node_id)
+            instance = world.instance(node_of(step))
             assert instance is not None
             assert instance.proof is not None
             host = world.host(instance.host) or Host(name="gone", is_ready=False)

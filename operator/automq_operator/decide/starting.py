@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 from automq_operator.decide.cases import Case
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.waits import elapsed
-from automq_operator.memory import RecoveryKey
 from automq_operator.steps import ReleaseVolume, StartBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status
 
@@ -101,10 +100,9 @@ def _is_volume_in_the_way(case: Case) -> bool:
 def _release(case: Case, seen: str = "the volume is still with the dead instance") -> Outcome:
     assert case.instance is not None
     assert case.proof is not None
-    # While no broker answers the epoch is unknown; a release goes by the holder's uid alone.
-    key = case.key or RecoveryKey(node_id=case.node_id, broker_epoch=0, volume="")
     why = f"{seen}: {case.proof}"
-    return Outcome(ReleaseVolume(key=key, holder=case.instance.uid, proof=case.proof, reason=why), reason=why)
+    step = ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=why)
+    return Outcome(step, reason=why)
 
 
 def _pause(instance: Instance, this_round: Round) -> Outcome | None:

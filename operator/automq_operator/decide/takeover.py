@@ -133,20 +133,21 @@ def _let_run(case: Case, adopter: Adopter, this_round: Round, doing: str) -> Out
 
 
 def _give_up_lost(case: Case, adopter: Adopter, lost: Proof) -> Outcome:
-    assert case.key is not None
     reason = f"the adopter is lost: {lost}"
     if case.holder == adopter.uid:
-        return Outcome(ReleaseVolume(key=case.key, holder=adopter.uid, proof=lost, reason=reason), reason=reason)
+        return Outcome(
+            ReleaseVolume(node_id=case.node_id, holder=adopter.uid, proof=lost, reason=reason), reason=reason
+        )
     return _delete(case, adopter, reason)
 
 
 def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
     """The adopter is in the queue: only now is the volume taken from the dead."""
-    assert case.key is not None
     if case.is_held_by_the_dead and case.proof is not None and case.instance is not None:
         reason = f"the volume is still with the dead instance: {case.proof}"
         return Outcome(
-            ReleaseVolume(key=case.key, holder=case.instance.uid, proof=case.proof, reason=reason), reason=reason
+            ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=reason),
+            reason=reason,
         )
     if adopter.cannot_start:
         return _leave_to_kubelet(case, adopter)

@@ -36,7 +36,7 @@ def describe(step: Step) -> str:
 
 _DESCRIPTIONS: Final[dict[type, str]] = {
     GrantRescue: "fence broker {step.key.node_id} at epoch {step.key.broker_epoch} and grant its takeover",
-    ReleaseVolume: "release the volume of broker {step.key.node_id}",
+    ReleaseVolume: "release the volume of broker {step.node_id}",
     CreateAdopter: "drain the log of broker {step.key.node_id} beside broker {step.beside} (attempt {step.attempt})",
     DeleteAdopter: "remove the adopter of broker {step.node_id}",
     ConfirmDrained: "the log of broker {step.key.node_id} is drained",
