@@ -7,6 +7,7 @@ from unit_operator.test_kubernetes_failover import running
 from unit_operator.test_kubernetes_unready import lose_node_of
 
 TEAM = {"team": "shop"}
+COMPONENT = "app.kubernetes.io/component"
 APPARMOR = "container.apparmor.security.beta.kubernetes.io"
 
 
@@ -39,6 +40,11 @@ def test_an_adopter_passes_the_policies_that_brokers_pass_and_is_no_endpoint_of_
         ({"matchLabels": {"app": "kafka"}}, False),
         ({"matchExpressions": [{"key": "app", "operator": "Exists"}]}, False),
         ({"matchLabels": {"app": "kafka"} | names.selector("orders")}, True),
+        ({"matchLabels": {"app": "kafka"}, "matchExpressions": [{"key": COMPONENT, "operator": "Exists"}]}, False),
+        ({"matchLabels": {"app": "postgres", "team": "billing"}}, True),
+        ({"matchLabels": {"tier": "app"}}, True),
+        ({"matchExpressions": [{"key": "team", "operator": "NotIn", "values": ["shop"]}]}, True),
+        ({"matchLabels": ["app"], "matchExpressions": [7, {"key": [], "operator": "In", "values": 7}]}, True),
     ],
 )
 def test_it_has_no_label_that_would_keep_it_off_the_nodes_of_survivors(selector: Object, is_kept: bool) -> None:

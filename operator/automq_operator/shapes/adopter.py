@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from automq_operator import names
 from automq_operator.memory import RecoveryKey
+from automq_operator.shapes.anti_affinity import repelled_keys
 from automq_operator.shapes.cluster import Cluster, Manifest
 from automq_operator.shapes.pods import container_defaults, environment, mounts, pod_defaults, revision, volumes
 from automq_operator.steps import CreateAdopter
@@ -72,12 +73,9 @@ def _given_labels(cluster: Cluster) -> dict[str, str]:
     """Of the brokers' template, since admission, egress rules and workload identities go by them. Not those by which brokers
     keep apart: the scheduler holds a survivor's anti-affinity against every pod that comes to its node."""
     given = cluster.spec.brokers.template
-    match given.affinity:
-        case {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": list(terms)}}:
-            # By their text: they are free form, and one that is malformed must not stop a takeover.
-            apart = "".join(each for each in map(json.dumps, terms) if '"app.kubernetes.io/component"' not in each)
-            return {key: value for key, value in given.labels.items() if json.dumps(key) not in apart}
-    return given.labels
+    own = names.labels(cluster.name) | names.adopter_selector(cluster.name)
+    repelled = repelled_keys(given.affinity, given.labels | own)
+    return {key: value for key, value in given.labels.items() if key not in repelled}
 
 
 def _given_annotations(cluster: Cluster) -> dict[str, str]:
