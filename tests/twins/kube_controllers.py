@@ -35,6 +35,8 @@ class Controllers:
     """File systems grow with their volumes."""
     is_reclaiming: bool = True
     """Disks can be deleted."""
+    detach_s: float = 0.0
+    """How long the attacher's finalizer keeps an attachment that was deleted."""
     full: set[str] = field(default_factory=set)
     """Nodes without room for one more pod."""
     tight: set[str] = field(default_factory=set)
@@ -135,6 +137,7 @@ class Controllers:
             self._stateful_set(each)
         self._schedule()
         self._attach()
+        self._detach()
         self._collect_garbage()
         for pod in self.api.of("Pod"):
             self._kubelet(pod)
@@ -209,6 +212,9 @@ class Controllers:
         metadata = stateful_set["metadata"]
         template = copied(self.templates[metadata["uid"]][is_new])
         space = metadata["namespace"]
+        if ("Pod", space, name) in self.api.objects:
+            self.complain(stateful_set, "FailedCreate", f'failed error: pods "{name}" already exists')
+            return
         pod_spec = template["spec"]
         for claim in self._make_claims(stateful_set, name):
             volume = {"name": names.CLAIM, "persistentVolumeClaim": {"claimName": claim}}
@@ -406,6 +412,16 @@ class Controllers:
                 metadata = {"name": f"csi-{volume}-{node}"}
                 kind = {"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment"}
                 self.api.put({**kind, "metadata": metadata, "spec": spec, "status": {"attached": True}})
+
+    def _detach(self) -> None:
+        for each in self.api.of("VolumeAttachment"):
+            metadata = each["metadata"]
+            asked = metadata.get("deletionTimestamp")
+            if asked and self.api.now - seconds(asked) >= self.detach_s:
+                metadata["finalizers"] = []
+                self.api.remove(each)
+            elif self.detach_s:
+                metadata["finalizers"] = ["external-attacher/ebs-csi-aws-com"]
 
     # --- kubelets
 

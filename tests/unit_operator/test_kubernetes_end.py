@@ -266,3 +266,15 @@ def test_a_silent_machine_keeps_its_pod_at_the_end_too() -> None:
     world.api.remove(world.resource)
     world.run(reconciler, 6, seconds=60.0)
     assert world.lives(0)
+
+
+def test_pods_that_an_end_left_held_make_way_for_the_next_cluster_of_that_name() -> None:
+    """`kubectl replace` takes the finalizer off a resource that is ending, and so do people who are tired of waiting."""
+    world, reconciler = running(deletionPolicy="Delete")
+    world.api.remove(world.resource)
+    world.run(reconciler, 2)
+    world.resource["metadata"]["finalizers"] = []
+    world.api.remove(world.resource)
+    world.create()
+    world.settle(world.operator())
+    assert not [each for each in world.api.of("Pod") if each["metadata"].get("finalizers")]

@@ -29,6 +29,12 @@ def held_pods(look: Look, cluster: Cluster) -> tuple[StaleObject, ...]:
     return tuple(_stale(each, "how it ends must be seen") for each in alive if not is_held(each))
 
 
+def abandoned_pods(look: Look) -> tuple[StaleObject, ...]:
+    """Held for a cluster of this name that lost its finalizer while it ended. They have the names of this one's pods."""
+    found = (each for each in look.pods if is_held(each) and _is_over(each))
+    return tuple(_stale(each, "it was held for a cluster that is gone") for each in found)
+
+
 def running_sets(look: Look) -> tuple[StaleObject, ...]:
     """StatefulSets that still want pods. Nothing else of them counts at the end: admission may refuse or change their form."""
     found = (each["metadata"]["name"] for each in look.stateful_sets if each["spec"].get("replicas"))
@@ -61,4 +67,4 @@ def disks(look: Look, clean: tuple[str, ...]) -> tuple[Disk, ...]:
     return tuple(sorted(found, key=lambda each: each.node_id))
 
 
-__all__ = ["disks", "held_pods", "is_held", "running_sets"]
+__all__ = ["abandoned_pods", "disks", "held_pods", "is_held", "running_sets"]

@@ -4,7 +4,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
-from automq_operator.observe.ending import held_pods, running_sets
+from automq_operator.observe.ending import abandoned_pods, held_pods, running_sets
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
@@ -78,7 +78,7 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
         if where and not (key in live and look.admitted.get(key) == outcome(manifest, live[key])):
             why = where if key not in live else f"{where} differs"
             found.append(StaleObject(kind=key[0], name=key[1], why=why))
-    return (*found, *_superfluous(look, wanted), *_volumes(look, cluster))
+    return (*found, *abandoned_pods(look), *_superfluous(look, wanted), *_volumes(look, cluster))
 
 
 def _why_internal_secret(look: Look) -> str:
