@@ -74,6 +74,8 @@ class Host:
     """The operator itself declared it out of service."""
     is_in_use: bool = True
     """Something of the cluster is on it, or a volume attached to it."""
+    has_attachments: bool = False
+    """Any volume is attached to it, whoever's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -275,6 +277,8 @@ class World:
     volumes: tuple[Volume, ...] = ()
     disks: tuple[Disk, ...] = ()
     hosts: tuple[Host, ...] = ()
+    gone_hosts: tuple[str, ...] = ()
+    """Those that the platform knows no more, while something of the cluster is still on them or attached to them."""
     adopters: tuple[Adopter, ...] = ()
     loads: tuple[Load, ...] = ()
     features_due: tuple[tuple[str, int], ...] = ()

@@ -882,8 +882,8 @@ spec:
                     properties:
                       taintNode:
                         type: boolean
-                        description: 'The node, while it is NotReady, is tainted out-of-service until nothing of the cluster
-                          is left on it: Kubernetes lets go of its volumes within a second, and of all other pods on it as
+                        description: 'The node, while it is NotReady, is tainted out-of-service until no volume is attached
+                          to it any more: Kubernetes lets go of its volumes within a second, and of all other pods on it as
                           well. false: the VolumeAttachment is deleted, which takes 13 to 60 s. Needs the permission to patch
                           nodes.'
                         default: false
@@ -2131,8 +2131,8 @@ spec:
                     properties:
                       taintNode:
                         type: boolean
-                        description: 'The node, while it is NotReady, is tainted out-of-service until nothing of the cluster
-                          is left on it: Kubernetes lets go of its volumes within a second, and of all other pods on it as
+                        description: 'The node, while it is NotReady, is tainted out-of-service until no volume is attached
+                          to it any more: Kubernetes lets go of its volumes within a second, and of all other pods on it as
                           well. false: the VolumeAttachment is deleted, which takes 13 to 60 s. Needs the permission to patch
                           nodes.'
                         default: false

@@ -2,7 +2,7 @@
 
 from automq_operator import kube, names
 from automq_operator.act.context import StepContext
-from automq_operator.act.pods import declare_dead
+from automq_operator.act.pods import take_from_dead_host
 from automq_operator.decide.proof import is_well
 from automq_operator.kube import Object
 from automq_operator.loop import StepFailedError
@@ -38,8 +38,7 @@ async def _start(step: StartBroker, context: StepContext) -> None:
     if instance is None or pod is None or not instance.host:
         return
     if instance.proof is not None and instance.proof in PROOFS_ABOUT_HOSTS:
-        await declare_dead(instance.host, instance.proof, context)
-        await _delete(pod, context, 0)
+        await take_from_dead_host(kube.POD, pod, instance.proof, context)
     elif instance.proof is not None and pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
         await _delete(pod, context)
     elif _does_not_serve(instance) and instance.revision != context.world.revision:
@@ -164,9 +163,9 @@ async def _change(stateful_set: Object, path: str, value: object, context: StepC
     await context.api.patch(kube.STATEFUL_SET, context.cluster.namespace, metadata["name"], [*tests, change])
 
 
-async def _delete(pod: Object, context: StepContext, grace_s: int | None = None) -> None:
+async def _delete(pod: Object, context: StepContext) -> None:
     metadata = pod["metadata"]
-    await context.api.delete(kube.POD, context.cluster.namespace, metadata["name"], metadata["uid"], grace_s)
+    await context.api.delete(kube.POD, context.cluster.namespace, metadata["name"], metadata["uid"])
 
 
 __all__ = ["carry_out"]

@@ -4,7 +4,7 @@ import secrets
 from typing import Final
 
 from automq_operator import kube, names
-from automq_operator.act import certificates
+from automq_operator.act import certificates, pods
 from automq_operator.act.context import StepContext
 from automq_operator.kube import KINDS, ConflictError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
@@ -186,8 +186,10 @@ async def _claim(context: StepContext) -> None:
 async def let_go(context: StepContext) -> None:
     """Take our finalizers away: the API server removes the resource, and what it owns is collected.
 
-    ORDER: those of pods first, since no later reconcile comes back for them.
+    ORDER: taints and the finalizers of pods first, since no later reconcile comes back for them.
     """
+    if names.FINALIZER in context.look.resource["metadata"].get("finalizers", []):
+        await pods.untaint_all(context)
     for pod in (each for each in context.look.left if names.POD_FINALIZER in each["metadata"].get("finalizers", [])):
         rest = [each for each in pod["metadata"]["finalizers"] if each != names.POD_FINALIZER]
         free = {"op": "add", "path": "/metadata/finalizers", "value": rest}

@@ -116,24 +116,35 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
 
     SAFETY: by force only with proof about the machine, and never on a machine that is ready.
     """
-    namespace = context.cluster.namespace
     pod = context.pod(step.holder)
-    if pod is not None:
-        grace_s = 0 if step.proof in PROOFS_ABOUT_HOSTS else None
-        if grace_s == 0:
-            await declare_dead(str(pod["spec"].get("nodeName") or ""), step.proof, context)
-        await context.api.delete(kube.POD, namespace, pod["metadata"]["name"], step.holder, grace_s)
-        return
-    for attachment in context.look.attachments or ():
-        if attachment["metadata"]["uid"] == step.holder:
-            await declare_dead(str(attachment["spec"]["nodeName"]), step.proof, context)
-            await context.api.delete(kube.ATTACHMENT, "", attachment["metadata"]["name"], step.holder)
-            return
-    raise StepFailedError("the pod that held the volume is gone")
+    attachment = next((each for each in context.look.attachments or () if each["metadata"]["uid"] == step.holder), None)
+    if pod is not None and step.proof in PROOFS_ABOUT_HOSTS:
+        await take_from_dead_host(kube.POD, pod, step.proof, context)
+    elif pod is not None:
+        await context.api.delete(kube.POD, context.cluster.namespace, pod["metadata"]["name"], step.holder)
+    elif attachment is not None:
+        await take_from_dead_host(kube.ATTACHMENT, attachment, step.proof, context)
+    else:
+        raise StepFailedError("the pod that held the volume is gone")
 
 
-async def declare_dead(host: str, proof: Proof, context: StepContext) -> None:
-    """End the machine and taint its node, where the resource asks for that. SAFETY: the node is looked at once more."""
+async def take_from_dead_host(kind: kube.Kind, obj: Object, proof: Proof, context: StepContext) -> None:
+    """Delete a pod by force, or an attachment. The taint only saves time: its refusal is told, and holds nothing up."""
+    node = await _confirm_dead(str(obj["spec"].get("nodeName") or ""), proof, context)
+    refusal = None
+    if context.cluster.spec.failover.release.taint_node and node is not None:
+        try:
+            await _taint(node, context)
+        except ForbiddenError as error:
+            refusal = error
+    metadata, grace_s = obj["metadata"], 0 if kind is kube.POD else None
+    await context.api.delete(kind, metadata.get("namespace", ""), metadata["name"], metadata["uid"], grace_s)
+    if refusal is not None:
+        raise StepFailedError(f"the node cannot be tainted, so the release takes longer: {refusal}")
+
+
+async def _confirm_dead(host: str, proof: Proof, context: StepContext) -> Object | None:
+    """End the machine, where the resource asks for that; its node. SAFETY: that is looked at once more."""
     failover = context.cluster.spec.failover
     nodes = await _nodes(host, context)
     node = (nodes or {}).get(host)
@@ -146,8 +157,7 @@ async def declare_dead(host: str, proof: Proof, context: StepContext) -> None:
             await context.provider.terminate(machine, failover.proof.region)
         except ProviderError as error:
             raise StepFailedError(f"the machine of node {host} cannot be ended: {error}") from error
-    if failover.release.taint_node and node is not None:
-        await _taint(node, context)
+    return node
 
 
 async def _taint(node: Object, context: StepContext) -> None:
@@ -160,7 +170,21 @@ async def _taint(node: Object, context: StepContext) -> None:
 
 async def untaint_host(step: UntaintHost, context: StepContext) -> None:
     """Exactly the taint that the operator set."""
-    node = await context.api.get(kube.NODE, "", step.host)
+    await _untaint(await context.api.get(kube.NODE, "", step.host), context)
+
+
+async def untaint_all(context: StepContext) -> None:
+    """Before a cluster goes, which may be the last one; another that still releases a volume sets its taint again.
+
+    Past every cache, since a taint may be a moment old. A refusal would last, and must not keep the cluster for ever.
+    """
+    with suppress(ForbiddenError):
+        for node in await context.api.list_all(kube.NODE):
+            with suppress(NotFoundError, InvalidError):
+                await _untaint(node, context)
+
+
+async def _untaint(node: Object, context: StepContext) -> None:
     taints = node["spec"].get("taints") or []
     left = [each for each in taints if not is_own_taint(each)]
     if left != taints:
@@ -179,9 +203,10 @@ async def _write_taints(node: Object, taints: list[Object], context: StepContext
 
 __all__ = [
     "create_adopter",
-    "declare_dead",
     "delete_adopter",
     "release_volume",
     "still_dead",
+    "take_from_dead_host",
+    "untaint_all",
     "untaint_host",
 ]

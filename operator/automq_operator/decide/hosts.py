@@ -9,10 +9,14 @@ from automq_operator.world import World
 
 
 def plan_hosts(world: World) -> Plan:
-    """A host that the operator declared out of service is let back in once nothing of the cluster is left on it."""
-    reason = "nothing of the cluster is left on it"
+    """A host that the operator declared out of service is let back in once it is ready, or has let go of everything.
+
+    The taint does not say for which cluster it was set, and all see it: so anybody's volume keeps it there.
+    """
     steps = [
-        UntaintHost(host=each.name, reason=reason) for each in world.hosts if each.is_tainted and not each.is_in_use
+        UntaintHost(host=each.name, reason="it is ready again" if each.is_ready else "no volume is left on it")
+        for each in world.hosts
+        if each.is_tainted and (each.is_ready or not (each.is_in_use or each.has_attachments))
     ]
     return Plan(steps=tuple(steps), memory=world.memory)
 
@@ -23,7 +27,7 @@ def with_machines(world: World, memory: Memory) -> Memory:
     A host of the same name that comes later, on another machine, proves nothing about those that ran on the first.
     """
     known = dict(world.memory.machines)
-    used = {each.host for each in world.instances} | {each.host for each in world.adopters}
+    used = {each.host for each in world.instances} | {each.host for each in world.adopters} | set(world.gone_hosts)
     found = {}
     for name in sorted(used - {""}):
         host = world.host(name)

@@ -57,7 +57,6 @@ def world_of(
     """Everything at once. `waited` are the seconds that pods have been waiting for a node (by uid) or are missing (by name)."""
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
     seen = _Seen(look, nodes, waited, _missed(metadata))
-    taints = frozenset(cluster.spec.disruption.drain_taints)
     adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
     size = size_bytes(cluster.spec.wal.size)
     volumes = volumes_of(look.claims, look.pods, look.volumes, seen.ghosts, look.departed, size=size)
@@ -77,7 +76,8 @@ def world_of(
         instances=_instances(seen.instances, with_old_address(look, metadata)),
         volumes=volumes,
         disks=disks(look, memory.clean) if ends else (),
-        hosts=_hosts(hosts(look.nodes, look.pods, taints, hosts_in_use(look)), volumes),
+        hosts=_hosts(look, cluster, volumes),
+        gone_hosts=() if nodes is None else tuple(sorted(hosts_in_use(look) - nodes.keys())),
         adopters=tuple(each for each in adopters if each is not None),
         loads=loads,
         features_due=_features_due(metadata, cluster),
@@ -170,8 +170,11 @@ def _slots(cluster: Cluster, memory: Memory) -> tuple[Slot, ...]:
     return tuple(Slot(node_id=node_id, zone=zone) for node_id, zone in sorted(wanted.items()))
 
 
-def _hosts(found: tuple[Host, ...], volumes: tuple[Volume, ...]) -> tuple[Host, ...]:
+def _hosts(look: Look, cluster: Cluster, volumes: tuple[Volume, ...]) -> tuple[Host, ...]:
     """Volumes that can be used anywhere have no zone, and then zones of nodes mean nothing for them."""
+    attached = {each["spec"]["nodeName"] for each in look.attachments or ()}
+    found = hosts(look.nodes, look.pods, frozenset(cluster.spec.disruption.drain_taints), hosts_in_use(look))
+    found = tuple(replace(each, has_attachments=each.name in attached) for each in found)
     if any(each.zone for each in volumes):
         return found
     return tuple(replace(each, zone="") for each in found)

@@ -28,7 +28,7 @@ class FailoverRelease(Part):
     """How the volume of a broker that is proven dead is taken from its node."""
 
     taint_node: bool = False
-    """The node, while it is NotReady, is tainted out-of-service until nothing of the cluster is left on it: Kubernetes
+    """The node, while it is NotReady, is tainted out-of-service until no volume is attached to it any more: Kubernetes
     lets go of its volumes within a second, and of all other pods on it as well. false: the VolumeAttachment is deleted,
     which takes 13 to 60 s. Needs the permission to patch nodes."""
 

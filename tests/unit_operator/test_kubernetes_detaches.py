@@ -1,0 +1,92 @@
+"""A detach takes time, and a node is not one cluster's alone: what is known and said of a dead machine lasts as long as needed."""
+
+import math
+
+import pytest
+from automq_operator import kube, names
+from automq_operator.kube import ConflictError
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_end import until_gone
+from unit_operator.test_kubernetes_proof import node_of, own_taints, running, until_recovered
+
+NO_TAINTS = frozenset({("patch", "Node")})
+
+
+def detaching() -> tuple[KubeWorld, Reconciler, str]:
+    """The node of broker 1 is dead and tainted, and does not let go of the volume."""
+    world, reconciler = running(release={"taintNode": True})
+    world.controllers.detach_s = math.inf
+    world.controllers.kill_node(lost := node_of(world, 1))
+    world.run(reconciler, 6, seconds=5.0)
+    assert own_taints(world) == [names.OWN_TAINT]
+    return world, reconciler, lost
+
+
+def test_another_cluster_leaves_the_taint_until_the_volume_is_free() -> None:
+    world, reconciler, _ = detaching()
+    world.create("payments", storage={"s3": {"bucket": "payments"}})
+    world.run(world.operator("payments"), 1)
+    assert own_taints(world) == [names.OWN_TAINT]
+    world.controllers.detach_s = 0.0
+    until_recovered(world, reconciler)
+    assert own_taints(world) == []
+
+
+def test_a_node_that_is_back_is_in_service_though_a_detach_hangs() -> None:
+    world, reconciler, lost = detaching()
+    world.controllers.boot_node(lost)
+    world.run(reconciler, 1)
+    assert own_taints(world) == []
+
+
+def test_an_end_waits_for_a_taint_whose_removal_fails() -> None:
+    world, reconciler, _ = detaching()
+
+    def conflict(_: str, kind: kube.Kind, __: str) -> None:
+        if kind is kube.NODE:
+            raise ConflictError("the object has been modified")
+
+    world.api.before_write, world.controllers.detach_s = conflict, 0.0
+    world.api.remove(world.resource)
+    world.run(reconciler, 8)
+    world.api.before_write = None
+    until_gone(world, reconciler)
+    assert own_taints(world) == []
+
+
+@pytest.mark.parametrize("is_with_namespace", [False, True])
+def test_an_end_that_does_not_wait_for_the_detach_leaves_no_taint(is_with_namespace: bool) -> None:
+    world, _, _ = detaching()
+    world.api.remove(world.resource)
+    if is_with_namespace:
+        world.api.end_namespace("shop")
+    until_gone(world, world.operator())
+    assert own_taints(world) == []
+
+
+def test_an_end_does_not_wait_for_a_right_that_the_operator_lacks() -> None:
+    world, _, _ = detaching()
+    world.api.denied = NO_TAINTS
+    world.api.remove(world.resource)
+    until_gone(world, world.operator())
+
+
+def test_a_taint_that_is_refused_is_told_and_the_volume_is_released_without_it() -> None:
+    world, reconciler = running(release={"taintNode": True})
+    world.api.denied = NO_TAINTS
+    world.controllers.kill_node(node_of(world, 1))
+    until_recovered(world, reconciler)
+    assert any("cannot patch" in each["note"] for each in world.api.of("Event"))
+
+
+def test_the_machine_of_a_deleted_node_is_asked_about_as_long_as_it_has_the_volume() -> None:
+    """Kubernetes collects the pod after 40 s, and the provider's word may take longer."""
+    world, reconciler = running()
+    world.is_provider_up = False
+    world.controllers.kill_node(lost := node_of(world, 1))
+    world.controllers.delete_node(lost)
+    world.run(reconciler, 4, seconds=20.0)
+    world.is_provider_up = True
+    until_recovered(world, reconciler, 15)
+    assert world.harmed == []
