@@ -46,6 +46,10 @@ class UserSecrets:
             seen = self._seen[name] = (self._now(), found)
         return seen[1]
 
+    def forget_old(self) -> None:
+        """What would be read again anyway, so that Secrets of users that are gone do not pile up."""
+        self._seen = {name: each for name, each in self._seen.items() if self._now() - each[0] < _MAX_AGE_S}
+
     async def own(self, resource: Object, name: str, login: str, *, is_fresh: bool) -> Object | None:
         """The resource's Secret, if it is there yet. Raises NotOursError or kube.KubeError."""
         secret = await self.read(name, is_fresh=is_fresh)

@@ -1,0 +1,247 @@
+"""The login of each AutoMQUser: its listener, its password or certificate, and the Secret that gives them to clients."""
+
+import hashlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from automq_broker.contract import admin
+
+from automq_operator import kube, names
+from automq_operator.act import users as acts
+from automq_operator.act.signing import sign
+from automq_operator.decide.verdicts import Verdict
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
+from automq_operator.observe.certificates import BadSecretError, read_authority, value
+from automq_operator.observe.frame import UnreadableError
+from automq_operator.observe.look import Views
+from automq_operator.platforms.kubernetes.claims import Claims
+from automq_operator.platforms.kubernetes.user_credentials import kept_certificate, passwords_after
+from automq_operator.platforms.kubernetes.user_resources import User, secret_in_use
+from automq_operator.platforms.kubernetes.user_secrets import NotOursError, UserSecrets, is_renewal_asked, text_of
+from automq_operator.shapes.client_secret import PASSWORD, Connection, Passwords, with_certificate, with_password
+from automq_operator.shapes.config import mechanism, protocol
+from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
+
+_SALT_BYTES: Final = 24
+_REFUSALS: Final = (ForbiddenError, InvalidError)
+"""What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
+_NO_LISTENER: Final = Verdict(
+    False, "NoListener", "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Postponed:
+    """Nothing new is known of the user's login, so what it was told of its present spec stays."""
+
+    why: Verdict
+
+
+class Logins:
+    """Those of one cluster."""
+
+    def __init__(
+        self,
+        secrets: UserSecrets,
+        claims: Claims,
+        views: Views,
+        *,
+        namespace: str,
+        cluster: str,
+        now: Callable[[], float],
+    ) -> None:
+        self._secrets = secrets
+        self._claims = claims
+        self._views = views
+        self._namespace = namespace
+        self._cluster = cluster
+        self._now = now
+        self._proofs: dict[str, tuple[bytes, list[admin.Credential]]] = {}
+        """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
+
+    async def begin_round(self, users: Sequence[User]) -> None:
+        """These are about to be prepared; what is kept of others goes. Raises KubeError."""
+        self._proofs = {each.uid: self._proofs[each.uid] for each in users if each.uid in self._proofs}
+        self._secrets.forget_old()
+        if any(each.spec.authentication.type == "Tls" for each in users):
+            # Once for all of them: another authority may sign by now.
+            await self._secrets.read(names.authority_secret(self._cluster), is_fresh=True)
+
+    async def prepare(
+        self, user: User, resource: Object, owner: Object, cluster: Callable[[], AutoMQClusterSpec]
+    ) -> tuple[Verdict | Postponed, admin.WantedUser | None]:
+        """As `_prepared`. What keeps one user from its Secret must keep no other from its end."""
+        try:
+            return await self._prepared(user, resource, owner, cluster())
+        except (NotOursError, ConflictError, NotFoundError) as error:
+            return Verdict(False, "SecretMissing", str(error)), None
+        except _REFUSALS as error:
+            return _refused(error), None
+        except UnavailableError as error:
+            self._claims.trouble = error
+            return Postponed(_refused(error)), None
+        except UnreadableError as error:
+            why = f"AutoMQCluster {self._cluster} is not understood: {error}"
+            return Postponed(Verdict(False, "NoCluster", why)), None
+
+    async def _prepared(
+        self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
+    ) -> tuple[Verdict, admin.WantedUser]:
+        """Its Secret is written, and what the cluster is to be told of it. Raises NotOursError or KubeError."""
+        kind, rights = user.spec.authentication.type, acts.wanted(user.uid, user.about, user.spec)
+        if kind == "Certificate":
+            return _well(cluster, "logs in by a certificate"), rights
+        if kind == "OAuth":
+            return (_well(cluster, "logs in by a token") if _listener(cluster, user.spec) else _NO_LISTENER), rights
+        user, not_moved = await self._moved(user, resource)
+        secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
+        if kind == "Tls":
+            verdict, wanted = await self._with_certificate(user, resource, secret, owner, cluster), rights
+        else:
+            verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
+            wanted = acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
+        if secret is None and verdict.is_ready and secret_in_use(resource):
+            # The condition reads as before, though clients may hold a password that logs in no more.
+            note = f"its Secret was gone: {user.secret} is made anew, and clients have to load it"
+            await self._claims.announce([(resource, "SecretMadeAnew", note, True)])
+        return not_moved or verdict, wanted
+
+    async def _moved(self, user: User, resource: Object) -> tuple[User, Verdict | None]:
+        """Another secretName keeps the login. While that Secret cannot be had: the user with the one before, and why."""
+        before = secret_in_use(resource)
+        if before in ("", user.secret):
+            return user, None
+        try:
+            await self._secrets.carry_over(resource, before, user.secret, user.about)
+        except NotOursError as error:
+            why = Verdict(False, "SecretMissing", str(error))
+        except _REFUSALS as error:
+            why = _refused(error)
+        else:
+            return user, None
+        return replace(user, spec=user.spec.model_copy(update={"secret_name": before})), why
+
+    async def _with_password(
+        self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
+    ) -> tuple[Verdict, Passwords]:
+        """Where the Secret cannot be written, the password in it goes on counting: rights must follow the resource still."""
+        how, listener = user.spec.authentication, _listener(cluster, user.spec)
+        kept = passwords_after(secret, text_of(secret, PASSWORD), self._now(), how.previous_password_seconds)
+        if (given := how.password_secret) is None:
+            password = self._secrets.made(resource, secret)
+        else:
+            password = await self._secrets.given(given.name, given.key, is_fresh=not self._claims.is_told(resource))
+            if not password:
+                why = f"Secret {given.name} with a password in its key {given.key} is waited for"
+                if not kept.current:
+                    raise NotOursError(why)
+                return Verdict(False, "SecretMissing", why), kept
+        if listener is None:
+            return _NO_LISTENER, kept if given is None else Passwords(password)
+        passwords = passwords_after(secret, password, self._now(), how.previous_password_seconds)
+        connection = await self._connection(owner, cluster, listener, secret)
+        texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
+        # ORDER: a password that the cluster knows must not be lost.
+        try:
+            await self._secrets.write(resource, user.secret, texts)
+        except _REFUSALS as error:
+            if not kept.current:
+                raise
+            return _refused(error), kept
+        return _well(cluster, f"Secret {user.secret} has what a client needs"), passwords
+
+    async def _with_certificate(
+        self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
+    ) -> Verdict:
+        listener, tls = _listener(cluster, user.spec), cluster.security.tls
+        if listener is None:
+            why = "no listener of the AutoMQCluster has clientAuthentication: Tls and no other authentication"
+            return Verdict(False, "NoListener", why)
+        signer = await self._secrets.read(names.authority_secret(self._cluster))
+        if tls is None or tls.generated is None or signer is None:
+            return Verdict(
+                False, "NoAuthority", "the AutoMQCluster has no authority of its own: security.tls.generated"
+            )
+        try:
+            pair = kept_certificate(secret, read_authority(signer), self._now())
+            if pair is None or is_renewal_asked(resource, secret):
+                pair = sign(signer, user.about.removeprefix("CN="), None, self._now(), tls.generated.certificate_days)
+        except BadSecretError as error:
+            return Verdict(False, "NoAuthority", f"the cluster's authority cannot be used: {error}")
+        connection = await self._connection(owner, cluster, listener, secret)
+        texts = with_certificate(connection, pair.key.decode(), pair.certificate.decode())
+        try:
+            await self._secrets.write(resource, user.secret, texts)
+        except _REFUSALS as error:
+            return _refused(error)
+        return _well(cluster, f"Secret {user.secret} has what a client needs")
+
+    def _proofs_of(self, user: User, passwords: Passwords) -> list[admin.Credential]:
+        kind, texts = user.spec.authentication.type, [each for each in (passwords.current, passwords.previous) if each]
+        about = hashlib.sha256(repr((kind, user.about, texts)).encode()).digest()
+        known = self._proofs.get(user.uid)
+        if known is None or known[0] != about:
+            # The same for the same user, so that the cluster sees no change where there is none.
+            salt = hashlib.sha256(f"{user.uid}/{user.about}".encode()).digest()[:_SALT_BYTES]
+            known = self._proofs[user.uid] = (about, [acts.credential(kind, each, salt) for each in texts])
+        return known[1]
+
+    async def _connection(
+        self, owner: Object, cluster: AutoMQClusterSpec, listener: Listener, secret: Object | None
+    ) -> Connection:
+        authorities = await self._authorities(cluster) if listener.tls else ""
+        if authorities is None:
+            # Brokers go on with the certificate that they have, so clients go on trusting whom they did.
+            authorities = value(secret or {}, names.CA_KEY).decode(errors="replace")
+        return Connection(bootstrap=_bootstrap(owner, listener), protocol=protocol(listener), authorities=authorities)
+
+    async def _authorities(self, cluster: AutoMQClusterSpec) -> str | None:
+        """Whom clients of TLS listeners are to trust, as far as anybody says so; None while what would say so is missing."""
+        tls = cluster.security.tls
+        if tls is not None and tls.generated is not None:
+            maps = await self._views.of(kube.CONFIG_MAP, self._namespace, self._cluster)
+            name = names.authorities(self._cluster)
+            data: Object = next((each.get("data") or {} for each in maps if each["metadata"]["name"] == name), {})
+            return data.get(names.CA_KEY) or None
+        name = (tls.certificate_secret if tls is not None else None) or names.tls_secret(self._cluster)
+        source = await self._secrets.read(name)
+        return None if source is None else text_of(source, names.CA_KEY)
+
+
+def _refused(error: Exception) -> Verdict:
+    return Verdict(False, "SecretRefused", str(error))
+
+
+def _well(cluster: AutoMQClusterSpec, how: str) -> Verdict:
+    open_to_all = "" if cluster.security.authorization is not None else "; every user may do everything here"
+    return Verdict(True, "AsWanted", f"{how}{open_to_all}")
+
+
+def _listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Listener | None:
+    """The one that was asked for, or the first one: inside Kubernetes if there is one."""
+    found = [
+        each
+        for each in cluster.listeners
+        if _takes(each, user.authentication.type) and user.listener in (None, each.name)
+    ]
+    return next((each for each in found if each.type == "Internal"), found[0] if found else None)
+
+
+def _takes(listener: Listener, kind: str) -> bool:
+    if kind == "Tls":
+        return listener.client_authentication == "Tls" and not listener.authentication
+    ways = {kind} if kind == "OAuth" else {kind, "Plain"}
+    return bool(ways & set(listener.authentication or ()))
+
+
+def _mechanism(listener: Listener, kind: str) -> str:
+    return mechanism(kind if kind in (listener.authentication or ()) else "Plain")
+
+
+def _bootstrap(owner: Object, listener: Listener) -> str:
+    told = owner["status"].get("listeners") or ()
+    return next((str(each["bootstrap"]) for each in told if each["name"] == listener.name), "")
+
+
+__all__ = ["Logins", "Postponed"]
