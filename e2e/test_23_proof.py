@@ -22,12 +22,17 @@ LIMITS = {True: budgets.TAKEN_OVER_BY_TAINT, False: budgets.TAKEN_OVER_BY_DETACH
 
 
 @pytest.fixture
-def operator(platform: Platform, kubectl: Kubectl, helm: Helm) -> None:
-    """One that reaches EC2, and may taint nodes."""
+def may_taint() -> bool:
+    return True
+
+
+@pytest.fixture
+def operator(platform: Platform, kubectl: Kubectl, helm: Helm, may_taint: bool) -> None:
+    """One that reaches EC2."""
     cloud = {"AWS_ENDPOINT_URL_EC2": EC2, "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
     values = operator_values(platform, str(kubectl.namespace)) | {
         "replicas": 1,
-        "nodeTaints": {"enabled": True},
+        "nodeTaints": {"enabled": may_taint},
         "uninstallCheck": {"enabled": False},
         "extraEnv": [{"name": name, "value": value} for name, value in cloud.items()],
     }
@@ -35,9 +40,11 @@ def operator(platform: Platform, kubectl: Kubectl, helm: Helm) -> None:
 
 
 @pytest.mark.usefixtures("operator")
-@pytest.mark.parametrize("taints", [True, False], ids=["taint", "detach"])
+@pytest.mark.parametrize(
+    ("taints", "may_taint"), [(True, True), (False, True), (True, False)], ids=["taint", "detach", "forbidden"]
+)
 def test_a_stopped_instance_is_proof_enough(
-    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, taints: bool
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, taints: bool, may_taint: bool
 ) -> None:
     failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": taints}}
     spec = {"template": {"affinity": ALONE, "labels": {"team": "orders"}}, "config": RARE_UPLOADS}
@@ -47,9 +54,10 @@ def test_a_stopped_instance_is_proof_enough(
     victim = layout.node(brokers(kubectl)[pod])
     killed = stop(victim)
     took = clients.writable_after(killed, seconds=180)
-    way = "taint" if taints else "detach"
-    figure(f"node stopped, EC2 says so -> everything is writable, by {way}", took, most=LIMITS[taints])
+    way = ("taint" if taints else "detach") if may_taint else "detach after a refused taint"
+    figure(f"node stopped, EC2 says so -> everything is writable, by {way}", took, most=LIMITS[taints and may_taint])
     waiting.until(lambda: adopted(kubectl), "the recovery is told", seconds=budgets.TAKEN_OVER)
+    waiting.until(lambda: not is_out_of_service(kubectl, victim), "no taint is left", seconds=budgets.TAKEN_OVER)
     clients.judge()
 
 
@@ -124,8 +132,7 @@ def test_a_cluster_that_is_deleted_beside_a_stopped_instance_ends_and_keeps_that
     figure("deleted beside a stopped node -> gone", time.monotonic() - began)
     claims = [each["metadata"] for each in kubectl.list("pvc")]
     assert any(each["name"].endswith(pod) and "deletionTimestamp" not in each for each in claims)
-    taints = kubectl.get("node", victim.name)["spec"].get("taints", [])
-    assert not any(each["key"].endswith("/out-of-service") for each in taints)
+    assert not is_out_of_service(kubectl, victim)
 
 
 @pytest.mark.usefixtures("operator")
@@ -141,6 +148,12 @@ def test_a_broker_whose_adopters_a_quota_refuses_recovers_its_log_itself(
     assert any("exceeded quota" in each.get("message", "") for each in kubectl.list("events"))
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=budgets.CLUSTER_READY)
     clients.judge()
+
+
+def is_out_of_service(kubectl: Kubectl, victim: layout.Node) -> bool:
+    """Whether it has that taint."""
+    taints = kubectl.get("node", victim.name)["spec"].get("taints", [])
+    return any(each["key"].endswith("/out-of-service") for each in taints)
 
 
 def stop(victim: layout.Node) -> float:

@@ -34,6 +34,30 @@ def test_brokers_that_end_without_an_operator_stay_to_be_seen_and_no_volume_is_l
     clients = load(orders(deletionPolicy="Delete"))
     clients.judge()
     claims = {each["metadata"]["uid"] for each in kubectl.list("pvc")}
+    end_without_operator(kubectl)
+    operators(kubectl, 1)
+    back = time.monotonic()
+    waiting.until(lambda: kubectl.find("amq", "orders") is None, "the cluster has ended", seconds=budgets.CLUSTER_ENDED)
+    figure("brokers ended without an operator, it is back -> gone", time.monotonic() - back)
+    assert kubectl.list("pvc") == []
+    assert claims.isdisjoint(each["spec"].get("claimRef", {}).get("uid") for each in kubectl.list("pv"))
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_cluster_that_lost_its_finalizer_while_it_ended_can_be_applied_again(
+    kubectl: Kubectl, orders: Orders
+) -> None:
+    orders(deletionPolicy="Delete")
+    again = kubectl.get("amq", "orders") | {"metadata": {"name": "orders"}}
+    end_without_operator(kubectl)
+    kubectl.patch("amq", "orders", {"metadata": {"finalizers": None}})
+    kubectl.apply(again)
+    operators(kubectl, 1)
+    kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
+
+
+def end_without_operator(kubectl: Kubectl) -> None:
+    """Delete the cluster, and take the operator away before its brokers have ended: their pods stay, held."""
     services.pause_s3()  # so that they cannot end before the operator is away
     try:
         kubectl.run("delete", "amq", "orders", "--wait=false")
@@ -45,13 +69,6 @@ def test_brokers_that_end_without_an_operator_stay_to_be_seen_and_no_volume_is_l
     held = kubectl.list("pods", SELECTOR)
     assert len(held) == 3
     assert all(SEE_ITS_END in pod["metadata"]["finalizers"] for pod in held)
-
-    operators(kubectl, 1)
-    back = time.monotonic()
-    waiting.until(lambda: kubectl.find("amq", "orders") is None, "the cluster has ended", seconds=budgets.CLUSTER_ENDED)
-    figure("brokers ended without an operator, it is back -> gone", time.monotonic() - back)
-    assert kubectl.list("pvc") == []
-    assert claims.isdisjoint(each["spec"].get("claimRef", {}).get("uid") for each in kubectl.list("pv"))
 
 
 def is_going(pod: Manifest) -> bool:
