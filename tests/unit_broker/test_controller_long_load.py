@@ -97,3 +97,26 @@ def test_a_broker_far_behind_serves_between_the_commits_that_it_catches_up_on():
         await world.settle()
 
     run_virtual(scenario())
+
+
+def test_a_load_that_was_given_up_does_not_keep_a_later_term_from_ending():
+    async def scenario():
+        world = ClusterWorld(config=ClusterConfig(control=ControllerConfig(snapshot_commits=2)))
+        first, second = await world.cluster(2)
+        slow_snapshots(second)
+        world.network.isolate(second.endpoint, [first.endpoint])
+        for number in range(5):
+            await first.node.submit(topic(number))
+        await asyncio.sleep(6)
+        world.network.heal()  # the tail overtakes the load
+        await second.node.submit(topic(5))
+        await first.node.stop()
+        world.kill(first)
+        await second.node.submit(topic(6))
+        third = await world.joined(2)
+        assert world.controllers() == [second]
+        second.bucket.faults.outage = True
+        await asyncio.sleep(25)
+        assert world.controllers() == [third]
+
+    run_virtual(scenario())

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from automq_broker.kernel.errors import Refused
 from twins.cluster_world import ClusterWorld, Member, register
+from twins.control_world import topic
 from twins.memory_bucket import MemoryStore
 from twins.virtual_time import run_virtual
 
@@ -76,5 +77,17 @@ def test_a_clone_with_a_secret_of_its_own_leads_beside_the_original() -> None:
         world.network.denied.add(clone.endpoint)
         await asyncio.wait_for(register(world, clone), 1)
         assert world.controllers() == [controller, clone]
+
+    run_virtual(main())
+
+
+def test_a_copy_that_lacks_a_single_commit_is_refused() -> None:
+    async def main() -> None:
+        world = ClusterWorld()
+        (controller,) = await world.cluster(1)
+        member = await started_on_a_copy(world, 1, age_s=0)
+        await controller.node.submit(topic(1))
+        with pytest.raises(Refused, match="the bucket is a copy"):
+            await register(world, member)
 
     run_virtual(main())

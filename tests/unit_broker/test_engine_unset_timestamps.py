@@ -4,8 +4,12 @@ import asyncio
 import dataclasses
 
 import pytest
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.ids import Offset
 from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.compaction_undated import age_of
 from automq_broker.objects.keys import data_key
+from automq_broker.objects.values import Batch
 from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, World
@@ -134,5 +138,56 @@ def test_records_without_a_timestamp_stay_when_their_objects_are_merged_during_a
             assert await life.running.engine.compactor.compact() == 1
             life.bucket.faults.withheld = frozenset()
             assert await look == 0
+
+    run_virtual(scenario())
+
+
+def test_a_batch_that_ends_before_its_timestamps_is_refused() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            (partition,) = await opened(life, cleanup_policy="delete")
+            whole = as_sarama(1000)
+            for length in range(records.BATCH_HEADER_BYTES):
+                with pytest.raises(ClientFault):
+                    await partition.append(whole[:length])
+            assert (await partition.append(whole)).base_offset == 0
+
+    run_virtual(scenario())
+
+
+def block(count: int, max_timestamp: int) -> Batch:
+    return Batch(Offset(0), Offset(0), count, max_timestamp, ())
+
+
+def test_one_block_without_a_timestamp_is_enough_to_hand_on_the_date() -> None:
+    assert age_of([block(1, 4000), block(1, -1)], created_ms=5000, span_ms=1000).date_ms == 5000
+
+
+@pytest.mark.parametrize("max_timestamp", [-1, 4000])
+def test_a_gap_needs_no_object_of_its_own_and_changes_no_date(max_timestamp: int) -> None:
+    kept = age_of([block(1, max_timestamp)], created_ms=5000, span_ms=1000)
+    gap = age_of([block(0, -1)], created_ms=9000, span_ms=1000)
+    for first, second in ((kept, gap), (gap, kept)):
+        assert first.goes_with(second)
+        assert first.joined(second) == kept
+
+
+def test_the_minimum_lag_does_not_wait_for_a_gap_that_an_interrupted_pass_left() -> None:
+    async def scenario() -> None:
+        world, config = World(), dataclasses.replace(SMALL, compaction=CompactionConfig(own_bytes=100))
+        async with world.life(config=config) as life:
+            (partition,) = await opened(life, segment_ms="1", min_compaction_lag_ms="60000")
+            for _ in range(4):
+                await partition.append(records.encode_batch([Record(timestamp=0, key=b"k", value=b"v")]))
+                await upload(life)
+            await asyncio.sleep(1)
+            look = asyncio.ensure_future(life.running.engine.cleaner.look())
+            while life.control.state.stream(partition.stream_id).ranges[0].records:
+                assert not look.done()
+                await asyncio.sleep(0.001)
+        async with world.life(config=config) as life:
+            (partition,) = await opened(life)
+            assert await life.running.engine.cleaner.look() == 1
+            assert list(await read(partition)) == [3]
 
     run_virtual(scenario())

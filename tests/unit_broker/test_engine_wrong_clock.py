@@ -85,3 +85,18 @@ def test_a_new_controller_does_not_begin_a_grace_anew() -> None:
             assert await life.running.engine.sweeper.delete_expired() == 1
 
     run_virtual(scenario())
+
+
+def test_a_restart_does_not_begin_a_grace_anew() -> None:
+    async def scenario() -> None:
+        world, config = World(), dataclasses.replace(ENGINE_CONFIG, delete_interval_s=5, delete_grace_ms=60_000)
+        async with world.life(config=config) as life:
+            (partition,) = await opened(life)
+            await store(life, partition, b"v")
+            await life.control.submit(DeleteTopic(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
+        await asyncio.sleep(61)
+        async with world.life(config=config) as life:
+            await life.start()
+            assert await life.running.engine.sweeper.delete_expired() == 1
+
+    run_virtual(scenario())

@@ -319,7 +319,7 @@ def test_a_batch_whose_records_claim_one_offset_stays_whole() -> None:
 @pytest.mark.parametrize("producer", [-1, 7], ids=["a tombstone", "a marker"])
 def test_a_last_batch_outlives_its_time_until_another_follows(producer: int) -> None:
     log, rng = Log(ranges=[[]]), random.Random(0)
-    tombstone = records.encode_batch([Record(key=b"a")], producer_id=producer, is_transactional=producer >= 0)
+    tombstone = records.encode_batch([Record(key=b"a")] * 2, producer_id=producer, is_transactional=producer >= 0)
     log.append(tombstone, producer=producer)
     if producer >= 0:
         log.finish(producer, is_commit=False)
