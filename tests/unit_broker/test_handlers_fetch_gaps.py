@@ -1,9 +1,12 @@
 """Gaps that compaction leaves, as a Fetch shows them."""
 
+import asyncio
 import dataclasses
 
 import pytest
 from automq_broker.handlers import fetch
+from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire import records
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from twins.engine_world import Life, World
@@ -42,5 +45,27 @@ def test_a_gap_across_leader_epochs_is_one_batch(offset: int, max_bytes: int, ex
             await opened(life)
             assert await life.running.engine.cleaner.look() == 1
             assert await batches_from(life, offset, max_bytes) == expected
+
+    run_virtual(scenario())
+
+
+def test_records_without_a_key_leave_no_gap_at_the_end_of_a_log() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            (partition,) = await opened(life, cleanup_policy="delete", max_compaction_lag_ms="1")
+
+            async def cleaned() -> list[tuple[int, int]]:
+                await upload(life)
+                await asyncio.sleep(1)
+                assert await life.running.engine.cleaner.look() == 1
+                return await batches_from(life, 1, 1 << 20)
+
+            await put(life, partition, {b"a": b"v"})
+            await partition.append(records.encode_batch([records.Record(value=b"v")] * 2))
+            change = {"cleanup.policy": "compact"}
+            await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
+            assert await cleaned() == [(2, 1)]
+            await put(life, partition, {b"b": b"v"})
+            assert await cleaned() == [(2, 0), (3, 1)]
 
     run_virtual(scenario())

@@ -198,6 +198,8 @@ class Cleaning:
                 continue
             has_tombstones = has_tombstones or not has_value
             kept.append(record)
+        if not kept and self._is_last(header):
+            kept = found[-1:]  # none has a key
         # Of one below the dirty part this pass does not know that all older values are gone.
         is_dated = has_tombstones and horizon_ms is None and not is_blind and header.base_offset in self._dirty
         if not kept:
@@ -228,13 +230,13 @@ class Cleaning:
         return True
 
     def _has_expired(self, header: BatchHeader) -> bool:
-        """Whether its tombstones, or its marker, may go.
+        """Whether its tombstones, or its marker, may go."""
+        horizon_ms = header.delete_horizon_ms
+        return horizon_ms is not None and self._rules.now_ms > horizon_ms and not self._is_last(header)
 
-        Not in the last dirty batch, so that the log does not end in a gap: kafka-go starts over after an answer of only that.
-        """
-        if header.base_offset in self._dirty and header.last_offset + 1 == self._dirty.stop:
-            return False
-        return header.delete_horizon_ms is not None and self._rules.now_ms > header.delete_horizon_ms
+    def _is_last(self, header: BatchHeader) -> bool:
+        """Whether it ends the dirty part. The log must not end in a gap: kafka-go starts over after an answer of only that."""
+        return header.base_offset in self._dirty and header.last_offset + 1 == self._dirty.stop
 
     @property
     def _horizon_ms(self) -> int:
