@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Any, Generic
 
 from automq_broker.coordinators.latest import LatestRecords
+from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.coordinators.machine import Kind, M
 from automq_broker.coordinators.progress import LoadProgress
 from automq_broker.coordinators.reading import PartitionHandle, PassedOver, read_latest
@@ -52,6 +53,7 @@ class Loader(Generic[M]):
         progress: LoadProgress,
         clock: Clock,
         *,
+        turns: LoadTurns,
         is_wanted: Callable[[], bool],
         on_trouble: Callable[[str, bool], None],
     ) -> None:
@@ -59,6 +61,7 @@ class Loader(Generic[M]):
         self._handle = handle
         self._progress = progress
         self._clock = clock
+        self._turns = turns
         self._is_wanted = is_wanted
         self._on_trouble = on_trouble
         self._is_on_its_way = True
@@ -106,7 +109,9 @@ class Loader(Generic[M]):
 
     async def _read(self) -> Loaded[M]:
         passed_over = PassedOver()
-        latest, size_bytes = await read_latest(self._handle, passed_over, skips_lost=self._skips_lost)
+        latest, size_bytes = await read_latest(
+            self._handle, passed_over, skips_lost=self._skips_lost, turns=self._turns
+        )
         if passed_over.lost and self._is_wanted():
             self._tell_lost(passed_over)
             await salvage(self._handle, latest.values, passed_over.lost[-1][1], self._clock.now_ms())

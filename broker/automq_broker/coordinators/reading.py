@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from automq_broker.coordinators.latest import LatestRecords
+from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.kernel.errors import ClientFault, Corrupt
 from automq_broker.kernel.ids import Offset
 from automq_broker.ports import Buffer
@@ -102,9 +103,9 @@ class PassedOver:
 
 
 async def read_latest(
-    handle: PartitionHandle, passed_over: PassedOver, *, skips_lost: bool = False
+    handle: PartitionHandle, passed_over: PassedOver, *, skips_lost: bool = False, turns: LoadTurns | None = None
 ) -> tuple[LatestRecords, int]:
-    """The last value of every key that has one, and the bytes read. Gives the loop back after every batch.
+    """The last value of every key that has one, and the bytes read. `turns` is shared with other loads.
 
     With `skips_lost` it goes on behind objects that are gone or damaged, else it raises KAFKA_STORAGE_ERROR there.
     Raises Corrupt or WireError for damaged bytes, and whatever the bucket's troubles are.
@@ -115,7 +116,7 @@ async def read_latest(
     while True:
         start, removed = handle.log.start_offset, handle.removed_records()
         try:
-            found = await read_from(start, handle, passed_over, skips_lost=skips_lost)
+            found = await read_from(start, handle, passed_over, skips_lost=skips_lost, turns=turns or LoadTurns())
             if handle.removed_records() == removed:
                 return found
         except ClientFault:
@@ -125,7 +126,7 @@ async def read_latest(
 
 
 async def read_from(
-    start: Offset, handle: PartitionHandle, passed_over: PassedOver, *, skips_lost: bool
+    start: Offset, handle: PartitionHandle, passed_over: PassedOver, *, skips_lost: bool, turns: LoadTurns
 ) -> tuple[LatestRecords, int]:
     """One attempt of `read_latest`, from `start` on."""
     found = LatestRecords()
@@ -146,7 +147,7 @@ async def read_from(
             size_bytes += len(batch)
             if records := _records(batch, start, passed_over):
                 found.add(header, records)
-            await asyncio.sleep(0)
+            await turns.after(header.records_count)
     return found, size_bytes
 
 

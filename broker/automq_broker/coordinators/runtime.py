@@ -6,6 +6,7 @@ Every request runs in the turn in which it arrives; there is no task per request
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic
 
+from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.coordinators.machine import Kind, M
 from automq_broker.coordinators.progress import LoadProgress
 from automq_broker.coordinators.reading import PartitionHandle
@@ -36,6 +37,7 @@ class CoordinatorRuntime(Generic[M]):
         self._shards: dict[int, Shard[M]] = {}
         self._timer = DeadlineTimer(clock, self._tick)
         self._progress = LoadProgress(kind.what, clock)
+        self._turns = LoadTurns()
 
     def opened(self, handle: PartitionHandle, trouble: str = "") -> None:
         """A partition opened. Its shard answers once it is loaded; `trouble` is why the one before was given up."""
@@ -44,7 +46,8 @@ class CoordinatorRuntime(Generic[M]):
         shard = Shard(self._kind, handle, self._clock, self._timer.arm, self._begin_anew, trouble)
         self._shards[handle.index] = shard
         self._progress.began(handle.index)
-        self._start_task(f"load {self._kind.what} {handle.index}", shard.load(self._progress, self._loaded))
+        loading = shard.load(self._progress, self._turns, self._loaded)
+        self._start_task(f"load {self._kind.what} {handle.index}", loading)
 
     def closed(self, handle: PartitionHandle) -> None:
         """A partition closed: its shard answers NOT_COORDINATOR, also to every waiting request."""

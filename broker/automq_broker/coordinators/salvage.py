@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.coordinators.reading import PartitionHandle, PassedOver, read_from
 from automq_broker.coordinators.writer import BATCH_BYTES
 from automq_broker.kernel.ids import Offset
@@ -14,7 +15,7 @@ async def salvage(handle: PartitionHandle, values: dict[bytes, bytes], start: Of
 
     What transactions without a marker wrote below `start` is part of the loss: their marker may have been.
     """
-    kept, _ = await read_from(start, handle, PassedOver(), skips_lost=False)
+    kept, _ = await read_from(start, handle, PassedOver(), skips_lost=False, turns=LoadTurns())
     copies = (
         Record(timestamp=now_ms, key=key, value=value, headers=COPIED)
         for key, value in values.items()

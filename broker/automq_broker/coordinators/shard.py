@@ -7,6 +7,7 @@ from enum import Enum
 from functools import partial
 from typing import Any, Generic, TypeVar
 
+from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.coordinators.loader import Loader
 from automq_broker.coordinators.machine import Effects, Kind, M
 from automq_broker.coordinators.progress import LoadProgress
@@ -137,7 +138,7 @@ class Shard(Generic[M]):
         if self.state is ShardState.ACTIVE:
             self.feed(self.machine.on_tick)
 
-    async def load(self, progress: LoadProgress, loaded: "Callable[[Shard[M]], None]") -> None:
+    async def load(self, progress: LoadProgress, turns: LoadTurns, loaded: "Callable[[Shard[M]], None]") -> None:
         """Read the log and become active, then tell `loaded`; `progress` hears how it goes."""
         if self.trouble:
             await asyncio.sleep(_ANEW_PAUSE_S)
@@ -146,6 +147,7 @@ class Shard(Generic[M]):
             self.handle,
             progress,
             self._clock,
+            turns=turns,
             is_wanted=lambda: self.state is not ShardState.CLOSED,
             on_trouble=self._meet_trouble,
         )
