@@ -156,6 +156,24 @@ def test_a_partition_keeps_at_least_its_size_and_what_only_the_log_holds_counts(
     run_virtual(scenario())
 
 
+def test_records_that_cannot_be_uploaded_keep_their_segment_only_until_they_are_old_themselves() -> None:
+    """On a full disk they wait for the room that it takes."""
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG_OF_A_MINUTE) as life:
+            (partition,) = await started(life, {"t": {"retention.ms": "600000"}})
+            await write(partition, age_s=WEEK_S)
+            await upload(life)
+            waiting = [await write(partition), await write(partition, age_s=WEEK_S)]
+            await asyncio.sleep(9 * MINUTE)
+            assert starts([partition]) == [0]
+            await asyncio.sleep(MINUTE + LOOK)
+            assert starts([partition]) == [1]
+            assert await values_from(partition, Offset(1)) == waiting
+
+    run_virtual(scenario())
+
+
 def test_a_partition_keeps_no_more_than_its_size_and_a_segment_even_if_one_upload_wrote_it_all() -> None:
     async def scenario() -> None:
         limits = {"retention.bytes": "2000000", "segment.bytes": "1048576"}

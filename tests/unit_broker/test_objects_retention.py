@@ -1,7 +1,7 @@
 """objects/retention.py: Kafka's rules on segments as Kafka would have them, and never a record too many."""
 
 import pytest
-from automq_broker.objects.retention import OFF, Limits, Piece, judge
+from automq_broker.objects.retention import OFF, Limits, Piece, Waiting, judge
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -20,7 +20,12 @@ def start(rows, *, waiting=0, retention_ms=OFF, retention_bytes=OFF, segment_ms=
         retention_ms=retention_ms, retention_bytes=retention_bytes, segment_ms=segment_ms, segment_bytes=segment_bytes
     )
     excess = sum(size for size, _ in rows) + waiting - retention_bytes
-    return judge(pieces(*rows), limits, now_ms=NOW, excess_bytes=excess, waiting_bytes=waiting).start or 0
+    return (
+        judge(
+            pieces(*rows), limits, now_ms=NOW, excess_bytes=excess, waiting=Waiting(waiting, NOW) if waiting else None
+        ).start
+        or 0
+    )
 
 
 @pytest.mark.parametrize(

@@ -88,6 +88,11 @@ class TailCache:
         stream = self._streams.get(stream_id)
         return 0 if stream is None else stream.uncommitted_bytes
 
+    def newest_uncommitted_ms(self, stream_id: StreamId) -> int:
+        """The largest timestamp among those bytes; -1 if they have none."""
+        stream = self._streams.get(stream_id)
+        return -1 if stream is None else max(stream.timestamp[stream.position(stream.committed_end) :], default=-1)
+
     def hold(self, lsn: Lsn, block: memoryview) -> None:
         """Keep a durable block of the WAL as it was written; blocks come in LSN order, each before its batches."""
         self._blocks.push(lsn, block)

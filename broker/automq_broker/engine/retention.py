@@ -22,7 +22,7 @@ from automq_broker.engine.upload import Uploader
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.metadata.commands import AdvanceStart
-from automq_broker.objects.retention import OFF, Limits, Piece, Verdict, judge
+from automq_broker.objects.retention import OFF, Limits, Piece, Verdict, Waiting, judge
 from automq_broker.objects.views import RangeView, is_cleaned_out
 from automq_broker.ports import Clock, Metadata, NotFound
 
@@ -61,7 +61,7 @@ class _Inside(NamedTuple):
     behind: Iterable[Piece]
     limits: Limits
     excess_bytes: int
-    waiting_bytes: int
+    waiting: Waiting | None
 
 
 class Retention:
@@ -137,13 +137,16 @@ class Retention:
         if limits is None:
             return None
         waiting_bytes = self._uploader.waiting_bytes_of(partition.stream_id)
+        waiting = (
+            Waiting(waiting_bytes, self._uploader.newest_waiting_ms(partition.stream_id)) if waiting_bytes else None
+        )
         excess_bytes = self._metadata.state.stored_bytes(partition.stream_id) + waiting_bytes - limits.retention_bytes
         verdict = judge(
             self._pieces(stream.ranges),
             limits,
             now_ms=self._clock.now_ms(),
             excess_bytes=excess_bytes,
-            waiting_bytes=waiting_bytes,
+            waiting=waiting,
         )
         start = max(verdict.start or stream.start_offset, stream.start_offset)
         place = bisect_right(stream.ranges, start, key=lambda span: span.end)
@@ -152,7 +155,7 @@ class Retention:
         inside = None
         if place < len(stream.ranges) and self._is_worth_a_look(partition, stream.ranges[place], limits, verdict):
             behind = self._pieces(stream.ranges[each] for each in range(place + 1, len(stream.ranges)))
-            inside = _Inside(stream.ranges[place], behind, limits, verdict.excess_bytes, waiting_bytes)
+            inside = _Inside(stream.ranges[place], behind, limits, verdict.excess_bytes, waiting)
         if start <= stream.start_offset and inside is None:
             return None
         return _Due(partition, stream.start_offset, start, inside)
@@ -231,7 +234,7 @@ class Retention:
             limits,
             now_ms=now_ms,
             excess_bytes=inside.excess_bytes - gone_bytes,
-            waiting_bytes=inside.waiting_bytes,
+            waiting=inside.waiting,
         )
         self._read[span.stream_id] = span.object_id, limits, verdict.due_ms or 0
         return verdict.start or start

@@ -120,6 +120,10 @@ class Uploader:
         """As `waiting_bytes`, of one stream."""
         return self._cache.uncommitted_bytes_of(stream_id)
 
+    def newest_waiting_ms(self, stream_id: StreamId) -> int:
+        """The largest timestamp among those bytes; -1 if they have none."""
+        return self._cache.newest_uncommitted_ms(stream_id)
+
     def waiting_bytes_of_all(self, streams: Collection[StreamId]) -> int:
         """As `waiting_bytes`, of some streams."""
         return sum(backlog.size_bytes for backlog in self._cache.uncommitted_streams() if backlog.stream_id in streams)

@@ -33,6 +33,13 @@ class Limits:
     segment_bytes: int
 
 
+class Waiting(NamedTuple):
+    """A stream's records that are not in the bucket yet."""
+
+    size_bytes: int
+    newest_ms: int
+
+
 class Verdict(NamedTuple):
     """What may go of a stream, and what is known of the rest."""
 
@@ -47,12 +54,12 @@ class Verdict(NamedTuple):
 
 
 def judge(
-    pieces: Iterable[Piece], limits: Limits, *, now_ms: int, excess_bytes: int = 0, waiting_bytes: int = 0
+    pieces: Iterable[Piece], limits: Limits, *, now_ms: int, excess_bytes: int = 0, waiting: Waiting | None = None
 ) -> Verdict:
     """What may go of a stream's live records, which are `pieces` in offset order. Reads no more of them than it must.
 
-    `excess_bytes` is what the stream has above retention.bytes, with the `waiting_bytes` that are not in the bucket yet.
-    These are never cut, and keep the last segment while they fit into it: it is the one that is being written.
+    `excess_bytes` is what the stream has above retention.bytes, with the `waiting` records. These are never cut, but count for
+    the last segment while they fit into it. They age too: a full disk takes them only after that segment has gone.
     """
     excess = excess_bytes if limits.retention_bytes != OFF else -1
     start: Offset | None = None
@@ -70,9 +77,10 @@ def judge(
             return _stays(segment, start, excess, limits)
     if segment is None:
         return Verdict(None, excess, None)
-    is_written = 0 < waiting_bytes <= limits.segment_bytes - segment.size_bytes
-    if is_written and segment.size_bytes + waiting_bytes > excess:
-        return _stays(segment, start, excess, limits)
+    if waiting and segment.size_bytes + waiting.size_bytes <= limits.segment_bytes:
+        written = Piece(segment.end, segment.size_bytes + waiting.size_bytes, max(segment.newest_ms, waiting.newest_ms))
+        if not _is_old(written, limits, now_ms) and written.size_bytes > excess:
+            return _stays(segment, start, excess, limits)
     return Verdict(segment.end, excess - segment.size_bytes, None)
 
 
@@ -93,4 +101,4 @@ def _stays(segment: Piece, start: Offset | None, excess: int, limits: Limits) ->
     return Verdict(start, excess, None if limits.retention_ms == OFF else segment.newest_ms + limits.retention_ms + 1)
 
 
-__all__ = ["OFF", "Limits", "Piece", "Verdict", "judge"]
+__all__ = ["OFF", "Limits", "Piece", "Verdict", "Waiting", "judge"]
