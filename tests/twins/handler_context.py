@@ -14,7 +14,9 @@ from twins.engine_world import Life
 from twins.virtual_time import LoopClock
 
 _DEFAULTS = handler_settings(load_settings())
-PEER: Any = SimpleNamespace(room=lambda: 1 << 30, reserve=lambda size: None, fetches_next=None, end_long_poll=None)
+PEER: Any = SimpleNamespace(
+    room=lambda: 1 << 30, reserve=lambda size: None, fetches_next=None, end_long_poll=None, is_closed=False
+)
 
 
 def context_of(life: Life, client_id: str = "rdkafka", api_version: int = 8, **settings: Any) -> RequestContext:

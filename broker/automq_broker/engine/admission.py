@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from itertools import dropwhile
 
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.sender import Sender, has_hung_up
 from automq_broker.kernel.ids import StreamId
 
 
@@ -30,6 +31,7 @@ class Waiting:
     give_up: Callable[[], None]
     sequence_of: object = None
     """Whose sequence it continues (an idempotent producer in a partition); None for none."""
+    sender: Sender | None = None
     timer: asyncio.TimerHandle | None = None
 
 
@@ -81,6 +83,7 @@ class Admission:
         enter: Callable[[], None],
         give_up: Callable[[], None],
         sequence_of: object = None,
+        sender: Sender | None = None,
     ) -> None:
         """Queue the append behind the others. Exactly one of `enter` and `give_up` is called, never both.
 
@@ -88,7 +91,7 @@ class Admission:
         know yet may begin anywhere, so letting them in would make its retry of this one a gap for ever.
         """
         queue = self._internal if is_internal else self._clients
-        waiting = Waiting(size_bytes, stream_id, is_internal, enter, give_up, sequence_of)
+        waiting = Waiting(size_bytes, stream_id, is_internal, enter, give_up, sequence_of, sender)
         waiting.timer = asyncio.get_running_loop().call_at(deadline, self._expire, waiting)
         queue[waiting] = None
         self._lines.setdefault(stream_id, {}).setdefault(sequence_of, {})[waiting] = None
@@ -140,6 +143,9 @@ class Admission:
             self._leave(first).enter()
         while self._clients and self._pace is None:
             first = next(iter(self._clients))
+            if has_hung_up(first.sender):
+                self._give_up(first)
+                continue
             room = self._free_bytes() - self._hard_free
             if room <= first.size_bytes:
                 return
@@ -158,6 +164,10 @@ class Admission:
             self._pace = None
 
     def _expire(self, waiting: Waiting) -> None:
+        self._give_up(waiting)
+        self._advance()  # what waited behind a large batch may fit
+
+    def _give_up(self, waiting: Waiting) -> None:
         behind = [waiting]
         if waiting.sequence_of is not None:
             line = self._lines[waiting.stream_id][waiting.sequence_of]
@@ -165,7 +175,6 @@ class Admission:
         for each in behind:
             self.timed_out_total += 1
             self._leave(each).give_up()
-        self._advance()  # what waited behind a large batch may fit
 
     def _leave(self, waiting: Waiting) -> Waiting:
         del (self._internal if waiting.is_internal else self._clients)[waiting]

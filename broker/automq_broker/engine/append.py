@@ -14,6 +14,7 @@ from automq_broker.contract.histogram import Histogram
 from automq_broker.engine.admission import Admission
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
+from automq_broker.engine.sender import Sender
 from automq_broker.kernel.errors import Bug, ClientFault
 from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset
 from automq_broker.log.admission import check_batch, check_field, refuse_checksum
@@ -95,7 +96,14 @@ class Appender:
         """Of each group, from its hand-over until it and everything before it was durable."""
 
     def append(
-        self, partition: Partition, batch: Buffer, done: Done, *, timeout_s: float = 30.0, marker: Marker | None = None
+        self,
+        partition: Partition,
+        batch: Buffer,
+        done: Done,
+        *,
+        timeout_s: float = 30.0,
+        marker: Marker | None = None,
+        sender: Sender | None = None,
     ) -> None:
         """Take one whole v2 batch. Raises ClientFault at once when the batch itself is refused.
 
@@ -103,7 +111,8 @@ class Appender:
 
         `batch` is copied exactly once, into the ring's aligned memory, and stamped there (base offset, leader epoch), so
         the caller may reuse it when this returns; on a LogAppendTime topic it is stamped in place if it is writable.
-        A full ring keeps a copy until the batch entered or `timeout_s` passed (REQUEST_TIMED_OUT, nothing appended).
+        A full ring keeps a copy until the batch entered, or until `timeout_s` passed or its `sender` hung up
+        (REQUEST_TIMED_OUT, nothing appended).
         """
         header = checked_header(batch, partition.log)
         if (size := header.size_bytes) < len(batch):
@@ -111,7 +120,7 @@ class Appender:
         if self._admission.is_free(size + RECORD_OVERHEAD_BYTES):
             self._enter(partition, batch, header, done, marker)
         else:
-            self._wait_for_room(partition, batch, header, done, marker, timeout_s)
+            self._wait_for_room(partition, batch, header, done, marker, timeout_s, sender)
 
     def _wait_for_room(
         self,
@@ -121,6 +130,7 @@ class Appender:
         done: Done,
         marker: Marker | None,
         timeout_s: float,
+        sender: Sender | None,
     ) -> None:
         size = len(batch) + RECORD_OVERHEAD_BYTES
         if marker is None:
@@ -145,6 +155,7 @@ class Appender:
             enter=lambda: self._enter_late(partition, kept, header, done, marker),
             give_up=give_up,
             sequence_of=(partition.stream_id, header.producer_id) if header.producer_id >= 0 else None,
+            sender=sender,
         )
 
     def refuse_gap(self, gap: ClientFault, done: Done) -> None:

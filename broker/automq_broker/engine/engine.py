@@ -10,6 +10,7 @@ from automq_broker.engine.background_parts import BackgroundParts
 from automq_broker.engine.changes import Changes
 from automq_broker.engine.leaders import Leader, Leadership, leadership, reached
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.sender import Sender
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log import epochs
@@ -51,7 +52,14 @@ class Engine(BackgroundParts):
         raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     def append(
-        self, partition: Partition, batch: Buffer, done: Done, *, timeout_s: float = 30.0, marker: Marker | None = None
+        self,
+        partition: Partition,
+        batch: Buffer,
+        done: Done,
+        *,
+        timeout_s: float = 30.0,
+        marker: Marker | None = None,
+        sender: Sender | None = None,
     ) -> None:
         """Append one batch; see `Appender.append`.
 
@@ -69,15 +77,15 @@ class Engine(BackgroundParts):
             return
         needs_timestamp = lacks_max_timestamp(batch) and not log.settings.is_log_append_time
         if log.looks_inside or needs_timestamp or self.validator.is_busy(partition):
-            self.validator.append(partition, batch, done, timeout_s)
+            self.validator.append(partition, batch, done, timeout_s, sender)
             return
         try:
             if log.producers.is_complete:
-                self.appender.append(partition, batch, done, timeout_s=timeout_s)
+                self.appender.append(partition, batch, done, timeout_s=timeout_s, sender=sender)
             else:
-                self.producers.append_when_loaded(partition, batch, done, timeout_s)
+                self.producers.append_when_loaded(partition, batch, done, timeout_s, sender)
         except TimestampFault:
-            self.validator.append(partition, batch, done, timeout_s)
+            self.validator.append(partition, batch, done, timeout_s, sender)
 
     def end_offset_for_epoch(self, partition: Partition, epoch: int) -> tuple[int, int]:
         """Kafka's OffsetForLeaderEpoch: (largest known epoch <= the asked one, its end offset), or (-1, -1)."""

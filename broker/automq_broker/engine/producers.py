@@ -19,6 +19,7 @@ from automq_broker.engine.append import Appender, Done, checked_header
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_state import ProducerStateReader
+from automq_broker.engine.sender import Sender, has_hung_up
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.admission import check_batch
 from automq_broker.ports import Buffer, Clock
@@ -44,6 +45,7 @@ class _Waiting:
     header: records.BatchHeader
     done: Done
     deadline: float
+    sender: Sender | None
     timer: asyncio.TimerHandle | None = None
 
 
@@ -88,14 +90,16 @@ class ProducerLoader:
         """See `ProducerStateReader.errors_total`."""
         return self._reader.errors_total
 
-    def append(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float) -> None:
+    def append(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float, sender: Sender | None) -> None:
         """Append now if the partition's producer state is whole, else as `append_when_loaded`."""
         if partition.log.producers.is_complete:
-            self._appender.append(partition, batch, done, timeout_s=timeout_s)
+            self._appender.append(partition, batch, done, timeout_s=timeout_s, sender=sender)
         else:
-            self.append_when_loaded(partition, batch, done, timeout_s)
+            self.append_when_loaded(partition, batch, done, timeout_s, sender)
 
-    def append_when_loaded(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float) -> None:
+    def append_when_loaded(
+        self, partition: Partition, batch: Buffer, done: Done, timeout_s: float, sender: Sender | None
+    ) -> None:
         """Append now if the batch needs no producer state; else when it is there, or REQUEST_TIMED_OUT by the timeout.
 
         Raises ClientFault at once for a batch that is refused whatever its producer did, and REQUEST_TIMED_OUT when too
@@ -103,7 +107,7 @@ class ProducerLoader:
         """
         log = partition.log
         if len(batch) < records.BATCH_HEADER_BYTES or records.read_batch_header(batch).producer_id < 0:
-            self._appender.append(partition, batch, done, timeout_s=timeout_s)
+            self._appender.append(partition, batch, done, timeout_s=timeout_s, sender=sender)
             return
         header = checked_header(batch, log)
         check_batch(header, log.settings, self._clock.now_ms())
@@ -117,7 +121,7 @@ class ProducerLoader:
             raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "too much waits for producer state in the bucket")
         log.producers.resends.take_up(header)
         loop = asyncio.get_running_loop()
-        waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s)
+        waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s, sender)
         waiting.timer = loop.call_at(waiting.deadline, self._expire, partition, waiting)
         load.queue[waiting] = None
         load.lines.setdefault(header.producer_id, {})[waiting] = None
@@ -184,10 +188,17 @@ class ProducerLoader:
         loop = asyncio.get_running_loop()
         load = self._loads[partition]
         for waiting in list(load.queue):
+            if waiting not in load.queue:  # it went with one before it
+                continue
+            if has_hung_up(waiting.sender):
+                self._expire(partition, waiting)
+                continue
             self._leave(partition, waiting)
             timeout_s = max(0.0, waiting.deadline - loop.time())
             try:
-                self._appender.append(partition, waiting.batch, waiting.done, timeout_s=timeout_s)
+                self._appender.append(
+                    partition, waiting.batch, waiting.done, timeout_s=timeout_s, sender=waiting.sender
+                )
             except ClientFault as fault:
                 waiting.done(fault)
         del self._loads[partition]

@@ -19,6 +19,7 @@ from automq_broker.engine.append import Done, checked_header
 from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
+from automq_broker.engine.sender import Sender
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import StreamId
 from automq_broker.log.admission import LogSettings, check_header
@@ -27,8 +28,8 @@ from automq_broker.ports import Buffer, Clock, Workers
 from automq_broker.wire import batches, records
 from automq_broker.wire.codes import ErrorCode
 
-Onward = Callable[[Partition, Buffer, Done, float], None]
-"""(partition, batch, done, timeout in seconds): appends what has been looked at; raises ClientFault at once."""
+Onward = Callable[[Partition, Buffer, Done, float, Sender | None], None]
+"""(partition, batch, done, timeout in seconds, sender): appends what has been looked at; raises ClientFault at once."""
 
 INLINE_RECORDS = 32
 """An uncompressed batch of so few records is looked at on the loop: a worker would cost more than the look."""
@@ -101,7 +102,7 @@ class Validator:
         """Batches of this partition are being looked at: what comes now must stay behind them."""
         return bool(self._lanes) and partition.stream_id in self._lanes
 
-    def append(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float) -> None:
+    def append(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float, sender: Sender | None) -> None:
         """Look at the batch, then append it behind those that came before. Raises ClientFault for a bad header.
 
         What the records say is refused through `done`, with RecordFaults where single records are at fault.
@@ -114,7 +115,7 @@ class Validator:
         arguments = (header, settings, self._clock.now_ms(), self._config)
         lane = self._lanes.get(partition.stream_id)
         if lane is None and _is_small(header, settings):
-            self._onward(partition, look(batch, *arguments), done, timeout_s)
+            self._onward(partition, look(batch, *arguments), done, timeout_s, sender)
             return
         if lane is None:
             lane = self._lanes[partition.stream_id] = deque()
@@ -126,7 +127,7 @@ class Validator:
             growth = _Growth((self._gate_of(partition), self._grown), done)
             done, look_at = growth.answer, partial(self._rewrite, partition, header, growth, deadline, look_at)
         work = loop.create_task(look_at(), name="look at a batch")
-        lane.append(_Waiting(work, partial(self._pass_on, partition, done, deadline), done))
+        lane.append(_Waiting(work, partial(self._pass_on, partition, done, deadline, sender), done))
 
     def follow(self, partition: Partition, batch: Buffer, enter: Callable[[Buffer], None], done: Done) -> None:
         """Have a batch that is not validated enter behind those that are being validated; at once if there are none."""
@@ -175,8 +176,8 @@ class Validator:
         growth.set_to(0 if isinstance(outcome, ClientFault) else max(0, len(outcome) - header.size_bytes))
         return outcome
 
-    def _pass_on(self, partition: Partition, done: Done, deadline: float, batch: Buffer) -> None:
-        self._onward(partition, batch, done, max(0.0, deadline - asyncio.get_running_loop().time()))
+    def _pass_on(self, partition: Partition, done: Done, deadline: float, sender: Sender | None, batch: Buffer) -> None:
+        self._onward(partition, batch, done, max(0.0, deadline - asyncio.get_running_loop().time()), sender)
 
     async def _go(self, partition: Partition, lane: deque[_Waiting]) -> None:
         while lane:

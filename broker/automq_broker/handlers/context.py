@@ -102,6 +102,8 @@ class Peer(Protocol):
     ends_for: str | None
     """Set with an answer that is the last one: the reason for which the connection is closed behind it."""
 
+    is_closed: bool
+
     on_lost: Callable[[], None] | None
     """Called when the connection has ended."""
 

@@ -185,7 +185,8 @@ def _append(partition: Partition, batch: Buffer, done: Done, request: ProduceReq
     if request.transactional_id is not None and _is_transactional(batch):
         _enter_transaction(partition, batch, done, request.transactional_id, timeout_s, context)
     else:
-        context.services.engine.append(partition, batch, done, timeout_s=timeout_s)
+        sender = context.peer if request.acks else None
+        context.services.engine.append(partition, batch, done, timeout_s=timeout_s, sender=sender)
 
 
 def _is_transactional(batch: Buffer) -> bool:
