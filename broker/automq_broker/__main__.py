@@ -1,5 +1,6 @@
 """`automq` and `python -m automq_broker`: runs the command line and ends with its exit code."""
 
+import io
 import sys
 
 _INTERRUPTED = 130
@@ -13,7 +14,16 @@ def main() -> None:
         from automq_broker.cli import leave, run  # noqa: PLC0415 - Ctrl-C may come during the imports
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
+    _write_whole_lines()
     leave(run(sys.argv[1:]))
+
+
+def _write_whole_lines() -> None:
+    """Under PYTHONUNBUFFERED, sys.stdout drops the rest of a write that a signal has cut short. A buffer writes on."""
+    given = sys.stdout
+    if given is not None and isinstance(given.buffer, io.RawIOBase):
+        buffer = io.BufferedWriter(io.FileIO(given.fileno(), "w", closefd=False))
+        sys.stdout = io.TextIOWrapper(buffer, given.encoding, given.errors, line_buffering=True)
 
 
 if __name__ == "__main__":

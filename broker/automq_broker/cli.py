@@ -150,8 +150,10 @@ def leave(code: int) -> None:
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
-        except (BrokenPipeError, ValueError):
+        except ValueError:  # closed
             continue
+        except OSError:  # what its writer was refused already; Python would try once more, and change the exit code
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
     if "obstore" in sys.modules or threading.active_count() > 1:
         os._exit(code)
     sys.exit(code)

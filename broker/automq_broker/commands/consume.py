@@ -198,7 +198,8 @@ class _Reader:
         """ORDER: written, then noted for the group. What an output did not take is never noted."""
         lines, next_offsets = self._pending, self._pending_next
         self._pending, self._pending_characters, self._pending_next = [], 0, {}
-        _write_all("".join(lines))
+        sys.stdout.write("".join(lines))
+        sys.stdout.flush()
         if self._member is not None:
             self._member.note(next_offsets)
 
@@ -225,14 +226,6 @@ class _Reader:
             return  # librdkafka looks for a coordinator also where no group is used
         elif not error.retriable():
             raise Refused(explain(self._cluster, error))
-
-
-def _write_all(text: str) -> None:
-    """Under PYTHONUNBUFFERED, sys.stdout drops the rest of a write that a signal has cut short."""
-    left = text.encode(sys.stdout.encoding, sys.stdout.errors or "strict")
-    while left:
-        left = left[sys.stdout.buffer.write(left) :]
-    sys.stdout.buffer.flush()
 
 
 def _line(message: Any, form: str, columns: tuple[str, ...]) -> str:
