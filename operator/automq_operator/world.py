@@ -172,6 +172,8 @@ class Volume:
     node_id: int
     zone: str = ""
     holder: str | None = None
+    trouble: str = ""
+    """Why it cannot be detached or attached, in the platform's words."""
     uid: str = ""
     """Tells it from others of its name, before and after it; "" where names are enough."""
     was_left_clean: bool = False

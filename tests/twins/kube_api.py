@@ -70,6 +70,8 @@ class KubeTwin:
     """May raise what admission says of an object."""
     before_apply: Callable[[Object], None] | None = None
     """Admission of what an apply would store: it may change that, or raise."""
+    has_add_ons: bool = False
+    """The kinds of Prometheus' operator and of cert-manager are installed."""
     lists: int = 0
     dropped: dict[Key, Object] = field(default_factory=dict)
     """What is gone, as it was last."""
@@ -211,7 +213,7 @@ class KubeTwin:
 
     async def knows(self, kind: Kind) -> bool:
         """Kubernetes' own kinds and ours."""
-        return kind not in (kube.POD_MONITOR, kube.CERTIFICATE)
+        return self.has_add_ons or kind not in (kube.POD_MONITOR, kube.CERTIFICATE)
 
     # --- what controllers and tests do
 

@@ -446,10 +446,9 @@ class Controllers:
             waiting = {"waiting": {"reason": "ImagePullBackOff", "message": message}}
             status["containerStatuses"] = [{"name": name, "restartCount": 0, "state": waiting}]
             return
-        secrets = {(each.get("secret") or {}).get("secretName") for each in pod["spec"]["volumes"]}
-        for secret in sorted(secrets & self.missing_secrets):
+        for lack in self._unmountable(pod):
             if not running:
-                note = f'MountVolume.SetUp failed for volume "automq-aws" : secret "{secret}" not found'
+                note = f'MountVolume.SetUp failed for volume "automq-aws" : {lack} not found'
                 self.complain(pod, "FailedMount", note)
                 status["containerStatuses"] = [
                     {"name": name, "restartCount": 0, "state": {"waiting": {"reason": "ContainerCreating"}}}
@@ -483,6 +482,13 @@ class Controllers:
             if ready is None or ready["status"] != is_ready:
                 ready = {"type": "Ready", "status": is_ready, "lastTransitionTime": self.api.stamp()}
             status["conditions"] = [ready, *self._announced(pod)]
+
+    def _unmountable(self, pod: Object) -> list[str]:
+        secrets = {(each.get("secret") or {}).get("secretName") for each in pod["spec"]["volumes"]}
+        maps = config.mounted(pod["spec"])[:1] if pod["status"].get("phase") == "Pending" else []
+        found = [f'secret "{each}"' for each in sorted(secrets & self.missing_secrets)]
+        space = pod["metadata"]["namespace"]
+        return found + [f'configmap "{each}"' for each in maps if ("ConfigMap", space, each) not in self.api.objects]
 
     def _refuse(self, pod: Object, line: str) -> None:
         self._end(pod, 1)

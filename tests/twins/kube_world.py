@@ -87,6 +87,7 @@ class KubeWorld:
     moved: float = 0.0
     """What that came to, bytes."""
     is_provider_up: bool = True
+    may_terminate: bool = True
     asked: list[str] = field(default_factory=list)
     meta: MetaWorld | None = None
     """The metadata as far as they are about topics and users; None: brokers that know nothing of such questions."""
@@ -148,6 +149,8 @@ class KubeWorld:
 
     async def terminate(self, machine: str, region: str | None) -> None:
         """As a provider."""
+        if not self.may_terminate:
+            raise ProviderError("OperationNotPermitted")
         name = f"n{machine.rpartition('/i-')[2]}"
         if name not in self.controllers.dead:
             self.harmed.append(f"termination of {name}, which lives")

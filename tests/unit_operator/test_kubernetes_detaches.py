@@ -90,3 +90,36 @@ def test_the_machine_of_a_deleted_node_is_asked_about_as_long_as_it_has_the_volu
     world.is_provider_up = True
     until_recovered(world, reconciler, 15)
     assert world.harmed == []
+
+
+def attachment_at(world: KubeWorld, node: str) -> kube.Object:
+    return next(each for each in world.api.of("VolumeAttachment") if each["spec"]["nodeName"] == node)
+
+
+def test_a_detach_that_hangs_is_no_rollout() -> None:
+    world, _, _ = detaching()
+    assert world.condition("RolloutHalted") == {}
+    assert "restarted" not in str(world.status["blocked"])
+
+
+def test_a_detach_that_hangs_is_told_in_the_drivers_words() -> None:
+    world, reconciler, lost = detaching()
+    attachment_at(world, lost)["status"]["detachError"] = {"message": "volume is busy"}
+    world.pass_time(60.0)  # a message alone is written once a minute
+    world.run(reconciler, 1)
+    assert f"detachError at node {lost}: volume is busy" in world.condition("Degraded")["message"]
+    world.api.remove(world.resource)
+    world.run(reconciler, 1)
+    assert "volume is busy" in str(world.status["blocked"])
+
+
+@pytest.mark.parametrize("name", ["csi-0", "csi-z"])
+@pytest.mark.parametrize("is_attached", [False, True])
+def test_of_two_attachments_the_last_that_succeeded_has_the_volume(name: str, is_attached: bool) -> None:
+    """After a failed detach Kubernetes asks for the next attachment beside the old one. Their names are hashes."""
+    world, reconciler, lost = detaching()
+    old = attachment_at(world, lost)
+    spec = old["spec"] | {"nodeName": world.adopters()[0]["spec"]["nodeName"]}
+    world.api.put(old | {"metadata": {"name": name}, "spec": spec, "status": {"attached": is_attached}})
+    world.run(reconciler, 1)
+    assert ("still with the dead" in world.condition("Degraded")["message"]) is not is_attached

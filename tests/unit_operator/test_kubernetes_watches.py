@@ -196,3 +196,23 @@ def test_clusters_that_something_happened_to_are_a_queue_until_they_have_their_t
         await reconcilers.stop()
 
     run_virtual(go())
+
+
+@pytest.mark.parametrize("turns", [0, 3], ids=["the dead pod is seen", "its attachment is seen"])
+def test_watches_that_are_late_do_not_have_the_successor_of_a_dead_broker_fenced(turns: int) -> None:
+    async def scenario(world: KubeWorld, reconciler: Reconciler, _: Watched) -> None:
+        dead = world.pod(1)
+        world.controllers.detach_s = 6.0
+        world.controllers.kill_node(dead["spec"]["nodeName"])
+        world.controllers.taint(dead["spec"]["nodeName"], names.OUT_OF_SERVICE)
+        world.pass_time()
+        await world.go(reconciler, turns)
+        await world.api.announce()
+        if world.pod(1) is dead:
+            world.api.remove(dead, is_forced=True)
+        for _turn in range(12):
+            world.pass_time()
+        assert world.brokers[1].status == "ACTIVE"
+        await reconciler.reconcile()
+
+    assert watching(scenario).harmed == []

@@ -1,16 +1,19 @@
 """Steps about pods: the destructive ones look once more at what they are about to harm."""
 
+import logging
 from contextlib import suppress
+from typing import Final
 
 from automq_operator import kube, names
 from automq_operator.act.context import StepContext
-from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import explained
-from automq_operator.observe.fields import is_ready
+from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.machines import ProviderError
 from automq_operator.observe.nodes import is_own_taint
+from automq_operator.observe.objects import missing_settings
 from automq_operator.shapes.adopter import adopter
 from automq_operator.steps import (
     CreateAdopter,
@@ -20,6 +23,8 @@ from automq_operator.steps import (
     UntaintHost,
 )
 from automq_operator.world import PROOFS_ABOUT_HOSTS, InstanceState, Proof, Status
+
+_LOG: Final = logging.getLogger("automq_operator")
 
 
 async def create_adopter(step: CreateAdopter, context: StepContext) -> None:
@@ -40,6 +45,9 @@ async def _create_adopter(step: CreateAdopter, context: StepContext, *, is_modes
     hosts, preferred = _survivors(step, context)
     zone = context.cluster.zone_of(node_id)
     manifest = adopter(context.cluster, step, beside=preferred, hosts=hosts, is_modest=is_modest)
+    if missing := missing_settings(context.look, context.cluster, [manifest["spec"]]):
+        # It could not start, and would keep the volume from the broker, whose old form still can.
+        raise StepFailedError(f"its ConfigMap {missing[0]} is missing")
     if zone and context.cluster.has_volumes:
         manifest["spec"]["nodeSelector"] = manifest["spec"]["nodeSelector"] | {names.TOPOLOGY_ZONE: zone}
     try:
@@ -85,20 +93,19 @@ async def still_dead(step: GrantRescue, context: StepContext) -> None:
     instance = context.world.instance(step.key.node_id)
     if instance is None or instance.proof is not step.proof:
         raise StepFailedError("what was proof is none any more")
-    pod = context.pod(instance.uid)
-    if pod is None:
-        return
     try:
-        now = await context.api.get(kube.POD, context.cluster.namespace, pod["metadata"]["name"])
+        now = await context.api.get(kube.POD, context.cluster.namespace, context.cluster.pod(step.key.node_id))
     except NotFoundError:
         return
-    if now["metadata"]["uid"] != instance.uid:
+    if now["metadata"]["uid"] != instance.uid or not instance.host:
+        # A watch that is late pairs the proof about the dead with the epoch of its successor.
+        if node_name(now) and now.get("status", {}).get("phase") != "Pending":
+            raise StepFailedError("its next pod has started")
         return
     nodes = await _nodes(instance.host, context)
     now = explained(now, context.look.claims, context.look.complaints)
     again = seen_pods.instance(now, step.key.node_id, nodes, context.look.proofs)
-    is_same = again is not None and again.proof is step.proof
-    if not is_same and instance.host:
+    if again is None or again.proof is not step.proof:
         raise StepFailedError("it has come back")
 
 
@@ -130,13 +137,14 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
 
 async def take_from_dead_host(kind: kube.Kind, obj: Object, proof: Proof, context: StepContext) -> None:
     """Delete a pod by force, or an attachment. The taint only saves time: its refusal is told, and holds nothing up."""
-    node = await _confirm_dead(str(obj["spec"].get("nodeName") or ""), proof, context)
+    node = await _confirm_dead(node_name(obj), proof, context)
     refusal = None
     if context.cluster.spec.failover.release.taint_node and node is not None:
         try:
             await _taint(node, context)
-        except ForbiddenError as error:
+        except (ForbiddenError, InvalidError, UnavailableError) as error:
             refusal = error
+            await _confirm_dead(node_name(obj), proof, context)  # SAFETY: a webhook may have taken many seconds
     metadata, grace_s = obj["metadata"], 0 if kind is kube.POD else None
     await context.api.delete(kind, metadata.get("namespace", ""), metadata["name"], metadata["uid"], grace_s)
     if refusal is not None:
@@ -176,12 +184,18 @@ async def untaint_host(step: UntaintHost, context: StepContext) -> None:
 async def untaint_all(context: StepContext) -> None:
     """Before a cluster goes, which may be the last one; another that still releases a volume sets its taint again.
 
-    Past every cache, since a taint may be a moment old. A refusal would last, and must not keep the cluster for ever.
+    Past every cache, since a taint may be a moment old. A refusal would last, and must not keep the cluster for ever;
+    a webhook that is down is waited for until the end is overdue.
     """
     with suppress(ForbiddenError):
         for node in await context.api.list_all(kube.NODE):
-            with suppress(NotFoundError, InvalidError):
-                await _untaint(node, context)
+            try:
+                with suppress(NotFoundError):
+                    await _untaint(node, context)
+            except (ForbiddenError, InvalidError, UnavailableError) as error:
+                if isinstance(error, UnavailableError) and not context.look.is_end_overdue:
+                    raise
+                _LOG.warning("node %s keeps the taint %s: %s", node["metadata"]["name"], names.OUT_OF_SERVICE, error)
 
 
 async def _untaint(node: Object, context: StepContext) -> None:

@@ -52,6 +52,10 @@ class Case:
         """Who has its volume."""
         return None if self.volume is None else self.volume.holder
 
+    def with_trouble(self, reason: str) -> str:
+        """The reason of a wait for its volume, with what the platform says of that."""
+        return f"{reason} ({self.volume.trouble})" if self.volume is not None and self.volume.trouble else reason
+
     @property
     def is_held_by_the_dead(self) -> bool:
         """Whether its volume is still with the instance that is proven dead."""

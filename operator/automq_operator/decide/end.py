@@ -7,11 +7,11 @@ others are gone, with what the platform has behind them, before the cluster is l
 from dataclasses import replace
 
 from automq_operator.decide.cases import case_of
-from automq_operator.decide.starting import release_unwanted
+from automq_operator.decide.starting import release_unwanted, wait_for_proof
 from automq_operator.decide.values import Deferral, Plan
 from automq_operator.memory import Memory
 from automq_operator.steps import DeleteAdopter, DeleteVolume, LetGo, Step
-from automq_operator.world import Status, World
+from automq_operator.world import InstanceState, Status, World
 
 
 def plan_end(world: World, *, is_deleting_volumes: bool) -> Plan:
@@ -23,7 +23,7 @@ def plan_end(world: World, *, is_deleting_volumes: bool) -> Plan:
     there = _still_there(world)
     if there:
         waits = Deferral(subject="end", gate="brokers", reason=f"still there: {', '.join(there)}")
-        return Plan(steps=(*adopters, *_release_dead(world)), deferrals=(waits,), memory=memory)
+        return Plan(steps=(*adopters, *_release_dead(world)), deferrals=(waits, *_unproven(world)), memory=memory)
     go = LetGo(reason="all brokers have ended")
     if not is_deleting_volumes:
         return Plan(steps=(*_delete_empty(world), go), memory=memory)
@@ -36,8 +36,15 @@ def _release_dead(world: World) -> list[Step]:
     return [each for each in found if each is not None]
 
 
+def _unproven(world: World) -> list[Deferral]:
+    silent = (case_of(world, each.node_id) for each in world.instances if each.state is InstanceState.SILENT)
+    waits = {each.node_id: wait_for_proof(each) for each in silent if each.proof is None}
+    return [Deferral(subject=f"broker {each}", gate=wait.gate, reason=wait.reason) for each, wait in waits.items()]
+
+
 def _still_there(world: World) -> list[str]:
-    there = [f"broker {each}" for each in sorted(each.node_id for each in world.instances)]
+    node_ids = sorted(each.node_id for each in world.instances)
+    there = [case_of(world, each).with_trouble(f"broker {each}") for each in node_ids]
     there += [f"an adopter of broker {each.key.node_id}" for each in world.adopters]
     return there + [f"{each.kind} {each.name}" for each in world.stale]
 

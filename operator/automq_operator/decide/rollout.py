@@ -23,7 +23,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     memory = replace(memory, growing_since=(memory.growing_since or now) if growing else None)
     if memory.rolling is not None and _is_done(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
-    due = [each for each in _wanted_instances(world) if _is_due(world, each)]
+    due = [each for each in _wanted_instances(world) if _is_due(world, each) and not _is_remains(each, memory)]
     if not due:
         # The last one may be away between its old form and its new: it is still to be given its partitions back.
         is_coming = any(slot.node_id == memory.rolling for slot in world.slots)
@@ -33,9 +33,15 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     gate, why = _why_halted(world, memory, now, policy, target, busy)
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
     if gate or target is None:
-        reason = f"{len(due)} brokers are to be restarted, but {why}"
+        count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
+        reason = f"{count} to be restarted, but {why}"
         return Plan(deferrals=(Deferral(subject=_SUBJECT, gate=gate, reason=reason),), memory=memory)
     return Plan(steps=_next_steps(world, target, len(due)), memory=replace(memory, rolling=target.node_id))
+
+
+def _is_remains(instance: Instance, memory: Memory) -> bool:
+    """What is left of the dead has no form, and is failover's business unless the rollout has stopped that broker."""
+    return not instance.revision and instance.proof is not None and instance.node_id != memory.rolling
 
 
 def _is_due(world: World, instance: Instance) -> bool:

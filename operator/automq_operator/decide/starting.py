@@ -100,7 +100,7 @@ def _is_volume_in_the_way(case: Case) -> bool:
 def _release(case: Case, seen: str = "the volume is still with the dead instance") -> Outcome:
     assert case.instance is not None
     assert case.proof is not None
-    why = f"{seen}: {case.proof}"
+    why = case.with_trouble(f"{seen}: {case.proof}")
     step = ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=why)
     return Outcome(step, reason=why)
 
@@ -120,7 +120,7 @@ def _pause(instance: Instance, this_round: Round) -> Outcome | None:
     return Outcome(gate="backoff", reason=f"starts again in {left_s:.0f} s; {ended}")
 
 
-def wait_for_proof(case: Case, _: Round) -> Outcome:
+def wait_for_proof(case: Case, _: Round | None = None) -> Outcome:
     """Say what is seen, and that it is not enough."""
     if not case.is_wanted and case.instance is None:
         return Outcome()
@@ -132,7 +132,7 @@ def wait_for_proof(case: Case, _: Round) -> Outcome:
         seen = "its heartbeats are missing"
     else:
         seen = "its host is not ready, or leaves"
-    reason = f"{seen}, which is suspicion and no proof of death: nothing is forced"
+    reason = case.with_trouble(f"{seen}, which is suspicion and no proof of death: nothing is forced")
     return Outcome(gate="no proof", reason=f"{reason}{f' ({instance.detail})' if instance and instance.detail else ''}")
 
 

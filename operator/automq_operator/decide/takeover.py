@@ -144,7 +144,7 @@ def _give_up_lost(case: Case, adopter: Adopter, lost: Proof) -> Outcome:
 def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
     """The adopter is in the queue: only now is the volume taken from the dead."""
     if case.is_held_by_the_dead and case.proof is not None and case.instance is not None:
-        reason = f"the volume is still with the dead instance: {case.proof}"
+        reason = case.with_trouble(f"the volume is still with the dead instance: {case.proof}")
         return Outcome(
             ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=reason),
             reason=reason,
@@ -155,7 +155,9 @@ def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcom
     free_s = elapsed(free_since, this_round.now) if free_since is not None else 0.0
     is_stuck = free_since is not None and free_s >= this_round.policy.unschedulable_max_s
     if not is_stuck or not is_without_machine(case):
-        return Outcome(gate="volume", reason=f"the adopter waits for the volume{_why(adopter.detail)}")
+        return Outcome(
+            gate="volume", reason=case.with_trouble(f"the adopter waits for the volume{_why(adopter.detail)}")
+        )
     if adopter.attempt < _ANYWHERE_FROM:
         lack = f"no survivor's machine takes the adopter{_why(adopter.detail)}"
         return _delete(case, adopter, f"{lack}; the next may be anywhere in {zone_name(case)}")

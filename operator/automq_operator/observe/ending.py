@@ -23,7 +23,9 @@ def held_pods(look: Look, cluster: Cluster) -> tuple[StaleObject, ...]:
     ended = [each for each in brokers if is_held(each) and _is_over(each)]
     if ended:
         return tuple(_stale(each, "its end is on record") for each in ended)
-    if not look.may_hold_pods or not cluster.has_volumes or cluster.spec.deletion_policy != "Delete":
+    if not look.may_hold_pods or look.is_end_overdue:
+        return ()
+    if not cluster.has_volumes or cluster.spec.deletion_policy != "Delete":
         return ()
     alive = [each for each in brokers if "deletionTimestamp" not in each["metadata"] and each["spec"].get("nodeName")]
     return tuple(_stale(each, "how it ends must be seen") for each in alive if not is_held(each))

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol, TypeVar
@@ -65,6 +66,8 @@ class Look:
     """Those that drive this resource."""
     may_hold_pods: bool = False
     """Whether the account may change pods, also when their namespace ends: asked only at the end of a cluster."""
+    is_end_overdue: bool = False
+    """This operator has worked on the cluster's end for so long that calls which only help are not waited for any more."""
     proofs: Mapping[str, Proof] = field(default_factory=dict)
     """What a provider proves about machines, by node name."""
     unproven: Mapping[str, str] = field(default_factory=dict)
@@ -212,10 +215,9 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
     if await ends_with_its_namespace(api, resource):
         return Look(resource=resource, left=await _pods_left(shared, namespace, name))
     kinds = [each for each in kube.SHAPED if each is not kube.STATEFUL_SET]
-    kinds += [each for each in (kube.POD_MONITOR, kube.CERTIFICATE) if await shared.has_kind(each)]
     is_signing = "generated" in ((resource["spec"].get("security") or {}).get("tls") or {})
     of = partial(shared.views.of, namespace=namespace, name=name)
-    objects = await asyncio.gather(*map(of, kinds))
+    objects = await asyncio.gather(*map(of, kinds), _add_ons(shared, namespace, name))
     stateful_sets, pods, claims = await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CLAIM)
     complaints = await shared.complaints(namespace) if may_explain(stateful_sets, pods) else {}
     return Look(
@@ -238,6 +240,19 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
         may_hold_pods="deletionTimestamp" in resource["metadata"] and await shared.may("patch", kube.POD),
         autoscalers=await _autoscalers(shared, namespace, name),
     )
+
+
+async def _add_ons(shared: Shared, namespace: str, name: str) -> list[Object]:
+    """Objects of kinds that others install, perhaps long after the operator's rights were written.
+
+    Those that cannot be seen count as missing: where one is wanted its apply tells why, and everything else goes on.
+    """
+    found: list[Object] = []
+    for kind in (kube.POD_MONITOR, kube.CERTIFICATE):
+        if await shared.has_kind(kind):
+            with suppress(ForbiddenError, NotFoundError, UnavailableError):
+                found += await shared.views.of(kind, namespace, name)
+    return found
 
 
 async def _taken(shared: Shared, resource: Object) -> dict[str, str]:

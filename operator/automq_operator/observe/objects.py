@@ -55,6 +55,13 @@ def _used(look: Look) -> set[str]:
     return {name for spec in specs for name in config.mounted(spec)}
 
 
+def missing_settings(look: Look, cluster: Cluster, pod_specs: list[Manifest]) -> list[str]:
+    """ConfigMaps of the wanted configuration that such pods mount and that are not there, as when a quota refuses them."""
+    first = names.config_map(cluster.name, config.digest(config.common(cluster)))
+    mounted = {name for spec in pod_specs for name in config.mounted(spec) if name.startswith(first)}
+    return sorted(mounted - {each["metadata"]["name"] for each in look.objects if each["kind"] == "ConfigMap"})
+
+
 def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: float) -> tuple[StaleObject, ...]:
     """What differs or is missing, then what is to go, then what volumes need.
 
@@ -130,4 +137,4 @@ def _volumes(look: Look, cluster: Cluster) -> list[StaleObject]:
     return found
 
 
-__all__ = ["stale_objects", "wanted_objects"]
+__all__ = ["missing_settings", "stale_objects", "wanted_objects"]

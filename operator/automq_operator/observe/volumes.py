@@ -17,6 +17,7 @@ def volumes_of(
     departed: Sequence[Object] = (),
     *,
     size: int,
+    troubles: Mapping[str, str],
 ) -> tuple[Volume, ...]:
     """Every broker's claim with who holds it. `ghosts` are attachments to dead nodes, uid by persistent volume.
 
@@ -49,6 +50,7 @@ def volumes_of(
                 is_growing=is_growing(claim, size),
                 is_going="deletionTimestamp" in claim["metadata"],
                 has_disk=bool(bound),
+                trouble=troubles.get(bound, ""),
             )
         )
     return tuple(sorted(found, key=lambda each: each.node_id))

@@ -14,6 +14,7 @@ from automq_operator.observe import identity, pods, secret_rotation
 from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waits_for_volume
 from automq_operator.observe.addresses import with_old_address
 from automq_operator.observe.adopters import adopter
+from automq_operator.observe.attachments import by_volume, troubles, volume_of
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
@@ -21,6 +22,7 @@ from automq_operator.observe.fields import is_ready
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
 from automq_operator.observe.nodes import hosts
+from automq_operator.observe.objects import missing_settings
 from automq_operator.observe.volumes import volumes_of
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import zones
@@ -59,7 +61,15 @@ def world_of(
     seen = _Seen(look, nodes, waited, _missed(metadata))
     adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
     size = size_bytes(cluster.spec.wal.size)
-    volumes = volumes_of(look.claims, look.pods, look.volumes, seen.ghosts, look.departed, size=size)
+    volumes = volumes_of(
+        look.claims,
+        look.pods,
+        look.volumes,
+        seen.ghosts,
+        look.departed,
+        size=size,
+        troubles=troubles(look.attachments or ()),
+    )
     if not cluster.has_volumes:
         volumes = _logs(cluster, metadata, memory)
         seen.add_unplaced(metadata)
@@ -130,9 +140,11 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
 
 
 def _is_form_known(look: Look, cluster: Cluster) -> bool:
-    """Whether the StatefulSets have the wanted template: the API server may refuse it, and addresses may be missing."""
+    """Whether the StatefulSets have the wanted template: it or its settings may be refused, and addresses may be missing."""
     used = {cluster.stateful_set(each.name) for each in cluster.zones if each.replicas}
     templates = [each["spec"]["template"] for each in look.stateful_sets if each["metadata"]["name"] in used]
+    if missing_settings(look, cluster, [each["spec"] for each in templates]):
+        return False
     wanted = revision(cluster)
     return all(each["metadata"].get("annotations", {}).get(names.REVISION) == wanted for each in templates)
 
@@ -184,7 +196,7 @@ def hosts_in_use(look: Look) -> frozenset[str]:
     """Nodes that a pod of the cluster is on, or that a volume of it is attached to."""
     bound = {each["spec"].get("volumeName", "") for each in look.claims}
     used = {str(each["spec"].get("nodeName") or "") for each in look.pods}
-    used |= {str(each["spec"]["nodeName"]) for each in look.attachments or () if _volume_of(each) in bound}
+    used |= {str(each["spec"]["nodeName"]) for each in look.attachments or () if volume_of(each) in bound}
     return frozenset(used - {""})
 
 
@@ -218,7 +230,7 @@ def _handles(look: Look) -> dict[str, str]:
     of_claim = {each["metadata"]["name"]: of_volume.get(each["spec"].get("volumeName", "")) for each in look.claims}
     found = {}
     for each in look.attachments or ():
-        found[str(each["spec"]["nodeName"])] = of_volume.get(_volume_of(each))
+        found[str(each["spec"]["nodeName"])] = of_volume.get(volume_of(each))
     for pod in look.pods:
         for each in pod["spec"].get("volumes") or ():
             claim = (each.get("persistentVolumeClaim") or {}).get("claimName", "")
@@ -248,7 +260,7 @@ class _Seen:
         self.ghosts: dict[str, str] = {}
         self._look = look
         self._waited = waited
-        attached = {_volume_of(each): each for each in look.attachments or ()}
+        attached = by_volume(look.attachments or ())
         by_node = {node_id: each for each in look.pods if (node_id := pods.node_id_of(each)) is not None}
         bound = {each["metadata"]["name"]: each["spec"].get("volumeName", "") for each in look.claims}
         for node_id, pod in by_node.items():
@@ -297,10 +309,6 @@ class _Seen:
 
 def _driver(volume: Object) -> str:
     return str(volume["spec"].get("csi", {}).get("driver", ""))
-
-
-def _volume_of(attachment: Object) -> str:
-    return str(attachment["spec"].get("source", {}).get("persistentVolumeName", ""))
 
 
 __all__ = ["held", "hosts_in_use", "replacements", "suspects", "world_of"]

@@ -8,7 +8,7 @@ from automq_operator import names
 from automq_operator.decide.drain import why_draining, why_leaving
 from automq_operator.decide.values import Deferral, Plan
 from automq_operator.report.serving import not_serving, why_not
-from automq_operator.steps import SetConfigs, Step
+from automq_operator.steps import SetConfigs, Step, node_of
 from automq_operator.world import InstanceState, Status, World
 
 
@@ -26,12 +26,11 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: f
     """The six that are always there, then those that are there only while they hold."""
     down = not_serving(world, now)
     recovering = [each for each in planned.memory.recoveries if not each.is_done]
-    failed = next(iter(failures.values()), "")
     moves = _why_progressing(world, planned)
     return [
         _ready(world, planned, down, now),
         Told("Progressing", bool(moves), "Working" if moves else "Settled", moves),
-        _degraded(recovering, failed, down),
+        _degraded(recovering, failures, down),
         _recovered(world, len(recovering)),
         _scaling_limited(planned.deferrals),
         Told("ReconciliationPaused", bool(world.held), "Held" if world.held else "Active", world.held),
@@ -74,11 +73,14 @@ def _why_progressing(world: World, planned: Plan) -> str:
     return f"brokers on their way: {', '.join(map(str, new))}" if new else ""
 
 
-def _degraded(recovering: list[Any], failed: str, down: list[int]) -> Told:
+def _degraded(recovering: list[Any], failures: Mapping[Step, str], down: list[int]) -> Told:
     if recovering:
-        first = recovering[0]
-        return Told("Degraded", True, "Recovering", f"broker {first.key.node_id}: {first.stage}: {first.reason}")
-    if failed:
+        by_node = {node_of(step): why for step, why in failures.items()}
+        first = min(recovering, key=lambda each: each.key.node_id not in by_node)
+        undone = "".join(f" -- not done: {by_node[each]}" for each in (first.key.node_id, None) if each in by_node)
+        message = f"broker {first.key.node_id}: {first.stage}: {first.reason}{undone}"
+        return Told("Degraded", True, "Recovering", message)
+    if failed := next(iter(failures.values()), ""):
         return Told("Degraded", True, "StepFailed", failed)
     if down:
         return Told("Degraded", True, "BrokersDown", f"brokers that do not serve: {', '.join(map(str, down))}")
@@ -173,8 +175,11 @@ def _remedy(world: World, subject: str) -> str:
     found = next((each for each in world.instances if subject == f"broker {each.node_id}"), None)
     if found is None or not found.host:
         return ""
+    taint = f"kubectl taint node {found.host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+    if "nodes" in world.unseen:
+        blind = f"The operator may not look at node {found.host}, and so asks no provider"
+        return f". {blind}. If its machine is off for certain, say so: {taint}"
     if found.state is InstanceState.SILENT:
-        taint = f"kubectl taint node {found.host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
         return f". It goes on when node {found.host} is Ready again. If its machine is off for certain, say so: {taint}"
     return f". It runs on node {found.host}, which is Ready: look at its log, or delete its pod, which ends it in order"
 

@@ -38,6 +38,7 @@ Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
 """Admin pages by node id, and the token, to the brokers behind them."""
 
 _MINUTE_S = 60.0
+_END_OVERDUE_S = 120.0
 
 
 def brokers_of(
@@ -103,6 +104,7 @@ class KubernetesPlatform:
         self._metadata: Metadata | None = None
         self._resource: Object = {}
         self._wanted: int | None = None
+        self._ending_since: float | None = None
         self._admitted: dict[tuple[str, str], str] = {}
 
     @property
@@ -132,7 +134,7 @@ class KubernetesPlatform:
             raise GoneError(self.title)
         self._resource = seen.resource
         memory = frame.memory_of(seen.resource)
-        seen = await self._with_proofs(seen, memory)
+        seen = await self._with_proofs(self._with_end_overdue(seen), memory)
         memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
         installation = replace(self._installation, has_pod_monitors=await self._shared.has_kind(kube.POD_MONITOR))
         cluster = frame.cluster_of(seen, installation, memory)
@@ -173,6 +175,15 @@ class KubernetesPlatform:
             provider=self._provider,
             now=self._now(),
         )
+
+    def _with_end_overdue(self, seen: Look) -> Look:
+        """By this process's clock: one that finds an old deletion has tried nothing yet."""
+        if not frame.is_ending(seen.resource):
+            self._ending_since = None
+            return seen
+        if self._ending_since is None:
+            self._ending_since = self._shared.clock()
+        return replace(seen, is_end_overdue=self._shared.clock() - self._ending_since >= _END_OVERDUE_S)
 
     def _with_admitted(self, seen: Look, wanted: Sequence[Object]) -> Look:
         """Objects that are no longer wanted are forgotten."""

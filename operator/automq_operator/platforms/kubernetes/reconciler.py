@@ -84,6 +84,8 @@ class Reconciler:
                 await self._platform.tell_failure(reason, why)
             except KubeError as untold:
                 _LOG.warning("%s: the failure could not be written: %s", self._platform.title, untold)
+                if self._failures == _PASSING_MAX and self._platform.resource:
+                    await self._post(f"look after the cluster -- not done: {reason}: {why}")
         return _BUSY_S if isinstance(error, ConflictError) else self._interval_s
 
     def _rest_s(self) -> float:
@@ -145,11 +147,14 @@ class Reconciler:
         for line in lines:
             _LOG.info("%s: %s", self._platform.title, line)
         for line in lines[:_EVENTS_MAX]:
-            try:
-                await self._api.create(kube.EVENT, _event(self._platform.resource, line, self._now()))
-            except KubeError:
-                # Events are told, not kept: what matters stands in the status.
-                metrics.EVENTS_LOST.inc()
+            await self._post(line)
+
+    async def _post(self, line: str) -> None:
+        try:
+            await self._api.create(kube.EVENT, _event(self._platform.resource, line, self._now()))
+        except KubeError:
+            # Events are told, not kept: what matters stands in the status.
+            metrics.EVENTS_LOST.inc()
 
 
 def _cause(error: Exception) -> tuple[str, str]:
