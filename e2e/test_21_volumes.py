@@ -36,6 +36,7 @@ def test_a_volume_that_the_cloud_does_not_detach_is_waited_for_and_drained_once_
     time.sleep(STUCK_SECONDS)
     assert not adopted(kubectl)
     assert active(kubectl) == others
+    waiting.until(lambda: "detachError" in str(status(kubectl)["conditions"]), "the cause is told", seconds=90)
     disks.inject({})
     healed = time.monotonic()
     figure("stuck volume is free -> everything is writable", clients.writable_after(healed, seconds=180))

@@ -38,6 +38,19 @@ def test_another_setting_is_rolled_out_one_broker_at_a_time(
     roll(kubectl, clients, {"brokers": {"config": {"num.partitions": "3"}}}, "setting changed", figure)
 
 
+def test_no_broker_is_rolled_to_settings_that_a_quota_refuses(kubectl: Kubectl, orders: Orders) -> None:
+    orders()
+    before = starts(kubectl)
+    kubectl.run("create", "quota", "no-more", "--hard=count/configmaps=0")
+    waiting.until(lambda: kubectl.get("quota", "no-more")["status"].get("used"), "the quota counts", seconds=60)
+    kubectl.patch("amq", "orders", {"spec": {"brokers": {"config": {"num.partitions": "3"}}}})
+    waiting.until(lambda: "exceeded quota" in str(status(kubectl)["conditions"]), "the cause is told", seconds=60)
+    time.sleep(QUIET_SECONDS)
+    assert starts(kubectl) == before
+    kubectl.run("delete", "quota", "no-more")
+    waiting.until(lambda: starts(kubectl) != before, "the rollout begins", seconds=120)
+
+
 def test_after_a_scale_in_every_broker_is_renewed(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
