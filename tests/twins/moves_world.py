@@ -240,6 +240,7 @@ class Node:
         self.cluster = cluster
         self.node_id = NodeId(node_id)
         self.number = number
+        self.rack = ""
         self.device: Any = device
         self.bucket = bucket
         self.fate = fate
@@ -290,6 +291,7 @@ class Node:
                 incarnation=uuid.UUID(int=self.rng.getrandbits(128)),
                 volume_uuid=volume,
                 endpoints=(Endpoint(listener="PLAINTEXT", host=f"node{self.node_id}", port=9092),),
+                rack=self.rack,
             ),
             superblock=superblock,
             outside=self.outside,

@@ -1,8 +1,8 @@
 """Fetch with read replicas (KIP-392): a consumer that is far behind reads the bucket through a broker of its own rack.
 
-The leader names that broker as the preferred read replica. The replica answers NOT_LEADER_OR_FOLLOWER at the bucket's end and
-for every trouble, upon which clients return to the leader. A slow read holds up other partitions once,
-for the request's max wait at most; later fetches pick it up, and after 3 s it counts as trouble.
+The leader names that broker as the preferred read replica. At the bucket's end and for every trouble the replica names the
+leader likewise, or answers NOT_LEADER_OR_FOLLOWER if the consumer does not tell the same leader epoch. A slow read holds up
+other partitions once, for the request's max wait at most; later fetches pick it up, and after 3 s it counts as trouble.
 
 Ours: two answers for librdkafka, whose replica may become the leader. If it hears so while it turns back to the old leader, it
 fetches there for good, in the belief that it talks to the new one. See `_drop_own_name` and `_send_on_strays`.
@@ -39,6 +39,8 @@ from automq_broker.wire.codes import ErrorCode
 _REDIRECT_INTERVAL_S = 60.0
 """A consumer that comes back sooner is served by the leader: the replica may have failed it."""
 _REDIRECTS_MAX = 100_000
+_KAFKAJS_FETCH = (11, NO_CURRENT_EPOCH)
+"""Version and leader epoch. No error takes KafkaJS off a preferred replica: it rejoins its group over and over instead."""
 
 
 class _Behind(NamedTuple):
@@ -83,12 +85,14 @@ class FetchInRack:
                 request.max_wait_ms = 0
         response = await _fetched(request, context)
         _send_on_strays(request, response, context)
-        response.responses += redirects
+        _add_topics(response, redirects)
         return response
 
     def _redirect(
         self, topic: FetchTopic, want: FetchPartition, rack: str, context: RequestContext
     ) -> PartitionData | None:
+        if (context.api_version, want.current_leader_epoch) == _KAFKAJS_FETCH:
+            return None
         services = context.services
         behind = _behind(topic, want, context)
         if behind is None or behind.lag_bytes < self._lag_bytes_min:
@@ -126,6 +130,16 @@ async def _fetched(request: FetchRequest, context: RequestContext) -> FetchRespo
     return await answer if inspect.isawaitable(answer) else answer
 
 
+def _add_topics(response: FetchResponse, topics: list[FetchableTopicResponse]) -> None:
+    """Of a topic that is answered twice, Sarama keeps the last rows alone."""
+    answered = {(each.topic, each.topic_id): each for each in response.responses}
+    for topic in topics:
+        if (known := answered.get((topic.topic, topic.topic_id))) is None:
+            response.responses.append(topic)
+        else:
+            known.partitions += topic.partitions
+
+
 def _wants(request: FetchRequest) -> list[tuple[FetchTopic, FetchPartition]]:
     return [(topic, want) for topic in request.topics for want in topic.partitions]
 
@@ -144,6 +158,14 @@ def _send_on_strays(request: FetchRequest, response: FetchResponse, context: Req
         leader = services.engine.leader(topic.topic, topic.topic_id, want.partition, context.listener)
         if leader and leader.node_id != services.settings.node_id and leader.leader_epoch == want.current_leader_epoch:
             row.preferred_read_replica = leader.node_id
+
+
+def _send_back(request: FetchRequest, response: FetchResponse, context: RequestContext) -> None:
+    """franz-go and kafka-python stay at a replica that refuses them, and kafka-python reads no preference beside an error."""
+    _send_on_strays(request, response, context)
+    for row in _rows(response):
+        if row.preferred_read_replica >= 0:
+            row.error_code, row.current_leader = ErrorCode.NONE, LeaderIdAndEpoch()
 
 
 def _drop_own_name(rows: list[PartitionData], node_id: int) -> None:
@@ -186,6 +208,7 @@ async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchRe
     if foreign:
         context.services.rng.shuffle(foreign)  # the answer may not have room for all: none must always come last
         await _fill_all(foreign, rows, deadline, request, context)
+    _send_back(request, response, context)
     return response
 
 
@@ -196,9 +219,10 @@ async def _fill_all(
     request: FetchRequest,
     context: RequestContext,
 ) -> None:
+    """What this broker leads has come first, and will again: a row that this alone leaves no room for stays refused."""
     room = max(1, min(request.max_bytes, context.services.settings.fetch_max_bytes, context.peer.room()))
     isolation, overdue = Isolation.of(request.isolation_level), context.services.engine.reader.overdue
-    promised = taken = sum(len(view) for row in rows for view in row.records)
+    promised = taken = own = sum(len(view) for row in rows for view in row.records)
     ends_at = asyncio.get_running_loop().time() + READS_S
     reads: _Reads = {}
     async with asyncio.TaskGroup() as group:
@@ -207,7 +231,7 @@ async def _fill_all(
             if share > 0:
                 promised += share
                 reads[group.create_task(_read(behind, share, isolation, context))] = row, behind
-            else:
+            elif reads:
                 _postpone(row)
         context.peer.reserve(promised)
         if reads and not taken:  # an empty answer helps nobody, unless other partitions may have records for the next
@@ -221,7 +245,7 @@ async def _fill_all(
             _put_off(row, behind.position, ends_at, overdue)
             continue
         overdue.forget(behind.position)
-        if (answer := read.result()) is not None:
+        if (answer := read.result()) is not None and (not own or own + answer.size_bytes <= room):
             _postpone(row)
             if not taken or taken + answer.size_bytes <= room:
                 taken += answer.size_bytes

@@ -1,0 +1,159 @@
+"""Who is sent to a read replica, what it gets there, and how it comes back."""
+
+import asyncio
+import random
+import uuid
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from automq_broker.handlers import metadata
+from automq_broker.handlers.fetch_in_rack import FetchInRack
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.wire.apis.k03_metadata import MetadataRequest
+from automq_broker.wire.codes import ErrorCode
+from twins.handler_context import context_of
+from twins.memory_bucket import Faults
+from twins.moves_world import Cluster, in_cluster
+from twins.transactions import marker, transactional
+from twins.virtual_time import run_virtual
+from unit_broker.test_handlers_cold_fetch import BATCH, catch_up
+
+LEADER, REPLICA = 1, 2
+RACKS = {LEADER: "far", REPLICA: "near"}
+SERVED, LATER = (ErrorCode.NONE, -1, True), (ErrorCode.NONE, -1, False)
+TO_REPLICA, TO_LEADER = (ErrorCode.NONE, REPLICA, False), (ErrorCode.NONE, LEADER, False)
+REFUSED = (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, False)
+
+
+class Racks:
+    """Two partitions of the leader with two batches each in the bucket, and a consumer in the replica's rack."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.nodes: dict[int, Any] = {}
+        self._handle = FetchInRack(len(BATCH) * 3 // 2)
+
+    async def start(self) -> None:
+        await self._start_node(LEADER)
+        create = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=2, replication_factor=3)
+        self.streams = [row.stream_id for row in (await self.cluster.control.submit(create)).topic.partitions]
+        await self.nodes[LEADER].serves(self.streams)
+        await self._start_node(REPLICA)
+        self.engine = self.nodes[LEADER].running.engine
+        for index in range(2):
+            await self.store(index, BATCH, BATCH)
+
+    async def _start_node(self, node_id: int) -> None:
+        node = self.nodes[node_id] = self.cluster.node(node_id)
+        node.control, node.rack = node.link, RACKS[node_id]
+        await node.run(node.start())
+
+    async def store(self, index: int, *batches: bytes) -> None:
+        for batch in batches:
+            await self.engine.partition("t", index).append(batch)
+        await self.engine.uploader.upload_all()
+
+    def context(self, at: int, version: int = 12) -> Any:
+        context = context_of(self.nodes[at], api_version=version, node_id=at, rack=RACKS[at], read_replica_lag_bytes=1)
+        return replace(context, services=replace(context.services, rng=random.Random(0)))
+
+    async def rows(self, at: int, *offsets: int, version: int = 12, epoch: int = 0, **fields: int) -> list[Any]:
+        request = catch_up(list(range(len(offsets))), list(offsets), 1 << 20)
+        for name, value in {"rack_id": "near", "max_wait_ms": 500, **fields}.items():
+            setattr(request, name, value)
+        request.topics[0].partitions[0].current_leader_epoch = epoch
+        (topic,) = (await self._handle(request, self.context(at, version))).responses
+        return sorted(topic.partitions, key=lambda row: row.partition_index)
+
+    async def fetch(self, at: int, *offsets: int, **options: int) -> list[tuple[int, int, bool]]:
+        """For each partition its error, the preferred replica, and whether records came."""
+        rows = await self.rows(at, *offsets, **options)
+        return [(row.error_code, row.preferred_read_replica, bool(row.records)) for row in rows]
+
+
+def in_racks(scenario: Callable[[Racks], Awaitable[None]]) -> None:
+    async def play(cluster: Cluster) -> None:
+        racks = Racks(cluster)
+        await racks.start()
+        await scenario(racks)
+
+    run_virtual(in_cluster(play))
+
+
+def test_a_consumer_far_behind_is_sent_to_a_replica_of_the_metadata_once_a_minute() -> None:
+    async def scenario(racks: Racks) -> None:
+        (topic,) = (await metadata.handle(MetadataRequest(topics=None), racks.context(LEADER))).topics
+        assert topic.partitions[0].replica_nodes == [LEADER, LEADER, REPLICA]
+        for _ in range(2):
+            assert [await racks.fetch(LEADER, offset) for offset in (1, 0, 0)] == [[SERVED], [TO_REPLICA], [SERVED]]
+            await asyncio.sleep(61)
+
+    in_racks(scenario)
+
+
+def test_a_topic_is_answered_once_if_only_some_of_its_partitions_are_sent_away() -> None:
+    async def scenario(racks: Racks) -> None:
+        async with asyncio.timeout(0.1):
+            assert await racks.fetch(LEADER, 0, 2) == [TO_REPLICA, LATER]
+
+    in_racks(scenario)
+
+
+def test_a_consumer_that_asks_like_kafkajs_stays_with_the_leader() -> None:
+    async def scenario(racks: Racks) -> None:
+        assert await racks.fetch(LEADER, 0, version=11, epoch=-1) == [SERVED]
+        assert await racks.fetch(LEADER, 0, version=11) == [TO_REPLICA]
+
+    in_racks(scenario)
+
+
+def test_a_replica_names_the_leader_for_all_that_it_cannot_serve() -> None:
+    async def scenario(racks: Racks) -> None:
+        racks.nodes[REPLICA].bucket.faults = Faults(latency_s=(5, 5))
+        assert await racks.fetch(REPLICA, 0) == [TO_LEADER]
+        racks.nodes[REPLICA].bucket.faults = Faults()
+        await asyncio.sleep(10)
+        await racks.engine.trimmer.advance_start(racks.engine.partition("t", 0), 1)
+        assert [await racks.fetch(REPLICA, offset) for offset in range(3)] == [[TO_LEADER], [SERVED], [TO_LEADER]]
+
+    in_racks(scenario)
+
+
+def test_a_replica_that_knows_another_epoch_than_the_consumer_neither_serves_nor_names_a_leader() -> None:
+    async def scenario(racks: Racks) -> None:
+        assert await racks.fetch(REPLICA, 0, epoch=1) == [REFUSED]
+
+    in_racks(scenario)
+
+
+def test_a_replica_tells_of_aborted_transactions_and_stops_at_an_open_one() -> None:
+    async def scenario(racks: Racks) -> None:
+        aborted = transactional(7, 0, 0, b"aborted"), marker(7, 0, is_commit=False)
+        await racks.store(0, *aborted, transactional(8, 0, 0, b"open"))
+        (row,) = await racks.rows(REPLICA, 2, isolation_level=1)
+        assert sum(map(len, row.records)) == sum(map(len, aborted))
+        assert [(each.producer_id, each.first_offset) for each in row.aborted_transactions] == [(7, 2)]
+        assert (row.last_stable_offset, row.high_watermark) == (4, 5)
+        assert await racks.fetch(REPLICA, 4, isolation_level=1) == [TO_LEADER]
+
+    in_racks(scenario)
+
+
+def test_a_partition_that_finds_no_room_beside_another_of_the_replica_waits_for_its_turn() -> None:
+    async def scenario(racks: Racks) -> None:
+        assert sorted(await racks.fetch(REPLICA, 0, 0, max_bytes=1)) == [LATER, SERVED]
+
+    in_racks(scenario)
+
+
+@pytest.mark.parametrize("spare_bytes", [0, 1])
+def test_a_partition_that_is_crowded_out_by_what_the_replica_leads_returns_to_its_leader(spare_bytes: int) -> None:
+    async def scenario(racks: Racks) -> None:
+        await racks.cluster.assign(racks.streams[1:], REPLICA)
+        await racks.nodes[REPLICA].serves(racks.streams[1:])
+        rows = await racks.fetch(REPLICA, 0, 0, max_bytes=len(BATCH) + spare_bytes)
+        assert rows == [TO_LEADER, SERVED]
+
+    in_racks(scenario)
