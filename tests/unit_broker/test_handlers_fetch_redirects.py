@@ -1,7 +1,6 @@
 """Who is sent to a read replica, what it gets there, and how it comes back."""
 
 import asyncio
-import random
 import uuid
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -11,11 +10,12 @@ import pytest
 from automq_broker.handlers import metadata
 from automq_broker.handlers.fetch_in_rack import FetchInRack
 from automq_broker.metadata.commands import CreateTopic
+from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis.k03_metadata import MetadataRequest
 from automq_broker.wire.codes import ErrorCode
 from twins.handler_context import context_of
 from twins.memory_bucket import Faults
-from twins.moves_world import Cluster, in_cluster
+from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_handlers_cold_fetch import BATCH, catch_up
@@ -57,7 +57,7 @@ class Racks:
 
     def context(self, at: int, version: int = 12) -> Any:
         context = context_of(self.nodes[at], api_version=version, node_id=at, rack=RACKS[at], read_replica_lag_bytes=1)
-        return replace(context, services=replace(context.services, rng=random.Random(0)))
+        return replace(context, services=replace(context.services, rng=self.nodes[at].rng))
 
     async def rows(self, at: int, *offsets: int, version: int = 12, epoch: int = 0, **fields: int) -> list[Any]:
         request = catch_up(list(range(len(offsets))), list(offsets), 1 << 20)
@@ -143,7 +143,26 @@ def test_a_replica_tells_of_aborted_transactions_and_stops_at_an_open_one() -> N
 
 def test_a_partition_that_finds_no_room_beside_another_of_the_replica_waits_for_its_turn() -> None:
     async def scenario(racks: Racks) -> None:
-        assert sorted(await racks.fetch(REPLICA, 0, 0, max_bytes=1)) == [LATER, SERVED]
+        answers = {tuple(await racks.fetch(REPLICA, 0, 0, max_bytes=1)) for _ in range(12)}
+        assert answers == {(LATER, SERVED), (SERVED, LATER)}
+
+    in_racks(scenario)
+
+
+def test_only_the_first_batch_of_an_answer_may_exceed_its_limit() -> None:
+    async def scenario(racks: Racks) -> None:
+        for index in range(2):
+            await racks.store(index, one_batch(bytes(9 * len(BATCH))))
+        assert sorted(await racks.fetch(REPLICA, 2, 2, max_bytes=16 * len(BATCH))) == [LATER, SERVED]
+
+    in_racks(scenario)
+
+
+def test_an_object_that_is_gone_sends_only_its_partition_back() -> None:
+    async def scenario(racks: Racks) -> None:
+        (span,) = racks.cluster.control.state.ranges_from(racks.streams[0], 0, 1)
+        await racks.cluster.bucket.delete_many([data_key(span.object_id)])
+        assert await racks.fetch(REPLICA, 0, 0) == [TO_LEADER, SERVED]
 
     in_racks(scenario)
 
