@@ -7,6 +7,7 @@ from uuid import UUID
 import pytest
 from automq_broker.controller.head import RetryingBucket
 from automq_broker.controller.loading import load_state
+from automq_broker.controller.read_back import first_unreadable
 from automq_broker.controller.snapshots import sweep
 from automq_broker.controller.values import ControllerConfig, Role
 from automq_broker.kernel.errors import Corrupt, Refused
@@ -321,5 +322,31 @@ def test_snapshots_go_on_where_the_bucket_denies_every_delete() -> None:
             await control.submit(topic(number))
             await asyncio.sleep(5)
         assert control.statistics().snapshots >= 4
+
+    run_virtual(scenario())
+
+
+async def turns_of(work):
+    task, turns = asyncio.ensure_future(work), 0
+    while not task.done():
+        turns += 1
+        await asyncio.sleep(0)
+    await task
+    return turns
+
+
+def test_small_commits_share_turns_of_the_loop_which_are_slow_on_a_busy_broker():
+    async def scenario():
+        world, _ = await filled(ControllerConfig(inline_bytes_max=1 << 20), commits=100)
+        assert 3 <= await turns_of(load_state(patient(world), world.heads()[-1], SMALL)) <= 20
+
+    run_virtual(scenario())
+
+
+def test_a_delta_is_read_back_without_a_turn_for_each_commit():
+    async def scenario():
+        world, _ = await filled(ControllerConfig(inline_bytes_max=8000), commits=100)
+        head = world.heads()[-1]
+        assert await turns_of(first_unreadable(patient(world), head)) <= 5 * len(head.deltas)
 
     run_virtual(scenario())

@@ -16,6 +16,9 @@ from automq_broker.objects.keys import parse_meta_key
 from automq_broker.store.damage import Damage
 
 _RECORDS_PER_BREATH = 500
+_BYTES_PER_BREATH = 8 << 10
+"""COST: small commits share a turn of the loop, which takes milliseconds on a busy broker. By bytes, since one record may
+name thousands of streams."""
 
 
 @dataclass(slots=True)
@@ -100,6 +103,7 @@ async def _load_delta(bucket: RetryingBucket, key: str) -> list[Batch]:
 
 async def _replay(loaded: Loaded, batches: list[Batch], last_seq: int) -> int:
     """Replay what is newer than `last_seq`; a delta may begin with batches that the snapshot holds already."""
+    replayed_bytes = 0
     for batch in batches:
         if batch.seq <= last_seq:
             continue
@@ -109,7 +113,10 @@ async def _replay(loaded: Loaded, batches: list[Batch], last_seq: int) -> int:
                 await asyncio.sleep(0)
         last_seq = batch.seq
         loaded.recent.append(batch.seq, bytes(batch.whole))
-        await asyncio.sleep(0)
+        replayed_bytes += len(batch.whole)
+        if replayed_bytes >= _BYTES_PER_BREATH:
+            replayed_bytes = 0
+            await asyncio.sleep(0)
     return last_seq
 
 

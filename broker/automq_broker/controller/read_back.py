@@ -30,7 +30,8 @@ async def _check(bucket: RetryingBucket, key: str, *, is_snapshot: bool) -> None
         data = await _handed_out(bucket, key)
         try:
             for _ in frames(data) if is_snapshot else batches_of_delta(data):
-                await asyncio.sleep(0)
+                if is_snapshot:  # COST: a delta has hundreds of small commits, and a busy broker's turns are slow
+                    await asyncio.sleep(0)
         except (Corrupt, Refused):  # a damaged version looks like a newer one
             if damage.is_stored(data):
                 raise
