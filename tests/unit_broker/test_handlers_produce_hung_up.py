@@ -1,15 +1,17 @@
 """A producer gives a request up during an outage, hangs up, and sends its records again: librdkafka under a new epoch."""
 
 import asyncio
+import uuid
 from copy import copy
 from dataclasses import replace
 
 import pytest
 from automq_broker.handlers import produce
+from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
 from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from automq_broker.wire.codes import ErrorCode as E
-from twins.engine_world import World
+from twins.engine_world import ENGINE_CONFIG, World
 from twins.handler_context import context_of
 from twins.producing import NOW, batch, partitions
 from twins.virtual_time import run_virtual
@@ -18,12 +20,12 @@ from unit_broker.test_handlers_refused_batches import send
 WAIT_MS = 120_000
 
 
-async def send_and_hang_up(context, *batches, acks=-1):
+async def send_and_hang_up(context, *batches, acks=-1, after_s=1):
     own = replace(context, connection_id=2, peer=copy(context.peer))
     for each in batches:
         topic = TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=memoryview(each))])
         produce.handle(ProduceRequest(acks=acks, timeout_ms=WAIT_MS, topic_data=[topic]), own)
-    await asyncio.sleep(1)
+    await asyncio.sleep(after_s)
     own.peer.is_closed = True
 
 
@@ -94,5 +96,66 @@ def test_what_waited_for_producer_state_is_stored_once():
             await send_and_hang_up(context, batch(1), batch(2))
             await deliver_as_the_outage_ends(life, context, batch(0, epoch=1), batch(1, epoch=1))
             assert partition.log.high_watermark == 3
+
+    run_virtual(scenario())
+
+
+async def unpacking(life):
+    await life.start()
+    configs = {"compression.type": "uncompressed"}
+    await life.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs=configs))
+    await asyncio.sleep(1)
+    return life.running.engine.partition("t", 0), context_of(life)
+
+
+def packed(**producer):
+    return records.encode_batch([records.Record(timestamp=NOW, value=b"v" * 10_000)], compression=1, **producer)
+
+
+async def hang_up_behind_recompression(life, *batches):
+    """Another producer's batch has used up the budget for growth, and waits for the log."""
+    partition, context = await unpacking(life)
+    await fill_log(life, context)
+    other = asyncio.create_task(send(context, packed(), timeout_ms=WAIT_MS))
+    await asyncio.sleep(1)
+    await send_and_hang_up(context, *batches)
+    return partition, context, other
+
+
+@pytest.mark.parametrize("epoch", [0, 1])
+def test_what_waited_to_be_recompressed_is_stored_once(epoch):
+    def pipeline(at):
+        return packed(producer_id=7, producer_epoch=at, base_sequence=0), batch(1, epoch=at)
+
+    async def scenario():
+        async with World().life(config=replace(ENGINE_CONFIG, grown_bytes_max=8000)) as life:
+            partition, context, other = await hang_up_behind_recompression(life, *pipeline(0))
+            before = partition.log.high_watermark
+            await deliver_as_the_outage_ends(life, context, *pipeline(epoch))
+            assert (await other, partition.log.high_watermark - before) == ([E.NONE], 3)
+
+    run_virtual(scenario())
+
+
+def test_no_batch_passes_one_that_was_dropped_before_its_recompression():
+    async def scenario():
+        async with World().life(config=replace(ENGINE_CONFIG, grown_bytes_max=8000)) as life:
+            first = packed(producer_id=7, producer_epoch=0, base_sequence=0)
+            _, context, _ = await hang_up_behind_recompression(life, first)
+            await asyncio.sleep(1)
+            life.bucket.faults.outage = False
+            assert await send(context, batch(1), timeout_ms=WAIT_MS) == [E.OUT_OF_ORDER_SEQUENCE_NUMBER]
+            assert await send(context, first, batch(1)) == [E.NONE, E.NONE]
+
+    run_virtual(scenario())
+
+
+def test_a_producer_that_ends_right_behind_its_request_has_it_stored():
+    async def scenario():
+        async with World().life() as life:
+            partition, context = await unpacking(life)
+            await send_and_hang_up(context, packed(), after_s=0)
+            await asyncio.sleep(1)
+            assert partition.log.high_watermark == 1
 
     run_virtual(scenario())

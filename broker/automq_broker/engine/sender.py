@@ -1,7 +1,8 @@
 """Who waits for the answer to an append.
 
 A producer that gives a request up closes its connection and sends the records again, without idempotence or under a new epoch.
-So an append that still waits for room or for producer state by then leaves as if its time were over, or both would be stored.
+So an append that still waits for room, producer state or recompression by then leaves as if its time were over,
+or both would be stored.
 """
 
 from typing import Protocol

@@ -19,7 +19,7 @@ from automq_broker.engine.append import Done, checked_header
 from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
-from automq_broker.engine.sender import Sender
+from automq_broker.engine.sender import Sender, has_hung_up
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import StreamId
 from automq_broker.log.admission import LogSettings, check_header
@@ -42,6 +42,10 @@ for this many."""
 
 _TOPICS_PART = 0.75
 """Of the budget, for one topic. Its backlog waits in front of that, and other topics do not queue behind it."""
+
+_LOOK_S = 1.0
+"""A batch that is here for longer has waited, and is dropped if its sender has hung up. A producer that merely ends right
+behind its request has it stored, as in Kafka."""
 
 
 @dataclass(slots=True)
@@ -127,7 +131,7 @@ class Validator:
             growth = _Growth((self._gate_of(partition), self._grown), done)
             done, look_at = growth.answer, partial(self._rewrite, partition, header, growth, deadline, look_at)
         work = loop.create_task(look_at(), name="look at a batch")
-        lane.append(_Waiting(work, partial(self._pass_on, partition, done, deadline, sender), done))
+        lane.append(_Waiting(work, partial(self._pass_on, partition, done, loop.time(), deadline, sender), done))
 
     def follow(self, partition: Partition, batch: Buffer, enter: Callable[[Buffer], None], done: Done) -> None:
         """Have a batch that is not validated enter behind those that are being validated; at once if there are none."""
@@ -176,8 +180,14 @@ class Validator:
         growth.set_to(0 if isinstance(outcome, ClientFault) else max(0, len(outcome) - header.size_bytes))
         return outcome
 
-    def _pass_on(self, partition: Partition, done: Done, deadline: float, sender: Sender | None, batch: Buffer) -> None:
-        self._onward(partition, batch, done, max(0.0, deadline - asyncio.get_running_loop().time()), sender)
+    def _pass_on(
+        self, partition: Partition, done: Done, since: float, deadline: float, sender: Sender | None, batch: Buffer
+    ) -> None:
+        now = asyncio.get_running_loop().time()
+        if has_hung_up(sender) and now - since > _LOOK_S:
+            partition.log.producers.resends.skip(records.read_batch_header(batch), self._clock.now_ms())
+            raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "its producer has hung up")
+        self._onward(partition, batch, done, max(0.0, deadline - now), sender)
 
     async def _go(self, partition: Partition, lane: deque[_Waiting]) -> None:
         while lane:
