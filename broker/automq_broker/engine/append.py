@@ -206,6 +206,10 @@ class Appender:
         self._tell_if_quiet()
         return self._quiet
 
+    def halt(self) -> None:
+        """Write and acknowledge nothing more, as after a failed write."""
+        self._is_failed = True
+
     def _enter_late(
         self, partition: Partition, batch: bytearray, header: records.BatchHeader, done: Done, marker: Marker | None
     ) -> None:

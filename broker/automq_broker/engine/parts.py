@@ -308,7 +308,7 @@ class Parts:
     @cached_property
     def ring_keeper(self) -> RingKeeper:
         """Trims what is committed."""
-        return RingKeeper(
+        keeper = RingKeeper(
             writer=self.writer,
             device=self.outside.device,
             cache=self.cache,
@@ -316,6 +316,8 @@ class Parts:
             admission=self.admission,
             config=self.config,
         )
+        self.supervisor.at_stop(keeper.halt)
+        return keeper
 
     @cached_property
     def ids(self) -> ObjectIds:

@@ -73,6 +73,11 @@ class RingKeeper:
         self._is_stopped = True
         self._stop_timer()
 
+    def halt(self) -> None:
+        """The process ends and is about to close the device: no superblock or block may follow."""
+        self.stop()
+        self._appender.halt()
+
     async def mark_clean(self) -> None:
         """The last write of an orderly stop: everything is committed, the keeper is stopped, nothing is in flight."""
         self.committed()  # a block without records may have been written since the last commit

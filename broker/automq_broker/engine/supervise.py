@@ -5,7 +5,7 @@ restarts it; it reports the first error to the task that waits in `wait_failed` 
 """
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from automq_broker.kernel.errors import Bug
@@ -18,6 +18,7 @@ class Supervisor:
         self._tasks: dict[asyncio.Task[Any], None] = {}  # in the order of their start
         self._failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         self._is_stopping = False
+        self._halts: list[Callable[[], None]] = []
 
     def start(self, name: str, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run `work` as a task named `name`; an error in it ends the process."""
@@ -25,6 +26,10 @@ class Supervisor:
         self._tasks[task] = None
         task.add_done_callback(self._ended)
         return task
+
+    def at_stop(self, halt: Callable[[], None]) -> None:
+        """Have `stop` call `halt`, for work that runs on timers and callbacks instead of a task."""
+        self._halts.append(halt)
 
     def fail(self, error: BaseException) -> None:
         """Report an error that must end the process; the first one is kept."""
@@ -43,6 +48,8 @@ class Supervisor:
     async def stop(self) -> None:
         """Cancel what still runs and wait for it."""
         self._is_stopping = True
+        for halt in self._halts:
+            halt()
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
