@@ -83,7 +83,8 @@ def test_a_producer_that_wants_no_answer_may_hang_up():
     run_virtual(scenario())
 
 
-def test_what_waited_for_producer_state_is_stored_once():
+@pytest.mark.parametrize("looks_inside", [False, True])
+def test_what_waited_for_producer_state_is_stored_once(looks_inside):
     async def scenario():
         world = World()
         async with world.life() as life:
@@ -93,9 +94,46 @@ def test_what_waited_for_producer_state_is_stored_once():
         async with world.life() as life:
             (partition,), context = await partitions(life), context_of(life)
             life.bucket.faults.outage = True
+            partition.log.looks_inside = looks_inside
             await send_and_hang_up(context, batch(1), batch(2))
             await deliver_as_the_outage_ends(life, context, batch(0, epoch=1), batch(1, epoch=1))
             assert partition.log.high_watermark == 3
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("given_up", [plain(1), batch(1)], ids=["needs no state", "waited for state first"])
+def test_what_waited_for_a_full_log_at_a_new_leader_is_dropped(given_up):
+    async def scenario():
+        world = World()
+        async with world.life() as life:
+            await partitions(life)
+            await send(context_of(life), batch(0))
+            await life.running.engine.uploader.upload_all()
+        async with world.life() as life:
+            (partition,), context = await partitions(life), context_of(life)
+            await fill_log(life, context)
+            before, engine = partition.log.high_watermark, life.running.engine
+            sender = copy(context.peer)
+            engine.append(partition, given_up, lambda _: None, timeout_s=WAIT_MS / 1000, sender=sender)
+            life.bucket.faults.outage = False
+            await engine.producers.load(partition, timeout_s=60)
+            sender.is_closed = True
+            assert await send(context, plain(2), timeout_ms=WAIT_MS) == [E.NONE]
+            assert partition.log.high_watermark - before == 2
+
+    run_virtual(scenario())
+
+
+def test_the_batch_behind_a_dropped_one_is_told_to_come_again_at_once():
+    async def scenario():
+        async with World().life() as life:
+            await partitions(life)
+            context = context_of(life)
+            await fill_log(life, context)
+            await send_and_hang_up(context, plain(1), plain(1), batch(0), acks=1)
+            async with asyncio.timeout(1):
+                assert await send(context, batch(1), timeout_ms=WAIT_MS) == [E.REQUEST_TIMED_OUT]
 
     run_virtual(scenario())
 

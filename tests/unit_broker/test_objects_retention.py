@@ -101,3 +101,11 @@ def test_what_goes_is_due_and_what_kafka_would_keep_stays(rows, age, size, waiti
     if size != OFF:
         largest = max((each for each, _ in rows), default=0)
         assert gone == len(rows) or left < size + max(segment_bytes, largest) + min(waiting, segment_bytes)
+
+
+@pytest.mark.parametrize("waiting_ms", [-1, 0])
+def test_waiting_records_with_an_old_timestamp_or_none_do_not_age_a_young_segment(waiting_ms):
+    limits = Limits(retention_ms=500, retention_bytes=50, segment_ms=10**9, segment_bytes=1000)
+    assert (
+        judge(pieces((100, NOW)), limits, now_ms=NOW, excess_bytes=150, waiting=Waiting(100, waiting_ms)).start is None
+    )
