@@ -12,18 +12,18 @@ from functools import partial
 from automq_broker.cache.tail import TailCache
 from automq_broker.contract.histogram import Histogram
 from automq_broker.engine.admission import Admission
+from automq_broker.engine.batch_header import checked_header
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.engine.sender import Sender
 from automq_broker.kernel.errors import Bug, ClientFault
 from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset
-from automq_broker.log.admission import check_batch, check_field, refuse_checksum
-from automq_broker.log.partition import Duplicate, PartitionLog
+from automq_broker.log.admission import check_batch
+from automq_broker.log.partition import Duplicate
 from automq_broker.ports import Buffer, Clock, WalDevice, WalWriteFailed
 from automq_broker.wal.format import BLOCK_ALIGNMENT, RecordHeader, RecordKind
 from automq_broker.wal.writer import WalWriter, Write
 from automq_broker.wire import records
-from automq_broker.wire.batches import MAGIC
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
@@ -393,22 +393,4 @@ def _writable(batch: Buffer) -> bytearray | memoryview:
     return batch
 
 
-def checked_header(batch: Buffer, log: PartitionLog) -> records.BatchHeader:
-    """The header of exactly one sound v2 batch; raises ClientFault with the code that Kafka gives.
-
-    The batch is the first `size_bytes`: what else Kafka would leave out behind it (see `check_field`) is the caller's to
-    cut off.
-    """
-    if len(batch) >= records.BATCH_HEADER_BYTES:
-        header = records.read_batch_header(batch)
-        if header.magic == MAGIC and header.size_bytes == len(batch):
-            if records.crc_is_valid(batch):
-                return header
-            refuse_checksum(header, log.settings)
-    header = check_field(batch)
-    if not records.crc_is_valid(memoryview(batch)[: header.size_bytes]):
-        refuse_checksum(header, log.settings)
-    return header
-
-
-__all__ = ["RECORD_OVERHEAD_BYTES", "Appender", "Done", "checked_header"]
+__all__ = ["RECORD_OVERHEAD_BYTES", "Appender", "Done"]

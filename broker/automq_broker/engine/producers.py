@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Any
 
-from automq_broker.engine.append import Appender, Done, checked_header
+from automq_broker.engine.append import Appender, Done
+from automq_broker.engine.batch_header import checked_header
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_state import ProducerStateReader

@@ -15,7 +15,8 @@ from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
-from automq_broker.engine.append import Done, checked_header
+from automq_broker.engine.append import Done
+from automq_broker.engine.batch_header import checked_header
 from automq_broker.engine.byte_gate import ByteGate
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
