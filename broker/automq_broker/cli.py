@@ -136,8 +136,12 @@ def _refuse(message: str) -> int:
 
 def _stop_writing() -> int:
     """The process that read our output has gone, as `head` does: end quietly, also when what is left is flushed."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    _discard(sys.stdout.fileno())
     return PIPE_CLOSED
+
+
+def _discard(descriptor: int) -> None:
+    os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
 
 
 def leave(code: int) -> None:
@@ -153,7 +157,7 @@ def leave(code: int) -> None:
         except ValueError:  # closed
             continue
         except OSError:  # what its writer was refused already; Python would try once more, and change the exit code
-            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+            _discard(stream.fileno())
     if "obstore" in sys.modules or threading.active_count() > 1:
         os._exit(code)
     sys.exit(code)

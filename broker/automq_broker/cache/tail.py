@@ -89,7 +89,7 @@ class TailCache:
         return 0 if stream is None else stream.uncommitted_bytes
 
     def newest_uncommitted_ms(self, stream_id: StreamId) -> int:
-        """The largest timestamp among those bytes; -1 if they have none."""
+        """The largest timestamp among a stream's uncommitted batches; -1 if they have none."""
         stream = self._streams.get(stream_id)
         return -1 if stream is None else max(stream.timestamp[stream.position(stream.committed_end) :], default=-1)
 

@@ -56,7 +56,7 @@ Examples:
 @click.option("--node", "node_id", type=click.IntRange(0, 2**31 - 1), help="Whose log of the bucket or data directory.")
 @click.option("--records", "with_records", is_flag=True, help="List every record: LSN, stream, offsets, bytes.")
 @click.option("--json", "as_json", is_flag=True, help="For machines.")
-@click.option("--missing-ok", is_flag=True, help="A log that was never made is no error; its JSON is {}.")
+@click.option("--missing-ok", is_flag=True, help="A missing or unformatted log is no error; its JSON is {}.")
 @settings_options
 def inspect(
     settings: Settings, path: str | None, node_id: int | None, *, with_records: bool, as_json: bool, missing_ok: bool

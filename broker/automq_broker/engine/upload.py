@@ -121,7 +121,7 @@ class Uploader:
         return self._cache.uncommitted_bytes_of(stream_id)
 
     def newest_waiting_ms(self, stream_id: StreamId) -> int:
-        """The largest timestamp among those bytes; -1 if they have none."""
+        """The largest timestamp among a stream's waiting batches; -1 if they have none."""
         return self._cache.newest_uncommitted_ms(stream_id)
 
     def waiting_bytes_of_all(self, streams: Collection[StreamId]) -> int:

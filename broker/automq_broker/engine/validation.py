@@ -46,7 +46,7 @@ _TOPICS_PART = 0.75
 
 _LOOK_S = 1.0
 """A batch that is here for longer has waited, and is dropped if its sender has hung up. A producer that merely ends right
-behind its request has it stored, as in Kafka."""
+behind its request is not dropped here."""
 
 
 @dataclass(slots=True)

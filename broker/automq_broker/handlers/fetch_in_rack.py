@@ -199,6 +199,8 @@ async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchRe
     deadline = asyncio.get_running_loop().time() + wait_s
     response = await _fetched(request, context)
     rows = _rows(response)
+    if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
+        return response
     _drop_own_name(rows, context.services.settings.node_id)
     foreign = [
         (row, behind)

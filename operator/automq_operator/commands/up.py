@@ -27,7 +27,7 @@ from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTak
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
 from automq_operator.platforms.local.stop import Stop
-from automq_operator.report.screen import PlainReport, ScreenReport, drop_unsaid, say
+from automq_operator.report.screen import PlainReport, ScreenReport, say
 
 _INTERVAL_S: Final = 1.0
 _BROKERS_MAX: Final = 64
@@ -126,7 +126,6 @@ def command(
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
             say(f"clients need --bootstrap-server 127.0.0.1:{first}: by default they ask port {DEFAULT_PORT}")
         code = asyncio.run(_run(layout))
-    drop_unsaid()
     raise SystemExit(code)
 
 

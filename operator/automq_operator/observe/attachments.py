@@ -14,7 +14,7 @@ def volume_of(attachment: Object) -> str:
 def by_volume(attachments: Sequence[Object]) -> dict[str, Object]:
     """The attachment that has each volume: the last that succeeded, else the first that was asked for.
 
-    After a failed detach Kubernetes asks for the next one while the old one is still there.
+    Nothing in the API keeps a volume from having two, as when a detach has failed.
     """
     found: dict[str, Object] = {}
     for each in attachments:

@@ -60,16 +60,7 @@ def world_of(
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
     seen = _Seen(look, nodes, waited, _missed(metadata))
     adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
-    size = size_bytes(cluster.spec.wal.size)
-    volumes = volumes_of(
-        look.claims,
-        look.pods,
-        look.volumes,
-        seen.ghosts,
-        look.departed,
-        size=size,
-        troubles=troubles(look.attachments or ()),
-    )
+    volumes = _claimed(look, cluster, seen.ghosts)
     if not cluster.has_volumes:
         volumes = _logs(cluster, metadata, memory)
         seen.add_unplaced(metadata)
@@ -180,6 +171,11 @@ def _slots(cluster: Cluster, memory: Memory) -> tuple[Slot, ...]:
     first = {zone.name: zone.base for zone in cluster.zones}
     wanted = zones.wanted_node_ids(wanted_count(cluster.spec, memory), cluster.spec.zones, first)
     return tuple(Slot(node_id=node_id, zone=zone) for node_id, zone in sorted(wanted.items()))
+
+
+def _claimed(look: Look, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
+    size, told = size_bytes(cluster.spec.wal.size), troubles(look.attachments or ())
+    return volumes_of(look.claims, look.pods, look.volumes, ghosts, look.departed, size=size, troubles=told)
 
 
 def _hosts(look: Look, cluster: Cluster, volumes: tuple[Volume, ...]) -> tuple[Host, ...]:

@@ -1,7 +1,5 @@
 """The live screen of `automq up`: brokers, what they carry, what is being recovered and why, the newest events."""
 
-import os
-import sys
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -29,15 +27,6 @@ def say(line: str, stream: TextIO | None = None) -> None:
     """Best effort: a full disk or a terminal that is gone changes nothing of what is told."""
     with suppress(OSError):
         print(line, file=stream, flush=True)
-
-
-def drop_unsaid() -> None:
-    """At the end: Python would try once more to write what no output took, and put its failure in the exit code."""
-    for stream in (sys.stdout, sys.stderr):
-        try:
-            stream.flush()
-        except OSError:
-            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 class _News(Changes):
@@ -216,4 +205,4 @@ def _size(count: float) -> str:
     return f"{count:.1f} GiB"
 
 
-__all__ = ["PlainReport", "ScreenReport", "drop_unsaid", "say"]
+__all__ = ["PlainReport", "ScreenReport", "say"]
