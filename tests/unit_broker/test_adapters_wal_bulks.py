@@ -6,6 +6,7 @@ import random
 from dataclasses import replace
 
 import pytest
+from automq_broker.assembly.wal import _closing
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.objects.keys import parse_wal_bulk_key, wal_bulk_key, wal_claim_key, wal_node_prefix
 from automq_broker.ports import BucketDenied, KeysKept
@@ -535,6 +536,26 @@ class KeepingBucket(MemoryBucket):
         await super().delete_many([key for key in keys if key not in locked])
         if locked:
             raise KeysKept("object lock", locked)
+
+
+@pytest.mark.parametrize("is_writing", [False, True])
+def test_a_close_that_is_cut_short_is_an_error_for_writes_and_none_for_deletes(is_writing, caplog):
+    async def scenario():
+        bucket = KeepingBucket()
+        owner = Process(bucket, 1)
+        await owner.start()
+        async with _closing(owner.device):
+            lsns = await appended(owner, A, B, C)
+            await asyncio.sleep(1)
+            owner.trim(lsns[-1])
+            await asyncio.sleep(1)
+            assert bucket.errors["delete"]
+            if is_writing:
+                bucket.faults = Faults(latency_s=(60.0, 60.0))
+                await appended(owner, A)
+
+    run_virtual(scenario())
+    assert ("the write-ahead log does not answer" in caplog.text) == is_writing
 
 
 def test_denied_deletes_do_not_multiply_and_are_made_up_for():

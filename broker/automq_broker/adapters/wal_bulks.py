@@ -333,6 +333,11 @@ class BulkWal:
         ring_capacity(capacity_bytes)
         self.capacity_bytes = _whole_blocks(capacity_bytes)
 
+    @property
+    def is_writing(self) -> bool:
+        """Whether a block or superblock has no outcome yet."""
+        return self._forming is not None or bool(self._queue)
+
     async def close(self) -> None:
         """See WalDevice.close; waits for what is being written or deleted, as long as the bucket takes."""
         self._send_forming()

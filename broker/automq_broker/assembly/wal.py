@@ -108,7 +108,10 @@ async def _closing(device: DirectWal | BulkWal) -> AsyncIterator[None]:
             async with asyncio.timeout(_CLOSE_S):
                 await device.close()
         except TimeoutError:
-            log.error("the write-ahead log does not answer; what is under way ends with the process")
+            if isinstance(device, BulkWal) and not device.is_writing:
+                log.info("trimmed bulks of the write-ahead log are left for its next owner to delete")
+            else:
+                log.error("the write-ahead log does not answer; what is under way ends with the process")
 
 
 __all__ = ["bulk_wal", "leadership_uuid", "measured", "wal_device"]
