@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from automq_broker.handlers import metadata
 from automq_broker.handlers.fetch_in_rack import FetchInRack
-from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis.k03_metadata import MetadataRequest
 from automq_broker.wire.codes import ErrorCode
@@ -59,7 +59,7 @@ class Racks:
         context = context_of(self.nodes[at], api_version=version, node_id=at, rack=RACKS[at], read_replica_lag_bytes=1)
         return replace(context, services=replace(context.services, rng=self.nodes[at].rng))
 
-    async def rows(self, at: int, *offsets: int, version: int = 12, epoch: int = 0, **fields: int) -> list[Any]:
+    async def rows(self, at: int, *offsets: int, version: int = 12, epoch: int = 0, **fields: Any) -> list[Any]:
         request = catch_up(list(range(len(offsets))), list(offsets), 1 << 20)
         for name, value in {"rack_id": "near", "max_wait_ms": 500, **fields}.items():
             setattr(request, name, value)
@@ -67,7 +67,7 @@ class Racks:
         (topic,) = (await self._handle(request, self.context(at, version))).responses
         return sorted(topic.partitions, key=lambda row: row.partition_index)
 
-    async def fetch(self, at: int, *offsets: int, **options: int) -> list[tuple[int, int, bool]]:
+    async def fetch(self, at: int, *offsets: int, **options: Any) -> list[tuple[int, int, bool]]:
         """For each partition its error, the preferred replica, and whether records came."""
         rows = await self.rows(at, *offsets, **options)
         return [(row.error_code, row.preferred_read_replica, bool(row.records)) for row in rows]
@@ -174,5 +174,28 @@ def test_a_partition_that_is_crowded_out_by_what_the_replica_leads_returns_to_it
         await racks.nodes[REPLICA].serves(racks.streams[1:])
         rows = await racks.fetch(REPLICA, 0, 0, max_bytes=len(BATCH) + spare_bytes)
         assert rows == [TO_LEADER, SERVED]
+
+    in_racks(scenario)
+
+
+def test_a_consumer_that_prefers_the_old_leader_is_sent_on_without_an_error() -> None:
+    async def scenario(racks: Racks) -> None:
+        await racks.cluster.assign(racks.streams, REPLICA)
+        await racks.nodes[REPLICA].serves(racks.streams)
+        assert await racks.fetch(LEADER, 2, epoch=1) == [TO_REPLICA]
+
+    in_racks(scenario)
+
+
+@pytest.mark.parametrize("rack", RACKS.values())
+def test_a_consumer_that_missed_that_its_topic_was_made_again_gets_a_reason_to_ask_for_metadata(rack: str) -> None:
+    async def scenario(racks: Racks) -> None:
+        await racks.cluster.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=0))
+        made = await racks.cluster.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=2), partitions=1))
+        await asyncio.sleep(1)
+        (elsewhere,) = RACKS.keys() - racks.cluster.owners([made.topic.partitions[0].stream_id])
+        for _ in range(2):
+            errors = {(await racks.rows(elsewhere, 2, rack_id=rack))[0].error_code for _ in range(4)}
+            assert errors == {ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER}
 
     in_racks(scenario)

@@ -41,6 +41,9 @@ _REDIRECT_INTERVAL_S = 60.0
 _REDIRECTS_MAX = 100_000
 _KAFKAJS_FETCH = (11, NO_CURRENT_EPOCH)
 """Version and leader epoch. No error takes KafkaJS off a preferred replica: it rejoins its group over and over instead."""
+_IDS_SINCE = 13
+_ERROR_EVERY = 4
+"""Of a connection's answers that send it to a leader, where topics are asked for by name."""
 
 
 class _Behind(NamedTuple):
@@ -66,13 +69,34 @@ class FetchInRack:
     def __init__(self, lag_bytes_min: int) -> None:
         self._lag_bytes_min = lag_bytes_min
         self._redirected_at: OrderedDict[tuple[int, StreamId], float] = OrderedDict()
+        self._times_sent_on: OrderedDict[int, int] = OrderedDict()
 
     def __call__(self, request: FetchRequest, context: RequestContext) -> Any:
         """As a replica for consumers of this broker's rack, as a leader for those of others."""
         rack = context.services.settings.rack
         if not request.rack_id or not rack or request.session_id:
             return fetch.handle(request, context)
-        return _as_replica(request, context) if request.rack_id == rack else self._as_leader(request, context)
+        return self._as_replica(request, context) if request.rack_id == rack else self._as_leader(request, context)
+
+    async def _as_replica(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
+        """What this broker leads is fetched as always; rows that it refuses as another's are filled from the bucket."""
+        wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
+        deadline = asyncio.get_running_loop().time() + wait_s
+        response = await _fetched(request, context)
+        rows = _rows(response)
+        if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
+            return response
+        _drop_own_name(rows, context.services.settings.node_id)
+        foreign = [
+            (row, behind)
+            for row, asked in zip(rows, _wants(request), strict=True)
+            if row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER and (behind := _behind(*asked, context))
+        ]
+        if foreign:
+            context.services.rng.shuffle(foreign)  # the answer may not have room for all: none must always come last
+            await _fill_all(foreign, rows, deadline, request, context)
+        self._drop_errors(_send_on_strays(request, response, context), context)
+        return response
 
     async def _as_leader(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
         redirects = []
@@ -84,9 +108,32 @@ class FetchInRack:
                 topic.partitions = [want for want in topic.partitions if want.partition not in sent]
                 request.max_wait_ms = 0
         response = await _fetched(request, context)
-        _send_on_strays(request, response, context)
+        strays = _send_on_strays(request, response, context)
+        if (
+            context.api_version < _IDS_SINCE
+        ):  # kafka-python may still prefer this broker, which led when it was sent back
+            self._drop_errors(strays, context)
         _add_topics(response, redirects)
         return response
+
+    def _drop_errors(self, strays: list[PartitionData], context: RequestContext) -> None:
+        """franz-go and kafka-python stay where they are refused, and kafka-python reads no preference beside an error."""
+        if strays and not self._is_error_due(context):
+            for row in strays:
+                row.error_code, row.current_leader = ErrorCode.NONE, LeaderIdAndEpoch()
+
+    def _is_error_due(self, context: RequestContext) -> bool:
+        """Without an id, the epoch may be that of a deleted topic of this name.
+
+        Such a consumer ignores a preference that its metadata do not list, and only an error has it renew them.
+        """
+        if context.api_version >= _IDS_SINCE:
+            return False
+        times = self._times_sent_on.pop(context.connection_id, 0) + 1
+        self._times_sent_on[context.connection_id] = times
+        if len(self._times_sent_on) > _REDIRECTS_MAX:
+            self._times_sent_on.popitem(last=False)
+        return times % _ERROR_EVERY == 0
 
     def _redirect(
         self, topic: FetchTopic, want: FetchPartition, rack: str, context: RequestContext
@@ -149,23 +196,17 @@ def _rows(response: FetchResponse) -> list[PartitionData]:
     return [row for topic in response.responses for row in topic.partitions]
 
 
-def _send_on_strays(request: FetchRequest, response: FetchResponse, context: RequestContext) -> None:
+def _send_on_strays(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[PartitionData]:
     """A consumer that knows the leader's epoch and asks here is not moved by metadata, but by a preferred replica."""
-    services = context.services
+    services, strays = context.services, []
     for row, (topic, want) in zip(_rows(response), _wants(request), strict=True):
         if row.error_code != ErrorCode.NOT_LEADER_OR_FOLLOWER:
             continue
         leader = services.engine.leader(topic.topic, topic.topic_id, want.partition, context.listener)
         if leader and leader.node_id != services.settings.node_id and leader.leader_epoch == want.current_leader_epoch:
             row.preferred_read_replica = leader.node_id
-
-
-def _send_back(request: FetchRequest, response: FetchResponse, context: RequestContext) -> None:
-    """franz-go and kafka-python stay at a replica that refuses them, and kafka-python reads no preference beside an error."""
-    _send_on_strays(request, response, context)
-    for row in _rows(response):
-        if row.preferred_read_replica >= 0:
-            row.error_code, row.current_leader = ErrorCode.NONE, LeaderIdAndEpoch()
+            strays.append(row)
+    return strays
 
 
 def _drop_own_name(rows: list[PartitionData], node_id: int) -> None:
@@ -191,27 +232,6 @@ def _behind(asked: FetchTopic, want: FetchPartition, context: RequestContext) ->
     return (
         _Behind(topic, partition, want, lag) if context.would_allow(Operation.READ, topic_named(topic.name)) else None
     )
-
-
-async def _as_replica(request: FetchRequest, context: RequestContext) -> FetchResponse:
-    """What this broker leads is fetched as always; the rows that it refuses as another's are then filled from the bucket."""
-    wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
-    deadline = asyncio.get_running_loop().time() + wait_s
-    response = await _fetched(request, context)
-    rows = _rows(response)
-    if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
-        return response
-    _drop_own_name(rows, context.services.settings.node_id)
-    foreign = [
-        (row, behind)
-        for row, asked in zip(rows, _wants(request), strict=True)
-        if row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER and (behind := _behind(*asked, context))
-    ]
-    if foreign:
-        context.services.rng.shuffle(foreign)  # the answer may not have room for all: none must always come last
-        await _fill_all(foreign, rows, deadline, request, context)
-    _send_back(request, response, context)
-    return response
 
 
 async def _fill_all(
