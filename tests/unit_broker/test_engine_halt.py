@@ -31,3 +31,18 @@ def test_nothing_is_written_once_the_supervisor_has_stopped(due):
         assert not errors
 
     run_virtual(scenario())
+
+
+def test_a_write_that_ends_after_the_halt_acknowledges_nothing():
+    async def scenario():
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            engine, answers = life.running.engine, []
+            engine.append(partition, batch(0), answers.append)
+            await asyncio.sleep(0)
+            assert engine.writer.in_flight_bytes
+            await life.supervisor.stop()
+            await asyncio.sleep(1)
+            assert (answers, partition.log.high_watermark) == ([], 0)
+
+    run_virtual(scenario())

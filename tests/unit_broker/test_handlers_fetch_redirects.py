@@ -11,6 +11,7 @@ from automq_broker.handlers import metadata
 from automq_broker.handlers.fetch_in_rack import FetchInRack
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.objects.keys import data_key
+from automq_broker.wire.apis.k01_fetch import FetchTopic
 from automq_broker.wire.apis.k03_metadata import MetadataRequest
 from automq_broker.wire.codes import ErrorCode
 from twins.handler_context import context_of
@@ -197,5 +198,29 @@ def test_a_consumer_that_missed_that_its_topic_was_made_again_gets_a_reason_to_a
         for _ in range(2):
             errors = {(await racks.rows(elsewhere, 2, rack_id=rack))[0].error_code for _ in range(4)}
             assert errors == {ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER}
+
+    in_racks(scenario)
+
+
+def test_a_leader_that_has_yet_to_open_its_partition_does_not_send_consumers_to_itself() -> None:
+    async def scenario(racks: Racks) -> None:
+        racks.nodes[REPLICA].link.freeze()
+        await racks.cluster.assign(racks.streams, REPLICA)
+        await racks.nodes[LEADER].gave_up(racks.streams)
+        assert await racks.fetch(REPLICA, 2, epoch=1) == [REFUSED]
+
+    in_racks(scenario)
+
+
+def test_a_redirect_stays_with_its_topic_where_topics_have_ids_and_no_names() -> None:
+    async def scenario(racks: Racks) -> None:
+        request = catch_up([0], [0], 1 << 20)
+        request.rack_id = "near"
+        request.topics = [
+            FetchTopic(topic_id=uuid.UUID(int=number), partitions=request.topics[0].partitions) for number in (1, 2)
+        ]
+        topics = (await FetchInRack(1)(request, racks.context(LEADER, 16))).responses
+        found = {topic.topic_id.int: [row.preferred_read_replica for row in topic.partitions] for topic in topics}
+        assert found == {1: [REPLICA], 2: [-1]}
 
     in_racks(scenario)

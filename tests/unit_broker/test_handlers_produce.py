@@ -61,3 +61,14 @@ def test_a_refusal_of_a_request_without_an_answer_closes_the_connection() -> Non
                     send(life, *asked)
 
     run_virtual(scenario())
+
+
+def test_bytes_behind_a_batch_do_not_spare_it_the_checksum() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            await started(life)
+            assert isinstance(send(life, batch=BATCH + b"rest"), Later)
+            with pytest.raises(CloseConnection):
+                send(life, batch=BATCH[:-1] + b"x" + b"rest")
+
+    run_virtual(scenario())

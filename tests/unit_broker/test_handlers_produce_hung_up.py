@@ -98,6 +98,7 @@ def test_what_waited_for_producer_state_is_stored_once(looks_inside):
             await send_and_hang_up(context, batch(1), batch(2))
             await deliver_as_the_outage_ends(life, context, batch(0, epoch=1), batch(1, epoch=1))
             assert partition.log.high_watermark == 3
+            assert not life.supervisor.has_failed
 
     run_virtual(scenario())
 
@@ -195,5 +196,25 @@ def test_a_producer_that_ends_right_behind_its_request_has_it_stored():
             await send_and_hang_up(context, packed(), after_s=0)
             await asyncio.sleep(1)
             assert partition.log.high_watermark == 1
+
+    run_virtual(scenario())
+
+
+def test_the_batch_behind_one_that_was_dropped_while_producer_state_loaded_goes_with_it():
+    async def scenario():
+        world = World()
+        async with world.life() as life:
+            await partitions(life)
+            await send(context_of(life), batch(0))
+            await life.running.engine.uploader.upload_all()
+        async with world.life() as life:
+            await partitions(life)
+            context = context_of(life)
+            life.bucket.faults.outage = True
+            await send_and_hang_up(context, batch(0, producer=8))
+            life.bucket.faults.outage = False
+            assert await send(context, batch(1, producer=8), timeout_ms=WAIT_MS) == [E.REQUEST_TIMED_OUT]
+            assert await send(context, batch(1, producer=8)) != [E.NONE]
+            assert await send(context, batch(0, producer=8), batch(1, producer=8)) == [E.NONE, E.NONE]
 
     run_virtual(scenario())
