@@ -109,9 +109,8 @@ class FetchInRack:
                 request.max_wait_ms = 0
         response = await _fetched(request, context)
         strays = _send_on_strays(request, response, context)
-        if (
-            context.api_version < _IDS_SINCE
-        ):  # kafka-python may still prefer this broker, which led when it was sent back
+        # kafka-python may still prefer this broker, which led when it was sent back.
+        if context.api_version < _IDS_SINCE:
             self._drop_errors(strays, context)
         _add_topics(response, redirects)
         return response
