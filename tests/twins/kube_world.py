@@ -119,9 +119,11 @@ class KubeWorld:
         self.controllers.start = self._start
 
     @classmethod
-    def of(cls, nodes: int = 4, zones: Sequence[str] = ("a",), **changes: Any) -> "KubeWorld":
+    def of(
+        cls, nodes: int = 4, zones: Sequence[str] = ("a",), twin: type[KubeTwin] = KubeTwin, **changes: Any
+    ) -> "KubeWorld":
         """No resource yet."""
-        api = KubeTwin(**changes)
+        api = twin(**changes)
         world = cls(api, Controllers(api))
         for number in range(nodes):
             world.controllers.add_node(f"n{number + 1}", zones[number % len(zones)])

@@ -7,6 +7,7 @@ from automq_operator import kube
 from automq_operator.act.lease import DURATION_S, Lease, LeaseLostError
 from automq_operator.kube import Object, UnavailableError
 from twins.kube_api import KubeTwin
+from twins.kube_webhook import Hooked, Webhook
 from twins.virtual_time import run_virtual
 
 
@@ -125,3 +126,34 @@ def test_renewals_whose_answers_are_lost_cost_nobody_the_lease() -> None:
         holding.cancel()
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("seconds", [3.4, 4.5, 10.0, 30.0])
+@pytest.mark.parametrize("calm_s", [0, 40, 120])
+def test_it_is_held_by_one_behind_a_webhook_that_is_waited_for_and_ignored(seconds: float, calm_s: int) -> None:
+    async def scenario() -> None:
+        clock = asyncio.get_running_loop().time
+        api = Hooked()
+        api.webhook = Webhook(bool, seconds, error=None)
+        held = Lease(api, "automq", "a", clock, clock)
+        taking = asyncio.create_task(held.acquire())
+        await asyncio.sleep(1)
+        rival = asyncio.create_task(Lease(api, "automq", "b", clock, clock).acquire())
+        await taking
+        holding = asyncio.create_task(held.hold())
+        await asyncio.sleep(100)
+        api.webhook = None
+        await asyncio.sleep(calm_s)
+        assert (holding.done(), rival.done()) == (False, False)
+        assert calm_s < 120 or api.of("Lease")[0]["spec"]["leaseDurationSeconds"] == DURATION_S
+        api.webhook = Webhook(lambda _: asyncio.current_task() is holding)
+        await rival
+        assert isinstance(holding.exception(), LeaseLostError)
+
+    run_virtual(scenario())
+
+
+def test_a_candidate_says_once_why_it_is_refused(caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(TimeoutError):
+        run_virtual(asyncio.wait_for(lease(KubeTwin(denied=frozenset({("create", "Lease")})), "a").acquire(), 9))
+    assert caplog.text.count("cannot create") == 1

@@ -3,9 +3,14 @@
 A holder that is silent for the lease's time, on the candidate's own clock, is succeeded; one that ends in order lets go.
 A candidate counts from when it sees a renewal, and the holder from when it began that renewal: so the holder is the first to
 give up, whatever its calls hang on.
+
+Where writes are slow, as behind a webhook that is waited for and then ignored, all these times are stretched. Candidates read
+the time that counts from the Lease.
 """
 
 import asyncio
+import logging
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -14,6 +19,7 @@ from typing import Final
 from automq_operator import kube, names
 from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundError, Object
 
+_LOG: Final = logging.getLogger("automq_operator")
 DURATION_S: Final = 15.0
 RENEW_S: Final = 3.0
 RETRY_S: Final = 2.0
@@ -21,6 +27,9 @@ RENEW_DEADLINE_S: Final = 10.0
 """A holder that could not renew for so long ends before another operator begins."""
 _ATTEMPT_MAX_S: Final = 4.0
 """A renewal that hangs leaves time for another one."""
+_STRETCH_MAX: Final = 12.0
+_SHRINK: Final = 0.9
+"""Of the stretch, with each quick renewal: only some of a webhook's replicas may hang."""
 
 
 class LeaseLostError(Exception):
@@ -41,6 +50,11 @@ class Lease:
         self._seen: tuple[str, float] = ("", 0.0)
         self._renewed_at = monotonic()
         """When the last attempt began that went well."""
+        self._stretch = 1.0
+        """Of the duration that is written next."""
+        self._sure_stretch = 1.0
+        """SAFETY: the lesser of the last one written and the next, which may be stored without an answer."""
+        self._refusal = ""
 
     async def acquire(self) -> None:
         """Waits until it is ours. What the API server does not answer is asked again."""
@@ -48,10 +62,22 @@ class Lease:
             await asyncio.sleep(RETRY_S)
 
     async def _may_be_ours(self) -> bool:
+        """Ours, and for long enough to renew it at this pace."""
         try:
-            return await self.try_once()
-        except KubeError:
+            is_taken = await self.try_once()
+        except KubeError as error:
+            if str(error) != self._refusal:
+                _LOG.warning("the Lease cannot be taken: %s", error)
+            self._refusal = str(error)
             return False
+        took_s = self._monotonic() - self._renewed_at
+        return is_taken and 2 * took_s + RENEW_S < RENEW_DEADLINE_S * self._sure_stretch
+
+    def _note_pace(self) -> None:
+        """After a write that went well: an attempt gets twice the time that this one took."""
+        written, needed = self._stretch, 2 * (self._monotonic() - self._renewed_at) / _ATTEMPT_MAX_S
+        self._stretch = min(max(1.0, needed, written * _SHRINK), _STRETCH_MAX)
+        self._sure_stretch = min(written, self._stretch)
 
     async def try_once(self) -> bool:
         """Take it if it is free, ours, or was not renewed for its whole time. Raises kube.KubeError."""
@@ -74,21 +100,23 @@ class Lease:
         """Renew for ever. Raises LeaseLostError."""
         while True:
             await asyncio.sleep(RENEW_S)
+            deadline_s = RENEW_DEADLINE_S * self._sure_stretch
             try:
-                async with asyncio.timeout(self._renewed_at + RENEW_DEADLINE_S - self._monotonic()):
+                async with asyncio.timeout(self._renewed_at + deadline_s - self._monotonic()):
                     await self._renew_at_last()
             except TimeoutError as error:
-                raise LeaseLostError(f"the Lease could not be renewed for {RENEW_DEADLINE_S:.0f} s") from error
+                raise LeaseLostError(f"the Lease could not be renewed for {deadline_s:.0f} s") from error
 
     async def _renew_at_last(self) -> None:
         """As many attempts as it takes. Raises LeaseLostError."""
         while True:
             began_at = self._monotonic()
             with suppress(KubeError, TimeoutError):
-                async with asyncio.timeout(_ATTEMPT_MAX_S):
+                async with asyncio.timeout(_ATTEMPT_MAX_S * self._stretch):
                     if not await self.renew():
                         raise LeaseLostError("the Lease is not this operator's any more")
                 self._renewed_at = began_at
+                self._note_pace()
                 return
             await asyncio.sleep(RETRY_S)
 
@@ -112,13 +140,14 @@ class Lease:
             await call(kube.LEASE, self._written(lease, self._identity))
         except ConflictError:
             return False
+        self._note_pace()
         return True
 
-    def _written(self, lease: Object, holder: str, duration_s: int = int(DURATION_S)) -> Object:
+    def _written(self, lease: Object, holder: str, duration_s: int | None = None) -> Object:
         stamp = datetime.fromtimestamp(self._now(), UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         spec = lease.get("spec", {}) | {
             "holderIdentity": holder,
-            "leaseDurationSeconds": duration_s,
+            "leaseDurationSeconds": duration_s or math.ceil(DURATION_S * self._stretch),
             "renewTime": stamp,
         }
         metadata = lease["metadata"] | {"name": names.FIELD_MANAGER, "namespace": self._namespace}
