@@ -120,7 +120,7 @@ class UnavailableError(KubeError):
 
 
 class KubeApi(Protocol):
-    """Safe to call at the same time; none waits longer than a few seconds."""
+    """Safe to call at the same time; a read waits some seconds at most, a write as long as admission may take."""
 
     async def list_all(self, kind: Kind, namespace: str = "", selector: str = "", fields: str = "") -> list[Object]:
         """All whose labels and fields these selectors match; of all namespaces if none is named."""

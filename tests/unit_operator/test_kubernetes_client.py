@@ -17,11 +17,16 @@ from kubernetes import client
 
 FAILED_TEST = "the server rejected our request due to an error in our request"
 INVALID = 'AutoMQCluster.automq.io "orders" is invalid: status.replicas: Invalid value: "string": must be an integer'
+DENIED = (
+    'admission webhook "policy" denied the request: AutoMQCluster/test/orders: rule labels failed at path /metadata'
+)
 
 TIMES = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
 
 
-@pytest.mark.parametrize(("message", "error"), [(FAILED_TEST, ConflictError), (INVALID, InvalidError)])
+@pytest.mark.parametrize(
+    ("message", "error"), [(FAILED_TEST, ConflictError), (INVALID, InvalidError), (DENIED, InvalidError)]
+)
 def test_a_patch_made_for_an_older_object_is_a_conflict_and_an_impossible_one_is_not(
     message: str, error: type[KubeError]
 ) -> None:

@@ -31,12 +31,14 @@ from automq_operator.kube import (
 from automq_operator.platforms.kubernetes.event_stream import EventStream
 
 _TIMEOUT: Final = urllib3.Timeout(connect=3.0, read=10.0)
+_WRITE_TIMEOUT: Final = urllib3.Timeout(connect=3.0, read=35.0)
+"""Longer than the API server's own 34 s: it waits for each webhook, and drops a write whose client left."""
 _CONNECTIONS: Final = 64
 """That are kept for the next call."""
 _WATCH_S: Final = 60
 _WATCH_TIMEOUT: Final = urllib3.Timeout(connect=3.0, read=_WATCH_S + 15.0)
 """The last resort, for a proxy that holds a connection to an API server that is gone."""
-_KEEPALIVE: Final = {"TCP_KEEPIDLE": 3, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": 3}
+_KEEPALIVE: Final = {"TCP_KEEPIDLE": 3, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 6000}
 """A connection whose other end is gone without a word breaks after six seconds: a watch says nothing for a minute."""
 _PAGE: Final = 500
 _JSON: Final = "application/json"
@@ -149,7 +151,7 @@ class KubernetesClient:
             return await self._send("PATCH", path, operations, query=query, content_type=_JSON_PATCH)
         except InvalidError as error:
             said = str(error)
-            if _REFUSED_PATCH in said or ("test" in said and "fail" in said):
+            if _REFUSED_PATCH in said or "testing value /" in said:
                 raise ConflictError(f"{kind.kind} {name} is not as it was seen") from error
             raise
 
@@ -201,7 +203,7 @@ class KubernetesClient:
                 self._url(path, query),
                 body=None if body is None else json.dumps(body).encode(),
                 headers=headers,
-                timeout=_TIMEOUT,
+                timeout=_TIMEOUT if method == "GET" else _WRITE_TIMEOUT,
                 retries=False,
             )
         except (urllib3.exceptions.HTTPError, OSError) as error:
