@@ -27,7 +27,7 @@ class Platform(Protocol):
         """What is, with what was remembered. Never raises for a broker that does not answer: that is an observation."""
 
     async def remember(self, memory: Memory) -> None:
-        """Keep this durably for the next reconcile and the next operator."""
+        """Keep this durably for the next reconcile and the next operator; else raise, or refuse the steps that need it."""
 
     async def act(self, step: Step) -> None:
         """Carry out one step; raises StepFailedError."""

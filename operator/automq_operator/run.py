@@ -65,6 +65,8 @@ async def run(settings: Settings) -> int:
     api = connect()
     # Every call waits in a thread: brokers of one cluster that are silent must not take those of the others.
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_THREADS, "call"))
+    # Nor must writes of topics and users that hang, eight for each cluster and kind, take those of takeovers.
+    claims_api = connect(ThreadPoolExecutor(_THREADS, "claim"))
     stop = asyncio.Event()
     for each in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(each, stop.set)
@@ -75,7 +77,7 @@ async def run(settings: Settings) -> int:
 
     def make_claim_reconciler(reconciler_type: type[ClaimReconciler], namespace: str, name: str) -> ClaimReconciler:
         return reconciler_type(
-            api=api,
+            api=claims_api,
             shared=shared,
             namespace=namespace,
             cluster=name,

@@ -13,6 +13,7 @@ from automq_operator import kube, names
 from automq_operator.kube import InvalidError, Object
 from automq_operator.platforms.kubernetes.users import UserReconciler
 from twins.kube_claims import Claims
+from twins.kube_world import KubeWorld
 
 CLOSED = {
     "listeners": [{"name": "secure", "tls": True, "authentication": ["ScramSha512", "Plain"]}],
@@ -24,8 +25,8 @@ READS = [{"topics": ["orders-*"], "groups": ["shop"], "to": ["Read"]}]
 class Users(Claims):
     """AutoMQUsers."""
 
-    def __init__(self, **spec: Any) -> None:
-        super().__init__(UserReconciler, **(spec or CLOSED))
+    def __init__(self, world: KubeWorld | None = None, **spec: Any) -> None:
+        super().__init__(UserReconciler, world, **(spec or CLOSED))
 
     def secret(self, name: str) -> dict[str, str]:
         """What a pod that mounts it finds."""

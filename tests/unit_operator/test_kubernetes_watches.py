@@ -158,7 +158,7 @@ def test_a_resource_that_is_made_again_in_the_moment_in_which_the_last_one_is_go
     async def go() -> None:
         world = KubeWorld.of()
         reconcilers = Reconcilers(lambda _, name: world.operator(name))
-        get = world.operator()._api.get
+        get = world.api.get
 
         async def late(kind: kube.Kind, namespace: str, name: str) -> kube.Object:
             try:

@@ -20,6 +20,7 @@ SHARED_MAX_AGE_S = 2.0
 RIGHTS_MAX_AGE_S = 60.0
 SECRET_MAX_AGE_S = 50.0
 COMPLAINTS_MAX_AGE_S = 5.0
+_REVIEW_MAX_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,17 +144,28 @@ class Shared:
     async def all(self, kind: Kind, namespace: str = "") -> list[Object] | None:
         """All objects of a kind; None if the account may not see them: in this namespace, which is as good as any."""
         is_doubtful = not kind.is_namespaced or kind is kube.AUTOSCALER
-        if is_doubtful and not await self.may("list watch", kind, namespace):
+        ask = partial(self._may_follow, kind, namespace)
+        if is_doubtful and not await self._known(self._rights, (kind, "list watch"), ask):
             return None
         return await self.views.all(kind)
 
     async def may(self, verbs: str, kind: Kind, namespace: str = "") -> bool:
         """Whether the account may do all of this, in one namespace or in any."""
+        return await self._known(self._rights, (kind, verbs), partial(self._review, verbs, kind, namespace))
 
-        async def ask() -> bool:
-            return all([await self._api.may(verb, kind, namespace) for verb in verbs.split()])
+    async def _review(self, verbs: str, kind: Kind, namespace: str) -> bool:
+        return all([await self._api.may(verb, kind, namespace) for verb in verbs.split()])
 
-        return await self._known(self._rights, (kind, verbs), ask)
+    async def _may_follow(self, kind: Kind, namespace: str) -> bool:
+        """A review passes admission webhooks, which may hang or refuse. A list does not, and one of nothing costs little."""
+        with suppress(KubeError, TimeoutError):
+            async with asyncio.timeout(_REVIEW_MAX_S):
+                return await self._review("list watch", kind, namespace)
+        try:
+            await self._api.list_all(kind, namespace, fields="metadata.name=none")
+        except ForbiddenError:
+            return False
+        return True
 
     async def internal_secret(self, namespace: str, cluster: str) -> Object | None:
         """A cluster's, less than a minute old: no pod starts without it. Not followed: Secrets may not be listed."""

@@ -1,12 +1,46 @@
 """Events: what was done or is waited for, told where people look first."""
 
+import asyncio
+from collections import deque
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
 
 from automq_operator import kube, names
-from automq_operator.kube import Kind, Object
+from automq_operator.kube import Kind, KubeApi, KubeError, Object
+from automq_operator.report import metrics
 
 _NOTE_MAX: Final = 1000
+_WAITING_MAX: Final = 100
+_PATIENCE_S: Final = 0.5
+
+
+class Outbox:
+    """Events on their way, in order. They are told, not kept: what matters stands in the status, and no work waits for them."""
+
+    def __init__(self, api: KubeApi) -> None:
+        self._api = api
+        self._waiting: deque[Object] = deque(maxlen=_WAITING_MAX)
+        self._sender: asyncio.Task[None] | None = None
+
+    async def post(self, events: Iterable[Object]) -> None:
+        """Waits a moment at most; then they are sent beside the caller. The oldest give way to newer ones."""
+        for each in events:
+            if len(self._waiting) == _WAITING_MAX:
+                metrics.EVENTS_LOST.inc()
+            self._waiting.append(each)
+        if self._waiting and (self._sender is None or self._sender.done()):
+            self._sender = asyncio.create_task(self._send(), name="events")
+            done, _ = await asyncio.wait({self._sender}, timeout=_PATIENCE_S)
+            for sender in done:
+                sender.result()
+
+    async def _send(self) -> None:
+        while self._waiting:
+            try:
+                await self._api.create(kube.EVENT, self._waiting.popleft())
+            except KubeError:
+                metrics.EVENTS_LOST.inc()
 
 
 def event(kind: Kind, resource: Object, reason: str, note: str, now: float, *, is_bad: bool = False) -> Object:
@@ -28,4 +62,4 @@ def event(kind: Kind, resource: Object, reason: str, note: str, now: float, *, i
     }
 
 
-__all__ = ["event"]
+__all__ = ["Outbox", "event"]

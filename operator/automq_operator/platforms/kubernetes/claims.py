@@ -7,7 +7,6 @@ from typing import Any, Final, TypeVar
 
 from automq_operator.decide.verdicts import Verdict
 from automq_operator.kube import (
-    EVENT,
     ConflictError,
     ForbiddenError,
     InvalidError,
@@ -19,9 +18,9 @@ from automq_operator.kube import (
     UnavailableError,
 )
 from automq_operator.observe.look import Shared
-from automq_operator.report import metrics
+from automq_operator.platforms.kubernetes.turns import Turns
 from automq_operator.report.conditions import Told, merged
-from automq_operator.report.events import event
+from automq_operator.report.events import Outbox, event
 from automq_operator.report.status import stamp
 
 T = TypeVar("T")
@@ -43,6 +42,8 @@ class Claims:
         self._namespace = namespace
         self._cluster = cluster
         self._now = now
+        self._outbox = Outbox(api)
+        self.turns = Turns(shared.clock)
         self._written: dict[str, tuple[set[str], Object]] = {}
         """By uid: versions that are past, and the object as it is since."""
         self._refused: set[tuple[str, str]] = set()
@@ -53,6 +54,7 @@ class Claims:
     async def all(self) -> list[Object]:
         """As they are. Raises KubeError."""
         self.trouble = None
+        self.turns.begin_round()
         found = await self._shared.views.of(self._kind, self._namespace, self._cluster)
         uids = {each["metadata"]["uid"] for each in found}
         self._written = {uid: each for uid, each in self._written.items() if uid in uids}
@@ -90,11 +92,10 @@ class Claims:
 
     async def announce(self, told: Iterable[tuple[Object, str, str, bool]]) -> None:
         """Events: of what, reason, note, and whether it is bad."""
-        for resource, reason, note, is_bad in list(told)[:_EVENTS_MAX]:
-            try:
-                await self._api.create(EVENT, event(self._kind, resource, reason, note, self._now(), is_bad=is_bad))
-            except KubeError:
-                metrics.EVENTS_LOST.inc()
+        await self._outbox.post(
+            event(self._kind, resource, reason, note, self._now(), is_bad=is_bad)
+            for resource, reason, note, is_bad in list(told)[:_EVENTS_MAX]
+        )
 
     async def _patch(self, resource: Object, change: Object, part: str = "") -> bool:
         metadata = resource["metadata"]
@@ -104,7 +105,8 @@ class Claims:
             {"op": "test", "path": "/metadata/resourceVersion", "value": version},
         ]
         try:
-            latest = await self._api.patch(self._kind, self._namespace, metadata["name"], [*tests, change], part)
+            with self.turns.take(change["path"], uid):
+                latest = await self._api.patch(self._kind, self._namespace, metadata["name"], [*tests, change], part)
         except (ConflictError, NotFoundError):
             return False
         except UnavailableError as error:

@@ -11,8 +11,10 @@ from automq_operator.act import scaling
 from automq_operator.act.context import Brokers, StepContext
 from automq_operator.act.steps import carry_out
 from automq_operator.broker_api import Metadata
+from automq_operator.decide.cordons import without_lifted
 from automq_operator.decide.values import Plan, Policy
-from automq_operator.kube import ConflictError, KubeApi, NotFoundError, Object
+from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundError, Object, UnavailableError
+from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory
 from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
@@ -28,10 +30,13 @@ from automq_operator.observe.unflushed import unflushed
 from automq_operator.observe.waiting import Waiting
 from automq_operator.observe.world import replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
+from automq_operator.platforms.kubernetes.turns import Turns
+from automq_operator.platforms.kubernetes.unwritten import Unwritten
 from automq_operator.report.failures import with_failure
+from automq_operator.report.lines import describe
 from automq_operator.report.status import is_worth_writing, stamp, status
 from automq_operator.shapes.cluster import Cluster, Installation
-from automq_operator.steps import Step
+from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step, UntaintHost
 from automq_operator.world import InstanceState, Load, World
 
 Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
@@ -39,6 +44,8 @@ Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
 
 _MINUTE_S = 60.0
 _END_OVERDUE_S = 120.0
+_REST_FACTOR = 3.0
+"""Upkeep that hangs and fails gets a third of the time at most."""
 
 
 def brokers_of(
@@ -106,6 +113,10 @@ class KubernetesPlatform:
         self._wanted: int | None = None
         self._ending_since: float | None = None
         self._admitted: dict[tuple[str, str], str] = {}
+        self._turns = Turns(shared.clock, _REST_FACTOR)
+        self._unwritten: Unwritten | None = None
+        self._refusal: KubeError | None = None
+        """Why the memory of this reconcile is not written."""
 
     @property
     def title(self) -> str:
@@ -132,8 +143,9 @@ class KubernetesPlatform:
         seen = await look(self._api, self._shared, self._namespace, self._name, self._resource)
         if seen is None:
             raise GoneError(self.title)
-        self._resource = seen.resource
-        memory = frame.memory_of(seen.resource)
+        self._resource, self._refusal = seen.resource, None
+        self._turns.begin_round()
+        memory = self._unwritten.over(seen.resource) if self._unwritten else frame.memory_of(seen.resource)
         seen = await self._with_proofs(self._with_end_overdue(seen), memory)
         memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
         installation = replace(self._installation, has_pod_monitors=await self._shared.has_kind(kube.POD_MONITOR))
@@ -278,17 +290,37 @@ class KubernetesPlatform:
         self._samples = memory.scaling.samples
         before = frame.memory_of(self._resource)
         kept = replace(memory, scaling=replace(memory.scaling, samples=()))
-        if kept == before or "status" not in self._resource:
-            return
-        value = frame.MEMORY.dump_python(kept, mode="json")
-        await self._write([{"op": "add", "path": "/status/memory", "value": value}])
+        if kept != before and "status" in self._resource:
+            value = frame.MEMORY.dump_python(kept, mode="json")
+            try:
+                await self._write([{"op": "add", "path": "/status/memory", "value": value}])
+            except (kube.ForbiddenError, kube.InvalidError, UnavailableError) as error:
+                self._unwritten, self._refusal = Unwritten(self._resource["metadata"]["uid"], kept), error
+                if self._unwritten.recovering and not self._known().world.is_ending:
+                    return
+                raise
+        self._unwritten = None
 
     async def act(self, step: Step) -> None:
-        """See loop.Platform."""
-        await carry_out(step, self._known())
+        """See loop.Platform. Upkeep takes turns where it hangs, since steps about brokers wait behind it."""
+        if self._refusal is not None and self._unwritten is not None and not self._unwritten.allows(step):
+            raise StepFailedError("it waits until the status can be written")
+        if not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
+            await carry_out(step, self._known())
+            return
+        group = step.kind if isinstance(step, ApplyObject | DeleteObject) else type(step).__name__
+        try:
+            with self._turns.take(group, describe(step)):
+                await carry_out(step, self._known())
+        except UnavailableError as error:
+            raise StepFailedError(str(error)) from error
 
     async def publish(self, planned: Plan, failures: dict[Step, str]) -> None:
         """Write the status if it says anything new; a resource that changed meanwhile gets it next time."""
+        if self._refusal is None and self._unwritten is not None:
+            await self.remember(without_lifted(planned.memory, set(planned.steps) - failures.keys()))
+        if self._refusal is not None:
+            raise self._refusal
         context, now = self._known(), self._now()
         before = self._resource.get("status") or {}
         if "zones" not in before and not context.world.held:

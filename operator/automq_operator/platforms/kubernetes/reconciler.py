@@ -11,7 +11,7 @@ from automq_operator.kube import ConflictError, KubeApi, KubeError, Object, Unav
 from automq_operator.observe.frame import UnreadableError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.report import metrics
-from automq_operator.report.events import event
+from automq_operator.report.events import Outbox, event
 from automq_operator.report.levels import Levels
 from automq_operator.report.lines import Changes, describe
 from automq_operator.report.serving import is_about_to_serve
@@ -37,7 +37,7 @@ class Reconciler:
         self, platform: KubernetesPlatform, api: KubeApi, *, now: Callable[[], float], interval_s: float
     ) -> None:
         self._platform = platform
-        self._api = api
+        self._outbox = Outbox(api)
         self._now = now
         self._interval_s = interval_s
         self._changes = Changes()
@@ -107,13 +107,13 @@ class Reconciler:
             planned = await loop.reconcile(self._platform, _Told(self._count), self._platform.policy, self._now)
             assert self._last is not None
             world, _, failures = self._last
-            await self._platform.publish(planned, failures)
+            # ORDER: what was done is told also where the status cannot be written.
             await self._tell(world, planned, failures)
+            is_new, self._again = not self._again.issuperset(planned.steps), frozenset(planned.steps)
+            await self._platform.publish(planned, failures)
         now = self._now()
         self._is_served = self._levels.reconciled(world, planned, failures, now)["Ready"]
         metrics.RECONCILES.labels("ok").inc()
-        is_new = not self._again.issuperset(planned.steps)
-        self._again = frozenset(planned.steps)
         is_soon = is_about_to_serve(world, now) or _is_under_way(world, planned)
         return is_new or world.is_ending or is_soon
 
@@ -146,15 +146,10 @@ class Reconciler:
         lines += [_applied(quiet)] if quiet else []
         for line in lines:
             _LOG.info("%s: %s", self._platform.title, line)
-        for line in lines[:_EVENTS_MAX]:
-            await self._post(line)
+        await self._post(*lines[:_EVENTS_MAX])
 
-    async def _post(self, line: str) -> None:
-        try:
-            await self._api.create(kube.EVENT, _event(self._platform.resource, line, self._now()))
-        except KubeError:
-            # Events are told, not kept: what matters stands in the status.
-            metrics.EVENTS_LOST.inc()
+    async def _post(self, *lines: str) -> None:
+        await self._outbox.post(_event(self._platform.resource, each, self._now()) for each in lines)
 
 
 def _cause(error: Exception) -> tuple[str, str]:

@@ -76,18 +76,21 @@ class Logins:
             return await self._prepared(user, resource, owner, cluster())
         except (NotOursError, ConflictError, NotFoundError) as error:
             return Verdict(False, "SecretMissing", str(error)), None
-        except _REFUSALS as error:
-            return _refused(error), None
-        except UnavailableError as error:
-            self._claims.trouble = error
-            return Postponed(_refused(error)), None
+        except (ForbiddenError, InvalidError, UnavailableError) as error:
+            return self._not_written(error), None
         except UnreadableError as error:
             why = f"AutoMQCluster {self._cluster} is not understood: {error}"
             return Postponed(Verdict(False, "NoCluster", why)), None
 
+    def _not_written(self, error: kube.KubeError) -> Verdict | Postponed:
+        if not isinstance(error, UnavailableError):
+            return _refused(error)
+        self._claims.trouble = error
+        return Postponed(_refused(error))
+
     async def _prepared(
         self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
-    ) -> tuple[Verdict, admin.WantedUser]:
+    ) -> tuple[Verdict | Postponed, admin.WantedUser]:
         """Its Secret is written, and what the cluster is to be told of it. Raises NotOursError or KubeError."""
         kind, rights = user.spec.authentication.type, acts.wanted(user.uid, user.about, user.spec)
         if kind == "Certificate":
@@ -96,12 +99,13 @@ class Logins:
             return (_well(cluster, "logs in by a token") if _listener(cluster, user.spec) else _NO_LISTENER), rights
         user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
+        verdict: Verdict | Postponed
         if kind == "Tls":
             verdict, wanted = await self._with_certificate(user, resource, secret, owner, cluster), rights
         else:
             verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
             wanted = acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
-        if secret is None and verdict.is_ready and secret_in_use(resource):
+        if secret is None and isinstance(verdict, Verdict) and verdict.is_ready and secret_in_use(resource):
             # The condition reads as before, though clients may hold a password that logs in no more.
             note = f"its Secret was gone: {user.secret} is made anew, and clients have to load it"
             await self._claims.announce([(resource, "SecretMadeAnew", note, True)])
@@ -124,7 +128,7 @@ class Logins:
 
     async def _with_password(
         self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
-    ) -> tuple[Verdict, Passwords]:
+    ) -> tuple[Verdict | Postponed, Passwords]:
         """Where the Secret cannot be written, the password in it goes on counting: rights must follow the resource still."""
         how, listener = user.spec.authentication, _listener(cluster, user.spec)
         kept = passwords_after(secret, text_of(secret, PASSWORD), self._now(), how.previous_password_seconds)
@@ -145,10 +149,10 @@ class Logins:
         # ORDER: a password that the cluster knows must not be lost.
         try:
             await self._secrets.write(resource, user.secret, texts)
-        except _REFUSALS as error:
+        except (ForbiddenError, InvalidError, UnavailableError) as error:
             if not kept.current:
                 raise
-            return _refused(error), kept
+            return self._not_written(error), kept
         return _well(cluster, f"Secret {user.secret} has what a client needs"), passwords
 
     async def _with_certificate(

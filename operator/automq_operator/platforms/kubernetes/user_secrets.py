@@ -12,6 +12,7 @@ from cryptography import x509
 
 from automq_operator import kube, names
 from automq_operator.kube import KubeApi, NotFoundError, Object
+from automq_operator.platforms.kubernetes.turns import Turns
 from automq_operator.shapes.client_secret import CERTIFICATE, OPTIONAL_KEYS, PASSWORD, USERNAME
 
 _MAX_AGE_S: Final = 50.0
@@ -28,7 +29,10 @@ class NotOursError(Exception):
 class UserSecrets:
     """Those of one namespace."""
 
-    def __init__(self, api: KubeApi, namespace: str, now: Callable[[], float], random: Callable[[int], bytes]) -> None:
+    def __init__(
+        self, api: KubeApi, namespace: str, now: Callable[[], float], random: Callable[[int], bytes], turns: Turns
+    ) -> None:
+        self._turns = turns
         self._api = api
         self._namespace = namespace
         self._now = now
@@ -106,8 +110,9 @@ class UserSecrets:
             await self._patch(secret, {"/metadata/annotations": _annotations(secret) | noted, "/data": after})
 
     async def _create(self, resource: Object, name: str, noted: Mapping[str, str], data: Mapping[str, str]) -> None:
-        self._seen.pop(name, None)
-        made = await self._api.create(kube.SECRET, _manifest(resource, name, noted) | {"data": dict(data)})
+        with self._turns.take(kube.SECRET.kind, name):
+            self._seen.pop(name, None)
+            made = await self._api.create(kube.SECRET, _manifest(resource, name, noted) | {"data": dict(data)})
         self._seen[name] = (self._now(), made)
 
     async def _patch(self, secret: Object, values: Mapping[str, object]) -> Object:
@@ -117,9 +122,10 @@ class UserSecrets:
             {"op": "test", "path": f"/metadata/{key}", "value": metadata[key]} for key in ("uid", "resourceVersion")
         ]
         changes = [{"op": "add", "path": path, "value": each} for path, each in values.items()]
-        # Whatever comes of it, what is known may not be the present any more.
-        self._seen.pop(name, None)
-        latest = await self._api.patch(kube.SECRET, self._namespace, name, [*tests, *changes])
+        with self._turns.take(kube.SECRET.kind, name):
+            # Whatever comes of it, what is known may not be the present any more.
+            self._seen.pop(name, None)
+            latest = await self._api.patch(kube.SECRET, self._namespace, name, [*tests, *changes])
         self._seen[name] = (self._now(), latest)
         return latest
 

@@ -33,7 +33,7 @@ class UserReconciler(ClaimReconciler):
 
     def __init__(self, **given: Any) -> None:
         super().__init__(**given)
-        secrets = UserSecrets(self.api, self.namespace, self.now, self.random)
+        secrets = UserSecrets(self.api, self.namespace, self.now, self.random, self.claims.turns)
         self._logins = Logins(
             secrets, self.claims, self.shared.views, namespace=self.namespace, cluster=self.cluster, now=self.now
         )

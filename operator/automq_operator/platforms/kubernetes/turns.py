@@ -1,0 +1,87 @@
+"""Writes that hang take turns, so that a round ends in seconds however many of them a webhook holds.
+
+Writes of one group, such as those of a kind, are likely to hang together. Once a group has used up its time the rest of it is
+put off, and later rounds go on where this one stopped. What was not asked for in the round before has a time of its own: it
+does not queue behind hundreds that hang. Quick writes never count, whether they succeed or not.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final
+
+from automq_operator.kube import KubeError, UnavailableError
+from automq_operator.loop import StepFailedError
+
+_SLOW_S: Final = 1.0
+_TURN_S: Final = 5.0
+
+
+@dataclass(slots=True)
+class _Group:
+    asked: set[str] = field(default_factory=set)
+    asked_before: set[str] = field(default_factory=set)
+    slow: set[str] = field(default_factory=set)
+    """In this round."""
+    served: set[str] = field(default_factory=set)
+    """Slow in earlier rounds: they wait until all others have had their turn."""
+    spans: dict[bool, tuple[float, float]] = field(default_factory=dict)
+    """From the first slow write of this round to the last: of newcomers (True), and of the others."""
+    is_cut_off: bool = False
+    rests_until: float = float("-inf")
+    why: str = ""
+
+    def begin_round(self) -> None:
+        self.served = (self.served | self.slow) & self.asked if self.is_cut_off else set()
+        self.asked_before, self.asked, self.slow, self.spans, self.is_cut_off = self.asked, set(), set(), {}, False
+
+    def admits(self, name: str, now: float) -> bool:
+        self.asked.add(name)
+        if name in self.served:
+            return False
+        is_new = name not in self.asked_before
+        first, last = self.spans.get(is_new, (now, now))
+        is_over = last - first >= _TURN_S or (not is_new and now < self.rests_until)
+        self.is_cut_off |= is_over
+        return not is_over
+
+    def note_slow(self, name: str, began_at: float, now: float, failure: str) -> None:
+        is_new = name not in self.asked_before
+        self.spans[is_new] = self.spans.get(is_new, (began_at, now))[0], now
+        self.slow.add(name)
+        self.why = failure or "the API server is slow"
+
+
+class Turns:
+    """A group whose write fails slowly rests `rest_factor` times as long, after all that rest already."""
+
+    def __init__(self, clock: Callable[[], float], rest_factor: float = 0.0) -> None:
+        self._clock = clock
+        self._rest_factor = rest_factor
+        self._groups: dict[str, _Group] = {}
+
+    def begin_round(self) -> None:
+        """Every group has its time again."""
+        for each in self._groups.values():
+            each.begin_round()
+
+    @contextmanager
+    def take(self, group_name: str, name: str) -> Iterator[None]:
+        """Around one write. Raises UnavailableError instead if it is put off."""
+        group, began_at, failure = self._groups.setdefault(group_name, _Group()), self._clock(), ""
+        if not group.admits(name, began_at):
+            raise UnavailableError(f"put off, since such writes hang: {group.why}")
+        try:
+            yield
+        except (KubeError, StepFailedError) as error:
+            failure = str(error)
+            raise
+        finally:
+            if (now := self._clock()) - began_at >= _SLOW_S:
+                group.note_slow(name, began_at, now, failure)
+                if failure and now >= group.rests_until:
+                    last = max(now, *(each.rests_until for each in self._groups.values()))
+                    group.rests_until = last + self._rest_factor * (now - began_at)
+
+
+__all__ = ["Turns"]
