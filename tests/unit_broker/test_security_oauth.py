@@ -98,7 +98,7 @@ def test_tokens_that_the_issuer_did_not_sign_are_refused(tmp_path: Path) -> None
             open_key = OctKey.import_key(secret)
             wrong = [
                 f"{header}.{payload}.", f"{header}.{payload}", f"{header}..{signature}", "", "...", good + "A" * 200_000,
-                "eyJhbGciOiJub25lIn0." + payload + ".",
+                "eyJhbGciOiJub25lIn0." + payload + ".", f"{'W1tb' * 3000}.{payload}.{signature}",
                 jwt.encode({"alg": "HS256", "kid": "open"}, GOOD, open_key, algorithms=["HS256"]),
             ]  # fmt: skip
             for _ in range(100):
@@ -110,6 +110,30 @@ def test_tokens_that_the_issuer_did_not_sign_are_refused(tmp_path: Path) -> None
                     keys.identity(token)
 
     asyncio.run(scenario())
+
+
+def test_a_key_that_cannot_be_read_leaves_the_issuers_other_keys_usable(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        with issuing(tmp_path) as issuer:
+            clock = HandClock()
+            keys, good = keys_of(issuer, clock), issuer.keys["first"].as_dict(private=False)
+            changes = [{"crv": "BP-256"}, {"x5t": None}, {"x": "+/=="}, {"kty": "RSA"}, {"key_ops": [{}]}]
+            odd = [{**good, "kid": "odd", **each} for each in changes]
+            for published in ([*odd, good], odd):
+                issuer.body = json.dumps({"keys": published}).encode()
+                assert await keys.look_again() is (good in published)
+                assert keys.identity(issuer.token()).user == "ann"
+                clock.pushed += 11
+
+    asyncio.run(scenario())
+
+
+def test_a_token_may_carry_a_certificate_chain_in_its_header(tmp_path: Path) -> None:
+    with issuing(tmp_path) as issuer:
+        keys = keys_of(issuer, SimpleNamespace(monotonic=lambda: 0.0, now_ms=lambda: NOW * 1000))
+        asyncio.run(keys.look_again())
+        header = {"alg": "ES256", "kid": "first", "x5c": ["A" * 2000] * 3}
+        assert keys.identity(jwt.encode(header, GOOD, issuer.keys["first"])).user == "ann"
 
 
 @asynccontextmanager

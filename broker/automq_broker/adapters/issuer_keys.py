@@ -9,11 +9,11 @@ import http.client
 import json
 import logging
 import time
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from joserfc import errors, jws, jwt
-from joserfc.jwk import KeySet
+from joserfc.jwk import Key, KeySet, import_key
 
 from automq_broker.adapters.authorities import client_context
 from automq_broker.kernel.limited_log import LimitedLog
@@ -24,6 +24,8 @@ log = logging.getLogger("automq.front")
 
 _ALGORITHMS: Final = tuple(f"{family}{size}" for family in ("RS", "PS", "ES") for size in (256, 384, 512))
 _BYTES_MAX: Final = 1 << 20
+_HEADER_BYTES_MAX: Final = 16 << 10
+"""Some issuers put their certificate chain into each token; joserfc allows 512 bytes."""
 _PATIENCE_S: Final = 10.0
 _ASKED_WAIT_S: Final = 2.0
 _ASKED_PAUSE_S: Final = 10.0
@@ -41,6 +43,7 @@ class IssuerKeys:
         self._refresh_s = refresh_s
         self._clock = clock
         self._registry = jws.JWSRegistry(algorithms=_ALGORITHMS, strict_check_header=False)
+        self._registry.max_header_length = _HEADER_BYTES_MAX
         self._refusals = LimitedLog(log, "token refused")
         self._keys: KeySet | None = None
         self._asked_at = float("-inf")
@@ -55,7 +58,7 @@ class IssuerKeys:
             return identity_of(claims, self._expected, self._clock.now_ms() / 1000)
         except errors.InvalidKeyIdError:
             raise KeyNotKnown from None
-        except (errors.JoseError, TypeError) as error:  # joserfc uses header fields before it checks their types
+        except (errors.JoseError, TypeError, RecursionError) as error:  # joserfc uses a header before it checks it
             self._log_refusal(getattr(error, "error", "malformed header"))
             raise ValueError("a token that is none") from None
         except ValueError as error:
@@ -122,7 +125,19 @@ def _fetched(url: str, ca_file: str | None) -> KeySet:
     keys = json.loads(body)
     if not isinstance(keys, dict) or not isinstance(keys.get("keys"), list):
         raise ValueError("its answer is no set of keys")
-    return KeySet.import_key_set({"keys": [key for key in keys["keys"] if _is_for_signatures(key)]})
+    usable = [key for each in keys["keys"] if _is_for_signatures(each) and (key := _imported(each)) is not None]
+    if not usable:
+        raise ValueError("it has no usable key for signatures")
+    return KeySet(usable)
+
+
+def _imported(published: dict[str, Any]) -> Key | None:
+    """None for a key that cannot be read: tokens may be signed with the others (RFC 7517, section 5)."""
+    try:
+        return import_key(published)
+    except (errors.JoseError, ValueError, TypeError, KeyError) as error:  # KeyError: a curve that joserfc lacks
+        log.warning("a key of the issuer is left out", extra={"kid": published.get("kid"), "reason": repr(error)})
+        return None
 
 
 def _is_for_signatures(key: object) -> bool:
