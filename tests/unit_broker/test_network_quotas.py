@@ -116,10 +116,10 @@ def test_the_next_request_of_a_throttled_client_keeps_no_memory_from_other_clien
             return ProduceResponse()
 
         async with running_server(handler, limits=Limits(in_flight_bytes=pool_bytes * 16 // 3)) as f:
-            limit(f, who=(("client-id", "test"),), producer_byte_rate=10)
             client, frame = await f.client(), produce_frame(30_000)
             client.send_bytes(frame + frame[:100])
             await f.until(lambda: f.server.waiting_for_memory or f.server.in_flight_bytes > 60_000)
+            limit(f, who=(("client-id", "test"),), producer_byte_rate=10)
             durable.set()
             assert (await client.answer(PRODUCE, 9))[1].throttle_time_ms > 1_000_000
             client.send_bytes(frame[100:] + frame)
@@ -253,5 +253,47 @@ def test_a_quota_that_was_a_typing_error_holds_nobody_up_once_it_is_mended() -> 
             check(f)
             assert (await client.answer(PRODUCE, 9))[1].throttle_time_ms <= 1000
             assert await asked(await f.client(), PRODUCE, 9, big) <= 1000
+
+    asyncio.run(scenario())
+
+
+def test_a_producer_cannot_run_far_beyond_its_quota_before_its_first_answer() -> None:
+    """It would then wait for all of that at once, until its next requests time out and are sent again."""
+
+    async def scenario() -> None:
+        durable = asyncio.Event()
+
+        async def handler(*_: Any) -> ProduceResponse:
+            await durable.wait()
+            return ProduceResponse()
+
+        async with running_server(handler) as f:
+            limit(f, producer_byte_rate=100)
+            client = await f.client()
+            client.send_bytes(30 * produce_frame(400))
+            await f.until(lambda: any(row.requests for row in f.server.connections()))
+            assert f.server.connections()[0].requests == 3
+            durable.set()
+            for _ in range(30):
+                assert (await client.answer(PRODUCE, 9))[1].throttle_time_ms < 15_000
+                f.clock.pushed += 15
+                check(f)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("quota", [Quota.PRODUCE, Quota.REQUEST])
+def test_hours_above_a_quota_are_forgotten_within_a_minute(quota: Quota) -> None:
+    """Clients get beyond it by reconnecting, or by being many: none waits more than a second for the loop's time."""
+
+    async def scenario() -> None:
+        async with running_server(lambda *_: ProduceResponse()) as f:
+            limit(f, **{quota: 50})
+            for _ in range(1000):
+                f.clock.pushed += 10
+                f.server.quotas._take(quota, "User:ANONYMOUS", "test", 3 * 50 * 10)
+            assert await asked(await f.client(), PRODUCE, 9, ProduceRequest()) > 0
+            f.clock.pushed += 60
+            assert await asked(await f.client(), PRODUCE, 9, ProduceRequest()) == 0
 
     asyncio.run(scenario())

@@ -4,6 +4,7 @@ not read for as long (KIP-219).
 `Connection` asks for every answer, also for one that is not sent. Without quotas in the cluster nothing is counted.
 """
 
+import math
 import types
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -30,11 +31,14 @@ _QUOTA_OF: Final = {
 
 _BURST_S: Final = dict.fromkeys(Quota, 10.0) | {Quota.MUTATION: 11.0}
 """As many seconds' worth may be used at once: the windows that Kafka counts in."""
+_MEMORY_S: Final = dict.fromkeys(Quota, math.inf) | {Quota.PRODUCE: 10.0, Quota.REQUEST: 10.0}
+"""Clients that reconnect, or are many, get beyond these two for as long as their load lasts. Kafka forgets that with its
+windows; a debt that stayed would throttle them for hours afterwards."""
 _LONGEST_S: Final = dict.fromkeys(Quota, 3600.0) | {Quota.REQUEST: 1.0, Quota.CONNECTION: 1.0}
 """No client waits for longer at once. Kafka has no such end for bytes: clients that were told of days before a quota was mended
 would stay away until they are restarted."""
 
-_FETCH_S: Final = 0.5
+_ROOM_LEAST_S: Final = 0.5
 """COST: answers of less than this much time's worth would be many small ones, each with its calls of the bucket."""
 
 _PERCENT: Final = 100.0
@@ -59,7 +63,7 @@ class ClientQuotas:
         self._stored: Mapping[str, str] = {}
         self._limits = Limits({})
         self._shares: dict[tuple[Quota, str, str], Share | None] = {}
-        self._buckets = {quota: Buckets(burst_s) for quota, burst_s in _BURST_S.items()}
+        self._buckets = {quota: Buckets(burst_s, _MEMORY_S[quota]) for quota, burst_s in _BURST_S.items()}
 
     def hold(self, stored: Mapping[str, str]) -> None:
         """These quotas hold from now on; what was used stays used."""
@@ -91,13 +95,13 @@ class ClientQuotas:
         self._note(longest, waits[longest])
         return waits[longest]
 
-    def room(self, view: "ConnectionView") -> int:
-        """The largest answer with records that the client may get now."""
-        share = self._share(Quota.FETCH, view.principal, view.client_id)
+    def room(self, view: "ConnectionView", quota: Quota = Quota.FETCH) -> int:
+        """How many bytes of records the client may get, or send, at once now."""
+        share = self._share(quota, view.principal, view.client_id)
         if share is None:
             return NO_LIMIT
-        left = self._buckets[Quota.FETCH].left(share.holder, share.limit, self._now())
-        return int(max(left, share.limit * _FETCH_S))
+        left = self._buckets[quota].left(share.holder, share.limit, self._now())
+        return int(max(left, share.limit * _ROOM_LEAST_S))
 
     def may_change(self, principal: str, client_id: str, partitions: int, *, is_strict: bool) -> bool:
         """Count partitions that are to be made or deleted; a strict client is refused while it owes some."""

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from automq_broker.network.answers import ALWAYS_BYTES, kept_alive
 from automq_broker.network.order import KINDS, WAITS_FOR
+from automq_broker.network.quotas import NO_LIMIT
 from automq_broker.network.receiving import Block, Receiver
 from automq_broker.network.slot import AWAITED, Slot
-from automq_broker.network.values import API_VERSIONS, SASL_AUTHENTICATE
+from automq_broker.network.values import API_VERSIONS, PRODUCE, SASL_AUTHENTICATE
 from automq_broker.network.view import ConnectionView
 from automq_broker.ports import Buffer
+from automq_broker.security.quotas import Quota
 from automq_broker.wire.frames import (
     RequestHeader,
     encode_response,
@@ -93,7 +95,7 @@ class Responder(Receiver):
             limits = self._shared.limits
             if slot.header.api_key in limits.one_at_a_time:
                 self._exclusive = slot
-            if len(self._slots) >= limits.in_flight_requests:
+            if len(self._slots) >= limits.in_flight_requests or (self._shared.quotas.is_on and self._is_over_quota()):
                 self._stop_reading(Block.IN_FLIGHT)
             slot.follow(answer)
         elif self._slots:
@@ -101,6 +103,12 @@ class Responder(Receiver):
             self.complete(slot, answer)
         else:
             self._write(slot, self._encode(slot, answer))
+
+    def _is_over_quota(self) -> bool:
+        """Records are charged with their answer. Whatever is read until then adds to one wait, which may outlast timeouts."""
+        room = self._shared.quotas.room(self.view, Quota.PRODUCE)
+        uncharged = (slot.size for slot in self._slots if slot.segments is None and slot.header.api_key == PRODUCE)
+        return room < NO_LIMIT and sum(uncharged) > room
 
     def complete(self, slot: Slot, answer: Any) -> None:
         """The answer to `slot` is there (None: nothing is sent); send what is complete, from the oldest request on."""
