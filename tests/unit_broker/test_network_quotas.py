@@ -297,3 +297,31 @@ def test_hours_above_a_quota_are_forgotten_within_a_minute(quota: Quota) -> None
             assert await asked(await f.client(), PRODUCE, 9, ProduceRequest()) == 0
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("acks", "held_s"), [(1, 60), (0, 600)])
+def test_a_request_that_was_held_back_beyond_timeouts_ends_with_its_connection(acks: int, held_s: int) -> None:
+    """Its client has sent it again on a new one: the old ones would fill max.connections, and double records later."""
+    served = []
+
+    def handler(*_: Any) -> ProduceResponse | None:
+        served.append(PRODUCE)
+        return ProduceResponse() if acks else None
+
+    async def scenario() -> None:
+        async with running_server(handler) as f:
+            limit(f, producer_byte_rate=1)
+            client = await f.client()
+            client.send_bytes(2 * produce_frame(4000, acks=acks))
+            await f.until(lambda: served)
+            f.clock.pushed += held_s - 10
+            check(f)
+            await asyncio.sleep(0)
+            assert f.server.connection_count == 1
+            f.clock.pushed += 11
+            limit(f)
+            check(f)
+            assert len(served) == 1
+            await f.until(lambda: f.server.connection_count == 0)
+
+    asyncio.run(scenario())

@@ -40,6 +40,9 @@ _CHECK_S = 1.0
 _TIMER_S = 0.002
 """uvloop counts milliseconds: a timer may come one early."""
 
+_HELD_MAX_S = 60.0
+"""By default, clients have given up a request by then: librdkafka's socket.timeout.ms."""
+
 _TOGETHER_BYTES_MAX = 256 * 1024
 """More than this does not wait for the end of the turn."""
 
@@ -49,7 +52,7 @@ class Responder(Receiver):
 
     __slots__ = (
         "_answered_bytes", "_exclusive", "_is_backed_up", "_is_dirty", "_is_kept_long", "_kept_bytes", "_out",
-        "_out_bytes", "_slots", "_throttled_by", "_under_way", "bytes_out",
+        "_out_bytes", "_sends_unacked", "_slots", "_throttled_by", "_under_way", "bytes_out",
     )  # fmt: skip
 
     def __init__(self, shared: "Shared", view: ConnectionView) -> None:
@@ -74,6 +77,8 @@ class Responder(Receiver):
         view.answers, view.quotas = shared.answers, shared.quotas
         # The version of the quotas by which the client was throttled.
         self._throttled_by = 0
+        # It was throttled for records with acks=0, which no client sends again.
+        self._sends_unacked = False
 
     def pause_writing(self) -> None:
         """Some of it will wait here: more than a socket takes at once."""
@@ -156,6 +161,7 @@ class Responder(Receiver):
         if wait_ms <= 0:
             return segments
         self._throttle(wait_s)
+        self._sends_unacked |= answer is None
         if not hasattr(answer, "throttle_time_ms"):
             return segments
         answer.throttle_time_ms = max(answer.throttle_time_ms, wait_ms)
@@ -170,11 +176,20 @@ class Responder(Receiver):
     def _look_at_throttle(self) -> None:
         if not self._throttled_until:
             return
-        if self._shared.monotonic() >= self._throttled_until or self._throttled_by != self._shared.quotas.changes:
+        if self._is_held_too_long():
+            self.close("throttled for too long")
+        elif self._shared.monotonic() >= self._throttled_until or self._throttled_by != self._shared.quotas.changes:
             self._block &= ~Block.THROTTLED
             self._throttled_until = 0.0
             self.active_at = self._shared.monotonic()  # it was told to be silent, which is not being idle
             self._go_on()
+
+    def _is_held_too_long(self) -> bool:
+        """A socket that is not read does not tell that its client has left, and has sent the same on a new one."""
+        if self._slots or not self._block & Block.THROTTLED:
+            return False
+        idle_s = self._shared.limits.idle_s
+        return self._shared.monotonic() - self.active_at > (idle_s if self._sends_unacked else min(idle_s, _HELD_MAX_S))
 
     def failed(self, slot: Slot, reason: str) -> None:
         """The handler of `slot` ended without an answer, so there is no way to go on in order."""
