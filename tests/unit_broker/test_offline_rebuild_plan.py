@@ -11,7 +11,7 @@ from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.ids import NodeId, ObjectId
 from automq_broker.metadata import features
 from automq_broker.metadata.commands import AssignStreams, ForgetNode, NodeStopped
-from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
+from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.metadata.topic_configs import value_of
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import ObjectHeader, ObjectKind, decode_index, encode_object
@@ -75,6 +75,12 @@ def test_a_cluster_that_had_transactions_still_ends_them(found: dict[str, Any], 
     assert {len(each.streams) for each in plan.topics if each.is_internal} <= {50}
     _, state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
     assert features.transaction_version(state) == level
+
+
+def test_a_cluster_that_had_share_groups_still_serves_them() -> None:
+    plan = planned(objects=one_object(SHARE_STATE_TOPIC))
+    _, state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
+    assert features.is_on(state, features.SHARE_VERSION)
 
 
 def test_a_topic_whose_configs_are_lost_keeps_its_records() -> None:

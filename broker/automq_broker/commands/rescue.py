@@ -1,6 +1,7 @@
 """`automq rescue`: build the metadata anew from what is left in the bucket."""
 
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -9,6 +10,7 @@ from automq_broker.commands.offline import opened_bucket, run_offline
 from automq_broker.commands.output import Bar, print_json, print_table, progress
 from automq_broker.commands.rescue_logs import SeenLogs, see_logs
 from automq_broker.commands.settings_options import settings_options
+from automq_broker.commands.wal_place import broker_settings, brokers_of_up
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -123,14 +125,32 @@ async def _plan(
         cluster_id=seen.cluster_id or None,
         wal_tails=logs.tails(seen.cluster_id),
         node_id=NodeId(settings.node.node_id),
-        partitions_of={
-            "__consumer_offsets": settings.groups.offsets_topic_num_partitions,
-            "__transaction_state": settings.transactions.state_log_partitions,
-        },
+        partitions_of=_internal_partitions(settings),
         new_ids=iter(uuid.uuid4, None),
         now_ms=int(time.time() * 1000),
     )
     return plan, seen
+
+
+def _internal_partitions(settings: Settings) -> dict[str, int]:
+    """As this command is told; else as the brokers of `automq up` were, if they ran on this bucket."""
+    from automq_broker.offline.rebuild_planner import PARTITIONS_SETTINGS  # noqa: PLC0415
+
+    bucket = Path(settings.bucket_uri).resolve()
+    of_up = (broker_settings(node, settings) for node in brokers_of_up(settings.data_dir))
+    ran = next((each for each in of_up if Path(each.bucket_uri).resolve() == bucket), settings)
+    return {
+        topic: _partitions_by(settings if key in settings.given.settings else ran)[topic]
+        for topic, key in PARTITIONS_SETTINGS.items()
+    }
+
+
+def _partitions_by(settings: Settings) -> dict[str, int]:
+    return {
+        "__consumer_offsets": settings.groups.offsets_topic_num_partitions,
+        "__transaction_state": settings.transactions.state_log_partitions,
+        "__share_group_state": settings.share_groups.state_topic_partitions,
+    }
 
 
 async def _carry_out(settings: Settings, plan: "RescuePlan", seen: "SeenHead | None", bar: Bar) -> Any:

@@ -5,8 +5,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from automq_broker.commands.offline import bucket_at, run_offline
-from automq_broker.commands.wal_place import WalPlace, wal_place
-from automq_broker.contract.local import broker_directory, properties_file
+from automq_broker.commands.wal_place import brokers_of_up, wal_place
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.settings import Settings
 
@@ -93,7 +92,7 @@ def see_logs(settings: Settings, others: Sequence[str]) -> SeenLogs:
     Raises Refused or Corrupt for this node's or one of `others`; what was only found may be anything, and ends no rescue.
     """
     logs = SeenLogs()
-    of_up = _places_of_up(settings)
+    of_up = [wal_place(None, node, settings) for node in brokers_of_up(settings.data_dir)]
     if settings.wal_bucket_uri is None and (settings.wal.path or not of_up):
         _see_own(logs, settings.wal_uri, is_named=bool(settings.wal.path))
     for uri in others:
@@ -104,14 +103,6 @@ def see_logs(settings: Settings, others: Sequence[str]) -> SeenLogs:
     for uri in sorted(filter(None, buckets)):
         run_offline(_see_bucket(logs, uri, settings.node.node_id if uri == settings.wal_bucket_uri else None))
     return logs
-
-
-def _places_of_up(settings: Settings) -> list[WalPlace]:
-    data = settings.data_dir
-    names = [each.name for each in broker_directory(data, 0).parent.glob("*") if each.name.isdecimal()]
-    return [
-        wal_place(None, node, settings) for node in sorted(map(int, names)) if properties_file(data, node).is_file()
-    ]
 
 
 def _see_own(logs: SeenLogs, uri: str, *, is_named: bool) -> None:

@@ -27,6 +27,12 @@ def wal_place(path: str | None, node_id: int | None, settings: Settings) -> WalP
     return WalPlace(uri=settings.wal_bucket_uri, node_id=settings.node.node_id if node_id is None else node_id)
 
 
+def brokers_of_up(data: Path) -> list[int]:
+    """The brokers whose settings `automq up` has left in this data directory."""
+    names = [each.name for each in broker_directory(data, 0).parent.glob("*") if each.name.isdecimal()]
+    return [node for node in sorted(map(int, names)) if properties_file(data, node).is_file()]
+
+
 def broker_settings(node_id: int | None, settings: Settings) -> Settings:
     """Those of broker `node_id` where `automq up` keeps several, else `settings`. Raises Refused if that is not clear."""
     data = settings.data_dir
@@ -48,4 +54,4 @@ def _where_it_is_now(properties: Path, data: Path) -> Settings:
     return settings_from(properties, moved, ())
 
 
-__all__ = ["WalPlace", "broker_settings", "wal_place"]
+__all__ = ["WalPlace", "broker_settings", "brokers_of_up", "wal_place"]

@@ -13,7 +13,7 @@ from uuid import UUID
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.head import new_cluster_id
-from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import NEVER_OPENED, StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
@@ -26,6 +26,12 @@ ID_MARGIN = 1_000_000
 """The same for ids of objects, streams and producers that left no trace but may still be in use."""
 
 UNNAMED_TOPIC = "rescued-stream-{}"
+
+PARTITIONS_SETTINGS = {
+    "__consumer_offsets": "offsets.topic.num.partitions",
+    TRANSACTIONS_TOPIC: "transaction.state.log.num.partitions",
+    SHARE_STATE_TOPIC: "share.coordinator.state.topic.num.partitions",
+}
 
 _OLD_CLEANUP = (
     "an old retention or cleanup.policy deletes records that were to be kept: until the configs are checked, start brokers "
@@ -102,7 +108,8 @@ class _Planner:
         }
         used = {piece.object_id for stream in streams.values() for piece in stream.ranges}
         names = {topic.name for topic in self._topics.values()}
-        has_new_levels = self._older is None and (self._survey.is_newborn or TRANSACTIONS_TOPIC in names)
+        had_features = not names.isdisjoint((TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC))
+        has_new_levels = self._older is None and (self._survey.is_newborn or had_features)
         self._tell_what_is_unknown(has_new_levels=has_new_levels)
         self._tell_owners(streams.values())
         return RescuePlan(
@@ -181,6 +188,11 @@ class _Planner:
         is_known = self._older is not None and topic.topic_id in self._older.topics_by_id
         least = 0 if is_known else self._partitions_of.get(topic.name, 0)
         count = max([*(index + 1 for index in topic.streams), least])
+        if least:
+            self._notes.append(
+                f"objects do not know how many partitions {topic.name} had; unless it was {count}, its coordinators "
+                f"will not find their state: rescue with --set {PARTITIONS_SETTINGS[topic.name]}=N"
+            )
         used = {stream_id for each in self._topics.values() for stream_id in each.streams.values()}
         for partition in range(count):
             if partition not in topic.streams:
@@ -324,9 +336,11 @@ class _Planner:
                 "objects do not know trims: records that retention or DeleteRecords had removed may be back",
                 "objects do not know deletions: topics that were deleted in the last minutes may be back",
                 "objects do not know empty partitions: compare the number of partitions of each topic",
-                "objects do not know feature levels: they are those of a new cluster, since this one had transactions"
+                "objects do not know feature levels: they are those of a new cluster, since this one had transactions "
+                "or share groups"
                 if has_new_levels
-                else "objects do not know feature levels: raise them again with kafka-features if they had been raised",
+                else "objects do not know feature levels: transactions and the newer group protocols are off until "
+                "`kafka-features upgrade --release-version 4.3`",
             ]
         self._notes.append(
             "nodes, their volumes and leases are forgotten: each broker registers anew at its next start"
@@ -346,4 +360,4 @@ def _opens(
     return (*history, (epoch, end))
 
 
-__all__ = ["EPOCH_MARGIN", "ID_MARGIN", "plan_rescue"]
+__all__ = ["EPOCH_MARGIN", "ID_MARGIN", "PARTITIONS_SETTINGS", "plan_rescue"]
