@@ -259,6 +259,7 @@ def test_two_controllers_never_both_commit(seed):
     async def scenario():
         rng = Random(seed)
         world = ControlWorld(ControllerConfig(session_s=2.0, renew_interval_s=0.5, watch_interval_s=0.3))
+        world.clock.offset_ms = -(10**9)  # no term skips ids, so that they can be counted
         faults = Faults(
             conflict=0.1, conflict_applied=0.1, timeout_applied=0.1, timeout_lost=0.1, timeout_s=1.0, latency_s=(0, 0.2)
         )

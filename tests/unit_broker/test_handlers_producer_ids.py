@@ -1,10 +1,12 @@
 """InitProducerId while the bucket does not answer: ids are leased ahead, and the wait for more is bounded."""
 
 import asyncio
+import copy
 import random
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from automq_broker.handlers import init_producer_id
 from automq_broker.wire.apis.k22_init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from automq_broker.wire.codes import ErrorCode
@@ -55,7 +57,7 @@ def test_without_ids_the_answer_comes_in_time_and_asking_again_gets_one_once_the
         async with World().life() as life:
             await started(life)
             life.bucket.faults.outage = True
-            await asyncio.gather(*(ask(life) for _ in range(BLOCK - 1)))
+            before = await asyncio.gather(*(ask(life) for _ in range(BLOCK - 1)))
             loop = asyncio.get_running_loop()
             asked_at = loop.time()
             late = await ask(life)
@@ -65,7 +67,7 @@ def test_without_ids_the_answer_comes_in_time_and_asking_again_gets_one_once_the
             life.bucket.faults.outage = False
             while (answer := await ask(life)).error_code:
                 assert loop.time() - asked_at < 120
-            assert answer.producer_id >= BLOCK
+            assert answer.producer_id > max(each.producer_id for each in before)
 
     run_virtual(scenario())
 
@@ -84,5 +86,26 @@ def test_no_id_is_given_twice_over_lives_faults_and_crowds() -> None:
                     await asyncio.sleep(rng.uniform(0, 30))
         assert len(given) > 3 * BLOCK
         assert len(set(given)) == len(given)
+
+    run_virtual(scenario())
+
+
+async def id_of_a_life(world: World) -> int:
+    async with world.life() as life:
+        await life.start()
+        await asyncio.sleep(1)
+        return (await ask(life)).producer_id
+
+
+@pytest.mark.parametrize("lives_before_backup", [0, 1])
+def test_a_bucket_that_is_restored_or_made_anew_gives_no_id_of_a_running_producer(lives_before_backup: int) -> None:
+    async def scenario() -> None:
+        world = World(has_disk=False)
+        for _ in range(lives_before_backup):
+            await id_of_a_life(world)
+        backup = copy.deepcopy(world.store)
+        running = await id_of_a_life(world)
+        world.store = backup
+        assert running + BLOCK <= await id_of_a_life(world) < 2**53
 
     run_virtual(scenario())

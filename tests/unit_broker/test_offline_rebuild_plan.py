@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.ids import NodeId, ObjectId
-from automq_broker.metadata import features
+from automq_broker.metadata import features, producer_ids
 from automq_broker.metadata.commands import AssignStreams, ForgetNode, NodeStopped
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.metadata.topic_configs import value_of
@@ -143,3 +143,12 @@ def test_a_broker_that_was_forgotten_may_have_come_back_since() -> None:
     _, world.state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
     world.start(1, volume_uuid=volume.uuid, volume_handle=volume.handle, wal_epoch_found=4)
     assert world.open(3).committed_end == 5
+
+
+def test_a_rescue_passes_producer_ids_that_no_checkpoint_knows() -> None:
+    """Else they would stay above the floors, and their coordinators go on with a log that may have lost epochs."""
+    now_ms = 1_700_000_000_000
+    _, state = asyncio.run(
+        carry_out(MemoryBucket(), planned(objects=one_object("t")), None, rng=Random(1), now_ms=now_ms)
+    )
+    assert state.next_producer_id > producer_ids.first_at(now_ms + 60_000)

@@ -18,7 +18,8 @@ from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.snapshots import Chores, TermFigures
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
-from automq_broker.metadata.commands import Command
+from automq_broker.metadata import producer_ids
+from automq_broker.metadata.commands import AllocateProducerIds, Command
 from automq_broker.metadata.invariants import check_draft
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.state import State
@@ -68,6 +69,7 @@ class Term:
         Where others follow they must: a controller that was overtaken while it slept would else answer from an old state.
         """
         self._clock = clock
+        self._began_ms = clock.now_ms()
         self._confirms_every_answer = confirms_every_answer
         self._leadership = leadership
         self._copy = copy
@@ -209,16 +211,22 @@ class Term:
         draft = state.draft()
         records: list[Record] = []
         answers: list[object] = []
+
+        def add(decided: Sequence[Record]) -> None:
+            for record in decided:
+                draft.replay(record)
+            records.extend(decided)
+
         for index, waiting in enumerate(batch, 1):
+            if isinstance(waiting.command, AllocateProducerIds):
+                add(producer_ids.skipped_to(draft, self._began_ms))
             try:
                 waiting.precondition(draft)
                 decision = draft.decide(waiting.command)
             except _REFUSALS as refusal:
                 answers.append(refusal)
             else:
-                for record in decision.records:
-                    draft.replay(record)
-                records.extend(decision.records)
+                add(decision.records)
                 answers.append(decision.result)
             if draft.touched_rows >= _ROWS_PER_BATCH:
                 break

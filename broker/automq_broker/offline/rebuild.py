@@ -13,7 +13,7 @@ from automq_broker.controller.head import Confirmed, Overtaken, RetryingBucket
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.kernel.errors import Bug, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
-from automq_broker.metadata import features, producer_floors
+from automq_broker.metadata import features, producer_floors, producer_ids
 from automq_broker.metadata import head as heads
 from automq_broker.metadata.head import ActiveController, Head
 from automq_broker.metadata.invariants import findings
@@ -45,6 +45,9 @@ from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTop
 from automq_broker.offline.survey import SeenHead, highest_producer_id, last_commit
 from automq_broker.ports import Bucket, NotFound
 from automq_broker.wire.batches import empty_batch
+
+_CLOCKS_APART_MS = 3_600_000
+"""The last controller, whose producer ids no checkpoint may know, can have been ahead of this machine."""
 
 _WATCH_S = 10
 """A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s."""
@@ -87,7 +90,7 @@ async def carry_out(
     meanwhile, Bug when the state breaks an invariant: then nothing but garbage was stored.
     """
     filled = _fill(plan, now_ms)
-    state = await build(bucket, plan, filled)
+    state = await build(bucket, plan, filled, now_ms)
     retrying = RetryingBucket(bucket, rng, ControllerConfig())
     for each in filled:
         await retrying.put(data_key(each.row.object_id), each.encoded.segments)
@@ -112,7 +115,7 @@ async def carry_out(
     return head, state
 
 
-async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled]) -> State:
+async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms: int) -> State:
     """The state that the plan stands for, proven against every invariant."""
     places = plan.places()
     fillers: dict[StreamId, list[_Filled]] = defaultdict(list)
@@ -132,7 +135,7 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled]) -> Stat
         last_epoch=plan.last_epoch,
         next_stream_id=plan.next_stream_id,
         next_object_id=plan.next_object_id + len(filled),
-        next_producer_id=max(older, highest + 1) + 1_000_000,
+        next_producer_id=max(older, highest + 1, producer_ids.first_at(now_ms + _CLOCKS_APART_MS)) + 1_000_000,
         keeps=plan.older,
     )
     if plan.has_new_levels:
