@@ -196,8 +196,8 @@ def test_a_consumer_that_missed_that_its_topic_was_made_again_gets_a_reason_to_a
         await asyncio.sleep(1)
         (elsewhere,) = RACKS.keys() - racks.cluster.owners([made.topic.partitions[0].stream_id])
         for _ in range(2):
-            errors = {(await racks.rows(elsewhere, 2, rack_id=rack))[0].error_code for _ in range(4)}
-            assert errors == {ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER}
+            answers = {(await racks.fetch(elsewhere, 2, rack_id=rack))[0] for _ in range(4)}
+            assert answers == {TO_LEADER if elsewhere == REPLICA else TO_REPLICA, REFUSED}
 
     in_racks(scenario)
 

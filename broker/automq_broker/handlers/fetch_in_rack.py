@@ -95,7 +95,7 @@ class FetchInRack:
         if foreign:
             context.services.rng.shuffle(foreign)  # the answer may not have room for all: none must always come last
             await _fill_all(foreign, rows, deadline, request, context)
-        self._drop_errors(_send_on_strays(request, response, context), context)
+        self._keep_error_or_preference(_send_on_strays(request, response, context), context)
         return response
 
     async def _as_leader(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
@@ -111,20 +111,26 @@ class FetchInRack:
         strays = _send_on_strays(request, response, context)
         # kafka-python may still prefer this broker, which led when it was sent back.
         if context.api_version < _IDS_SINCE:
-            self._drop_errors(strays, context)
+            self._keep_error_or_preference(strays, context)
         _add_topics(response, redirects)
         return response
 
-    def _drop_errors(self, strays: list[PartitionData], context: RequestContext) -> None:
-        """franz-go and kafka-python stay where they are refused, and kafka-python reads no preference beside an error."""
-        if strays and not self._is_error_due(context):
-            for row in strays:
+    def _keep_error_or_preference(self, strays: list[PartitionData], context: RequestContext) -> None:
+        """Given both, kafka-python reads the error alone, and librdkafka the preference.
+
+        Mostly the preference is kept: franz-go and kafka-python stay where they are refused.
+        """
+        keeps_error = bool(strays) and self._is_error_due(context)
+        for row in strays:
+            if keeps_error:
+                row.preferred_read_replica = -1
+            else:
                 row.error_code, row.current_leader = ErrorCode.NONE, LeaderIdAndEpoch()
 
     def _is_error_due(self, context: RequestContext) -> bool:
         """Without an id, the epoch may be that of a deleted topic of this name.
 
-        Such a consumer ignores a preference that its metadata do not list, and only an error has it renew them.
+        Such a consumer keeps returning to the leader in its metadata, and only an error has it renew them.
         """
         if context.api_version >= _IDS_SINCE:
             return False
