@@ -142,3 +142,30 @@ def test_verify_calls_a_damaged_checkpoint_a_loss_where_it_stops_readers_of_comm
             assert await severities(life) == [(Problem.CHECKPOINT, Severity.LOSS)]
 
     run_virtual(scenario())
+
+
+def test_object_compaction_puts_no_sound_records_behind_a_checkpoint_that_is_stored_damaged() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            await life.control.submit(CreateTopic(name=TRANSACTIONS_TOPIC, topic_id=uuid.UUID(int=2), partitions=1))
+            for sequence in range(UPLOADS):
+                await partition.append(batch(sequence))
+                await life.running.engine.uploader.upload_round()
+            last = life.control.state.stream(partition.stream_id).ranges[-1]
+            key = data_key(last.object_id)
+            world.store.plant(key, flipped(world.store.data(key), last.checkpoint_position + 20))
+            compactor = life.running.engine.compactor
+            assert await compactor.compact()
+            await asyncio.sleep(601)
+            await compactor.compact()
+            assert compactor.unreadable([last.object_id]), "the next look does not call it mended"
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            reader = life.running.engine.reader
+            answer = await reader.read(partition, Offset(0), 1 << 20, isolation=Isolation.READ_COMMITTED)
+            assert answer.size_bytes == (UPLOADS - 1) * len(batch(0))
+            assert last.object_id in life.control.state.objects, "verify still finds it, and a backup still mends it"
+
+    run_virtual(scenario())

@@ -23,6 +23,7 @@ from automq_broker.objects import keys
 from automq_broker.objects.compaction import PlannedObject, PlannedRead, plan_checkpoint_reads, plan_reads
 from automq_broker.objects.objects import Batch, IndexEntry, decode_index
 from automq_broker.objects.recode import batches_of_blocks
+from automq_broker.objects.values import SliceIndex
 from automq_broker.objects.views import RangeView
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
 from automq_broker.store.damage import Damage, read_intact
@@ -203,11 +204,11 @@ class CompactionReads:
                 try:
                     its_aborted, its_mark = _carried_on(told)
                 except (Corrupt, Refused):
-                    its_aborted, its_mark = _carried_on(await self._stored_checkpoint(piece))
+                    its_aborted, its_mark = _carried_on(await self._stored_checkpoint(piece.object_id, piece))
             aborted += its_aborted
             compacted_to = max(compacted_to, its_mark)
         with self.blaming(last.object_id):
-            data = await self._stored_checkpoint(last) if last.checkpoint_length else b""
+            data = await self._stored_checkpoint(last.object_id, last) if last.checkpoint_length else b""
             if not (aborted or compacted_to or without):
                 return data
             data = data or encode(last.end, {})
@@ -215,16 +216,19 @@ class CompactionReads:
             left = [each for each in aborted if each.marker_offset not in without]
             return retold(data, left, max(compacted_to, decode_compacted(data)))
 
-    async def _stored_checkpoint(self, piece: RangeView) -> bytes:
+    async def _stored_checkpoint(self, object_id: ObjectId, piece: RangeView | SliceIndex) -> bytes:
         """The bytes as they are stored: damage in transit would go into the new object, and the sound one be deleted."""
-        key, start, damage = keys.data_key(piece.object_id), piece.checkpoint_position, Damage()
+        key, start, damage = keys.data_key(object_id), piece.checkpoint_position, Damage()
         while True:
             data = bytes(await self._handed_out(key, start, start + piece.checkpoint_length))
             try:
                 decode_compacted(data)
-            except (Corrupt, Refused):
+            except (Corrupt, Refused) as error:
                 if not damage.is_stored(data):
                     continue
+                # SAFETY: a copy would stop readers of committed records in all of the joined range, and pass verify.
+                if isinstance(error, Corrupt) and has_transactions(self._metadata.state):
+                    raise
             return data
 
     async def check(self, object_id: ObjectId) -> None:
@@ -236,6 +240,9 @@ class CompactionReads:
             )
             for entry in index.entries:
                 await self._block(object_id, entry)
+            for piece in index.slices:
+                if piece.checkpoint_length and self._metadata.state.lies_in(piece.stream_id, {object_id}):
+                    await self._stored_checkpoint(object_id, piece)
 
     async def _get(self, read: PlannedRead, bodies: dict[PlannedRead, Buffer], lost: dict[ObjectId, str]) -> None:
         """All that are missing are noted in one go: a plan made anew for each of them would not come to an end."""
