@@ -1,6 +1,7 @@
 """TLS listeners: identities, reload without restart, errors that say what is wrong."""
 
 import asyncio
+import resource
 import ssl
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -170,6 +171,21 @@ def test_a_changed_file_that_cannot_be_used_changes_nothing(tmp_path: Path, capl
     assert tls.failures_total == 1
     assert not tls.look()
     assert [record.levelname for record in caplog.records] == ["ERROR"]
+
+
+def test_a_renewed_file_is_taken_once_it_can_be_read(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """As after a late chown. Root may read anything, so here no file can be opened."""
+    authority = Authority(tmp_path, "ca")
+    tls = ReloadingContext("SSL", TlsFiles(key_file=str(authority.issue("broker"))))
+    authority.issue("renewed").replace(tmp_path / "broker.pem")
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        assert [tls.look(), tls.look()] == [False, False]
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert [record.levelname for record in caplog.records] == ["ERROR"]
+    assert [tls.look(), tls.look()] == [True, False]
 
 
 def test_the_server_looks_for_changes_by_itself(run: Run, tmp_path: Path) -> None:

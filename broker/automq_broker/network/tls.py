@@ -55,7 +55,7 @@ class ReloadingContext:
         self._build = build or build_context
         self._listener = listener
         self._files = files
-        self._seen = self._stamps()
+        self._seen = self._stamps(_stamp)
         self._context = self._build(listener, files)
         self.reloads_total = 0
         self.failures_total = 0
@@ -70,8 +70,7 @@ class ReloadingContext:
 
     def look(self) -> bool:
         """Build a new context if a file changed; True if it is in use now."""
-        stamps = self._stamps()
-        if stamps == self._seen:
+        if self._stamps(_stamp) == self._seen or (stamps := self._stamps(_stamp_if_readable)) == self._seen:
             return False
         self._seen = stamps
         try:
@@ -84,8 +83,8 @@ class ReloadingContext:
         log.info("TLS files reloaded", extra={"listener": self._listener})
         return True
 
-    def _stamps(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return tuple(_stamp(path) for path in (self._files.key_file, self._files.trust_file) if path is not None)
+    def _stamps(self, stamp: Callable[[str], object]) -> tuple[object, ...]:
+        return tuple(stamp(path) for path in (self._files.key_file, self._files.trust_file) if path is not None)
 
 
 def _stamp(path: str) -> tuple[int, int, int] | None:
@@ -95,6 +94,15 @@ def _stamp(path: str) -> tuple[int, int, int] | None:
     except OSError:
         return None
     return status.st_mtime_ns, status.st_size, status.st_ino
+
+
+def _stamp_if_readable(path: str) -> tuple[int, int, int] | None:
+    """A file that cannot be opened counts as missing, so that it is tried again: a chown may follow its copy."""
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+    except OSError:
+        return None
+    return _stamp(path)
 
 
 def build_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
