@@ -15,11 +15,14 @@ from automq_broker.adapters.bucket_uri import open_bucket, parse_bucket_uri
 from automq_broker.adapters.s3_bucket import open_s3_bucket
 from automq_broker.adapters.s3_clients import make_clients
 from automq_broker.adapters.s3_credentials import RenewedCredentials
+from automq_broker.adapters.s3_errors import translated
 from automq_broker.adapters.s3_lifecycle import warnings_of
 from automq_broker.ports import BucketDenied, PreconditionFailed
 from botocore.credentials import Credentials
 from botocore.exceptions import ConfigParseError, NoCredentialsError
+from twins.certificates import Authority
 from twins.faulty_s3 import BUCKET, Words, faulty_s3
+from twins.tls_forwarder import tls_forwarder
 
 OLD, NEW = "AKIAOLDOLDOLDOLDOLD0", "AKIANEWNEWNEWNEWNEW0"
 XML = ("Content-Type", "application/xml")
@@ -71,6 +74,36 @@ def test_keys_that_are_rotated_in_a_file_reach_both_clients_of_a_running_process
     asyncio.run(scenario())
 
 
+def test_an_authority_that_is_added_to_the_file_reaches_both_clients_of_a_running_process(s3, tmp_path):
+    old, new, file = Authority(tmp_path, "old"), Authority(tmp_path, "new"), tmp_path / "trusted.pem"
+    with tls_forwarder(new.issue("s3"), s3.port) as port:
+        uri = s3.uri(endpoint=f"https://localhost:{port}", caFile=str(file))
+        file.write_text(old.file.read_text())
+        bucket = open_bucket(uri)
+        file.write_text(old.file.read_text() + new.file.read_text())
+        asyncio.run(bucket.put("k", [b"x"]))
+        assert asyncio.run(bucket.head("k")).size == 1
+        for half_written in ("", new.file.read_text()[:200]):
+            file.write_text(half_written)
+            assert bytes(asyncio.run(bucket.get("k"))) == b"x"
+        file.unlink()
+        assert bytes(asyncio.run(bucket.get("k"))) == b"x"
+        asyncio.run(bucket.close())
+    file.touch()
+    with pytest.raises(BucketDenied, match=r"trusted\.pem"):
+        open_bucket(uri)
+
+
+@pytest.mark.parametrize("keys", [("hush\n", "a"), (OLD, "a", "hush\nregion = x"), (None, "hush"), (OLD, None)])
+def test_keys_that_cannot_be_sent_deny_access_until_they_are_corrected(keys):
+    found = [Credentials(NEW, "a"), Credentials(*keys)]
+    credentials = RenewedCredentials(found.pop)
+    with pytest.raises(BucketDenied) as denied, credentials.tried(), translated("put"):
+        credentials()
+    assert "hush" not in str(denied.value)
+    assert credentials()["access_key_id"] == NEW
+
+
 def keys_for(seconds):
     """As a credential_process prints them. Keys with less than ten minutes left are renewed before each request."""
     end = datetime.now(UTC) + timedelta(seconds=seconds)
@@ -94,6 +127,13 @@ def test_a_credential_process_in_trouble_denies_access_until_it_is_well(s3, monk
                 asyncio.run(call())
         with pytest.raises(BucketDenied, match=cause):
             asyncio.run(bucket.list(""))
+    for trouble in (
+        "null",
+        json.dumps(json.loads(keys_for(500)) | {"Expiration": None}),
+    ):  # as jq prints what is missing
+        printed.write_text(trouble)
+        with pytest.raises(BucketDenied):
+            asyncio.run(bucket.list(""))
     printed.write_text(keys_for(3600))
     assert asyncio.run(bucket.list("")) == []
     asyncio.run(bucket.close())
@@ -113,6 +153,9 @@ def test_a_role_that_cannot_be_assumed_denies_access_and_shows_no_secret(s3, mon
     with pytest.raises(BucketDenied, match="not XML") as denied:
         asyncio.run(bucket.put_if_match("k", b"x", '"e"'))
     assert "hush" not in str(denied.value)
+    s3.instead = lambda environ: Words("200 OK", [], b"<html><body>maintenance</body></html>")
+    with pytest.raises(BucketDenied, match="AssumeRoleWithWebIdentityResult"):
+        asyncio.run(bucket.put_if_match("k", b"x", '"e"'))
     asyncio.run(bucket.close())
 
 
@@ -190,7 +233,7 @@ def test_both_clients_go_to_the_same_endpoint_of_aws(monkeypatch, tmp_path, uri,
     monkeypatch.setenv("AWS_USE_DUALSTACK_ENDPOINT", dual_stack)
     location = parse_bucket_uri(uri)
     clients = make_clients(location, connections=2)
-    assert clients.bulk.config["endpoint"] == host
+    assert clients.bulk().config["endpoint"] == host
     url = clients.control.generate_presigned_url("head_object", Params={"Bucket": location.bucket, "Key": "k"})
     path = "my.bucket/k" if "." in location.bucket else "k"
     assert url.startswith(f"{host}/{path}?X-Amz-Algorithm")
@@ -235,6 +278,10 @@ def test_the_lifecycle_in_the_manual_is_taken_by_the_store_and_leaves_nothing_to
     control.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
     (told,) = asyncio.run(warnings())
     assert "no NoncurrentVersionExpiration, no ExpiredObjectDeleteMarker, no AbortIncompleteMultipartUpload" in told
+    no_rules = Words("200 OK", [XML], b"<LifecycleConfiguration/>")
+    s3.instead = lambda environ: no_rules if "lifecycle" in environ["QUERY_STRING"] else None
+    assert asyncio.run(warnings()) == [told]
+    s3.instead = lambda environ: None
     control.put_bucket_lifecycle_configuration(
         Bucket="versioned", LifecycleConfiguration=json.loads(shlex.split(command)[-1])
     )

@@ -135,10 +135,10 @@ class S3Bucket:
         self._count("get")
         with self._absence_checked(key), self._asked(subject):
             if end is None:
-                found = obstore.get(self._bulk, name, options={"range": {"offset": start}} if start else None)
+                found = obstore.get(self._bulk(), name, options={"range": {"offset": start}} if start else None)
                 said(found.meta, "e_tag", subject)
                 return memoryview(found.bytes())
-            data = memoryview(obstore.get_range(self._bulk, name, start=start, end=end))
+            data = memoryview(obstore.get_range(self._bulk(), name, start=start, end=end))
         if len(data) != end - start:
             raise Corrupt(f"{key} ends at byte {start + len(data)}; {start}..{end} were asked for")
         return data
@@ -156,7 +156,7 @@ class S3Bucket:
         self._count("put")
         with _named(), self._asked(f"put {key}"):
             answer = obstore.put(
-                self._bulk,
+                self._bulk(),
                 self._prefix + key,
                 iter(segments),
                 mode="create" if if_absent else "overwrite",

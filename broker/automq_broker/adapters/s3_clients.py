@@ -10,7 +10,7 @@ the engine decides what is tried again, and a conditional write that a library r
 import ipaddress
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -27,7 +27,7 @@ from automq_broker.adapters.bucket_threads import OBJECT_LANES
 from automq_broker.adapters.s3_credentials import RenewedCredentials
 from automq_broker.adapters.s3_errors import translated
 from automq_broker.adapters.s3_location import S3Location
-from automq_broker.kernel.text import utf8_of
+from automq_broker.adapters.s3_trust import ReloadingStore
 from automq_broker.ports import BucketDenied
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class S3Clients:
     """`control` is safe to share between threads, and so is `bulk`. Neither shows credentials in its repr."""
 
     control: "S3Client"
-    bulk: S3Store
+    bulk: ReloadingStore
     credentials: RenewedCredentials
 
 
@@ -70,7 +70,7 @@ def make_clients(
                 control = _make_control(session, location, region, connections, is_path_style=True)
         return S3Clients(
             control=control,
-            bulk=_make_bulk(credentials, location, region, bulk_timeout_s),
+            bulk=ReloadingStore(partial(_make_bulk, credentials, location, region, bulk_timeout_s), location.ca_file),
             credentials=credentials,
         )
 
@@ -147,7 +147,9 @@ def _follow_no_redirect(context: dict[str, Any], **_: Any) -> None:
     context["s3_redirect"]["redirected"] = True
 
 
-def _make_bulk(credentials: RenewedCredentials, location: S3Location, region: str, timeout_s: float) -> S3Store:
+def _make_bulk(
+    credentials: RenewedCredentials, location: S3Location, region: str, timeout_s: float, authorities: bytes | None
+) -> S3Store:
     endpoint = location.endpoint or ""
     config: dict[str, Any] = {
         "region": region,
@@ -165,8 +167,8 @@ def _make_bulk(credentials: RenewedCredentials, location: S3Location, region: st
         "timeout": timedelta(seconds=timeout_s),
         "allow_invalid_certificates": location.insecure,
     }
-    if location.ca_file is not None:
-        options["root_certificate"] = utf8_of(location.ca_file.read_bytes())
+    if authorities is not None:
+        options["root_certificate"] = authorities
     return S3Store(
         location.bucket,
         config=config,  # type: ignore[arg-type]  # a TypedDict built key by key

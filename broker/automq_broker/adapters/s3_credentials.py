@@ -55,7 +55,7 @@ class RenewedCredentials(Credentials):
     def get_frozen_credentials(self) -> ReadOnlyCredentials:
         """One consistent triple; the chain renews it here when it is about to expire."""
         with _retrieving():
-            return self._current().get_frozen_credentials()
+            return _checked(self._current().get_frozen_credentials())
 
     def __call__(self) -> Any:
         """As obstore asks, from its threads."""
@@ -89,15 +89,25 @@ class RenewedCredentials(Credentials):
             return self._found
 
 
+def _checked(keys: ReadOnlyCredentials) -> ReadOnlyCredentials:
+    """Raises ValueError for what fits no header: obstore would panic, and boto3 would quote it in its error."""
+    if not (isinstance(keys.access_key, str) and isinstance(keys.secret_key, str)):
+        raise ValueError("the access key id or the secret key is missing")
+    if not (keys.access_key + (keys.token or "")).isprintable():
+        raise ValueError("the key id or session token has a line break or an invisible character")
+    return keys
+
+
 @contextmanager
 def _retrieving() -> Iterator[None]:
     """The chain lets errors of its sources through as they are, and those would end the broker.
 
     OSError: a token file or a program is missing. ValueError: a program printed no JSON. RuntimeError: new keys are expired.
+    KeyError, TypeError, AttributeError: an answer of another shape, such as a proxy's page or a null.
     """
     try:
         yield
-    except (OSError, ValueError, RuntimeError) as error:
+    except (OSError, ValueError, RuntimeError, KeyError, TypeError, AttributeError) as error:
         raise CredentialRetrievalError(provider="the chain", error_msg=f"{type(error).__name__}: {error}") from None
     except ResponseParserError:  # its text quotes the answer, which may hold a secret
         raise CredentialRetrievalError(provider="STS", error_msg="the answer is not XML") from None

@@ -17,7 +17,7 @@ def read_warnings(control: "S3Client", bucket: str, prefix: str) -> list[str]:
     """One line for each trouble to come in `prefix`; none from a store that tells no client, or not this one."""
     try:
         is_versioned = "Status" in control.get_bucket_versioning(Bucket=bucket)
-        rules: Iterable[Mapping[str, Any]] = control.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+        rules: Iterable[Mapping[str, Any]] = control.get_bucket_lifecycle_configuration(Bucket=bucket).get("Rules", ())
     except ClientError as error:
         if error.response["Error"]["Code"] != _NO_RULES:
             return []
