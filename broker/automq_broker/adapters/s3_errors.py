@@ -165,7 +165,7 @@ def _transport_reason(text: str) -> str:
     """The first line without the request, and the innermost cause out of the dump below it."""
     first, _, dump = text.partition("\n")
     causes = _INNERMOST.findall(dump)
-    return ": ".join([first.rpartition(" - ")[2][:200], *causes[-1:]])
+    return ": ".join([first.rpartition(" - ")[2][:300], *causes[-1:]])
 
 
 __all__ = ["Answer", "SentElsewhere", "UnnamedNotFound", "family", "translated"]
