@@ -325,3 +325,18 @@ def test_a_request_that_was_held_back_beyond_timeouts_ends_with_its_connection(a
             await f.until(lambda: f.server.connection_count == 0)
 
     asyncio.run(scenario())
+
+
+def test_hours_above_the_quota_of_consumers_are_forgotten_within_minutes() -> None:
+    """Consumers whose fetches time out reconnect, and each new connection gets a batch."""
+
+    async def scenario() -> None:
+        async with running_server(lambda *_: ProduceResponse()) as f:
+            limit(f, consumer_byte_rate=50)
+            for _ in range(200):
+                f.clock.pushed += 60
+                f.server.quotas._take(Quota.FETCH, "User:ANONYMOUS", "test", 3 * 50 * 60)
+            f.clock.pushed += 180
+            assert f.server.quotas._take(Quota.FETCH, "User:ANONYMOUS", "test", 0) == 0
+
+    asyncio.run(scenario())

@@ -31,9 +31,10 @@ _QUOTA_OF: Final = {
 
 _BURST_S: Final = dict.fromkeys(Quota, 10.0) | {Quota.MUTATION: 11.0}
 """As many seconds' worth may be used at once: the windows that Kafka counts in."""
-_MEMORY_S: Final = dict.fromkeys(Quota, math.inf) | {Quota.PRODUCE: 10.0, Quota.REQUEST: 10.0}
-"""Clients that reconnect, or are many, get beyond these two for as long as their load lasts. Kafka forgets that with its
-windows; a debt that stayed would throttle them for hours afterwards."""
+_MEMORY_S: Final = dict.fromkeys(Quota, math.inf) | {Quota.PRODUCE: 10.0, Quota.REQUEST: 10.0, Quota.FETCH: 60.0}
+"""Clients that reconnect, or are many, get beyond these for as long as their load lasts. Kafka forgets that with its
+windows; a debt that stayed would throttle them for hours afterwards. That of consumers is exact up to the wait after which
+they reconnect."""
 _LONGEST_S: Final = dict.fromkeys(Quota, 3600.0) | {Quota.REQUEST: 1.0, Quota.CONNECTION: 1.0}
 """No client waits for longer at once. Kafka has no such end for bytes: clients that were told of days before a quota was mended
 would stay away until they are restarted."""
