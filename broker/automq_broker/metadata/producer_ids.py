@@ -1,6 +1,6 @@
 """Where the counter of producer ids goes on when the metadata may have forgotten some.
 
-A bucket that was restored, rescued or made anew knows nothing of later leases, and their producers may still run. Of two with one
+A restored, rescued or new bucket knows nothing of later leases, and their producers may still run. Of two with one
 id, batches pass for each other's retries: acknowledged, and not stored. So the counter skips ahead to the time in microseconds.
 Within one history of the metadata the counter alone keeps ids unique, whatever a clock says.
 """
