@@ -169,3 +169,20 @@ def test_object_compaction_puts_no_sound_records_behind_a_checkpoint_that_is_sto
             assert last.object_id in life.control.state.objects, "verify still finds it, and a backup still mends it"
 
     run_virtual(scenario())
+
+
+def test_without_transactions_a_checkpoint_that_is_stored_damaged_holds_up_no_object_compaction() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            for sequence in range(UPLOADS):
+                await partition.append(batch(sequence))
+                await life.running.engine.uploader.upload_round()
+            last = life.control.state.stream(partition.stream_id).ranges[-1]
+            key = data_key(last.object_id)
+            world.store.plant(key, flipped(world.store.data(key), last.checkpoint_position + 20))
+            assert await life.running.engine.compactor.compact()
+            assert last.object_id not in life.control.state.objects
+
+    run_virtual(scenario())
