@@ -1,10 +1,11 @@
 """Only one operator works: the Lease's holder."""
 
 import asyncio
+from itertools import cycle
 
 import pytest
 from automq_operator import kube
-from automq_operator.act.lease import DURATION_S, Lease, LeaseLostError
+from automq_operator.act.lease import DURATION_S, RENEW_S, Lease, LeaseLostError
 from automq_operator.kube import Object, UnavailableError
 from twins.kube_api import KubeTwin
 from twins.kube_webhook import Hooked, Webhook
@@ -157,3 +158,30 @@ def test_a_candidate_says_once_why_it_is_refused(caplog: pytest.LogCaptureFixtur
     with pytest.raises(TimeoutError):
         run_virtual(asyncio.wait_for(lease(KubeTwin(denied=frozenset({("create", "Lease")})), "a").acquire(), 9))
     assert caplog.text.count("cannot create") == 1
+
+
+def test_it_is_held_where_only_some_of_a_webhooks_replicas_hang() -> None:
+    async def scenario() -> None:
+        clock, api, hangs = asyncio.get_running_loop().time, Hooked(), cycle((0, 1, 0, 1, 0, 1, 1))
+        api.webhook = Webhook(lambda _: next(hangs), error=None)
+        held = Lease(api, "automq", "a", clock, clock)
+        await held.acquire()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(held.hold(), 300)
+
+    run_virtual(scenario())
+
+
+def test_a_holder_does_not_count_on_a_longer_time_before_that_is_written() -> None:
+    async def scenario() -> None:
+        clock, api = asyncio.get_running_loop().time, Hooked()
+        held = Lease(api, "automq", "a", clock, clock)
+        await held.acquire()
+        api.webhook = Webhook(bool, 3.9, error=None)
+        holding = asyncio.create_task(held.hold())
+        await asyncio.sleep(RENEW_S + 0.1)
+        api.webhook = Webhook(bool)
+        with pytest.raises(LeaseLostError):
+            await asyncio.wait_for(holding, DURATION_S - 1)
+
+    run_virtual(scenario())

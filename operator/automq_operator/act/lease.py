@@ -73,10 +73,14 @@ class Lease:
         took_s = self._monotonic() - self._renewed_at
         return is_taken and 2 * took_s + RENEW_S < RENEW_DEADLINE_S * self._sure_stretch
 
+    def _needed(self, began_at: float) -> float:
+        """The stretch that gives an attempt twice the time that this one took."""
+        return min(2 * (self._monotonic() - began_at) / _ATTEMPT_MAX_S, _STRETCH_MAX)
+
     def _note_pace(self) -> None:
-        """After a write that went well: an attempt gets twice the time that this one took."""
-        written, needed = self._stretch, 2 * (self._monotonic() - self._renewed_at) / _ATTEMPT_MAX_S
-        self._stretch = min(max(1.0, needed, written * _SHRINK), _STRETCH_MAX)
+        """After a write that went well."""
+        written = self._stretch
+        self._stretch = max(1.0, self._needed(self._renewed_at), written * _SHRINK)
         self._sure_stretch = min(written, self._stretch)
 
     async def try_once(self) -> bool:
@@ -118,6 +122,8 @@ class Lease:
                 self._renewed_at = began_at
                 self._note_pace()
                 return
+            # Or only the quick ones would count, where some of a webhook's replicas hang.
+            self._stretch = max(self._stretch, self._needed(began_at))
             await asyncio.sleep(RETRY_S)
 
     async def renew(self) -> bool:
