@@ -3,6 +3,7 @@
 import asyncio
 import re
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 from automq_operator import kube, names
@@ -12,7 +13,7 @@ from twins.kube_webhook import Hooked, Webhook
 from twins.kube_world import KubeWorld
 from twins.virtual_time import run_virtual
 from unit_operator.test_kubernetes_claims_in_trouble import fail, with_two_users
-from unit_operator.test_kubernetes_proof import EC2, is_recovered, node_of
+from unit_operator.test_kubernetes_proof import EC2, is_recovered, node_of, own_taints
 from unit_operator.test_kubernetes_topics import Topics
 from unit_operator.test_kubernetes_users import Users
 
@@ -130,3 +131,79 @@ def test_a_replaced_password_ends_in_time_while_its_secret_cannot_be_written() -
     kafka.reconcile()
     assert not kafka.logs_in("app", passwords["app"])
     assert kafka.logs_in("app", kafka.secret("app")["password"])
+
+
+def refused(world: KubeWorld, reconciler: Reconciler, turns: int) -> None:
+    """Reconciles while the status cannot be written."""
+    world.api.denied = frozenset({("patch", "AutoMQCluster")})
+    for _ in range(turns):
+        with suppress(kube.ForbiddenError):
+            world.run(reconciler, 1, seconds=0.0)
+        world.pass_time(5.0)
+    world.api.denied = frozenset()
+
+
+def test_a_broker_whose_scale_in_waits_for_the_status_is_taken_over() -> None:
+    world, reconciler = running()
+    world.change(brokers={"replicas": 2, "config": {"log.retention.ms": "1000"}})
+    refused(world, reconciler, 2)
+    assert world.brokers[2].open
+    world.controllers.kill_node(node_of(world, 2))
+    refused(world, reconciler, 12)
+    assert (is_recovered(world), world.harmed) == (True, [])
+
+
+@pytest.mark.parametrize("turns", range(3, 7))
+def test_the_next_operator_ends_a_takeover_of_which_nothing_is_written(turns: int) -> None:
+    world, reconciler = running()
+    world.change(
+        brokers={"config": {"log.retention.ms": "1000"}}, failover={"proof": EC2, "release": {"taintNode": True}}
+    )
+    world.controllers.kill_node(node_of(world, 1))
+    refused(world, reconciler, turns)
+    refused(world, world.operator(), 14)
+    assert (is_recovered(world), own_taints(world), world.harmed) == (True, [], [])
+
+
+def test_claims_without_a_disk_go_with_their_cluster_however_slowly() -> None:
+    world = KubeWorld.of(twin=Hooked)
+    world.controllers.has_driver = False
+    world.create()
+    world.run(reconciler := world.operator(), 5)
+    assert len(world.api.of("PersistentVolumeClaim")) == 3
+    world.api.before_write = lambda *_: setattr(world.api, "now", world.api.now + 10.0)
+    world.api.remove(world.resource)
+    world.run(reconciler, 20)
+    assert world.api.of("AutoMQCluster") == world.api.of("PersistentVolumeClaim") == []
+
+
+def test_an_end_waits_for_its_record_of_clean_volumes() -> None:
+    world, reconciler = running()
+    world.change(deletionPolicy="Delete")
+    world.api.remove(world.resource)
+    refused(world, reconciler, 10)
+    assert len(world.api.of("PersistentVolumeClaim")) == 3
+    world.run(world.operator(), 20)
+    assert world.api.of("AutoMQCluster") == world.api.of("PersistentVolumeClaim") == []
+
+
+def test_a_recovery_that_is_over_is_written_once_it_can_be() -> None:
+    world, reconciler = running()
+    world.controllers.kill_node(node_of(world, 1))
+    refused(world, reconciler, 14)
+    world.run(reconciler, 1)
+    assert world.status["memory"]["recoveries"]
+
+
+def test_objects_are_mended_without_a_record_unless_the_resource_has_changed_meanwhile() -> None:
+    world, reconciler = running()
+    world.change(brokers={"config": {"log.retention.ms": "1000"}})
+    for each in world.api.of("ConfigMap"):
+        world.api.remove(each)
+    world.api.webhook = Webhook(lambda call: "/status" in call, 0.0, kube.ConflictError)
+    with pytest.raises(kube.ConflictError):
+        world.run(reconciler, 1)
+    assert not world.api.of("ConfigMap")
+    world.api.webhook = None
+    refused(world, reconciler, 1)
+    assert world.api.of("ConfigMap")

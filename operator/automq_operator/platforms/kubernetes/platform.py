@@ -31,7 +31,7 @@ from automq_operator.observe.waiting import Waiting
 from automq_operator.observe.world import replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
 from automq_operator.platforms.kubernetes.turns import Turns
-from automq_operator.platforms.kubernetes.unwritten import Unwritten
+from automq_operator.platforms.kubernetes.unwritten import Unwritten, needs_record
 from automq_operator.report.failures import with_failure
 from automq_operator.report.lines import describe
 from automq_operator.report.status import is_worth_writing, stamp, status
@@ -296,16 +296,18 @@ class KubernetesPlatform:
                 await self._write([{"op": "add", "path": "/status/memory", "value": value}])
             except (kube.ForbiddenError, kube.InvalidError, UnavailableError) as error:
                 self._unwritten, self._refusal = Unwritten(self._resource["metadata"]["uid"], kept), error
-                if self._unwritten.recovering and not self._known().world.is_ending:
-                    return
-                raise
+                if self._known().world.is_ending:
+                    raise  # ORDER: a pod that is let go takes along the only sign that its volume is clean.
+                return
         self._unwritten = None
 
     async def act(self, step: Step) -> None:
         """See loop.Platform. Upkeep takes turns where it hangs, since steps about brokers wait behind it."""
-        if self._refusal is not None and self._unwritten is not None and not self._unwritten.allows(step):
+        if self._refusal is not None and needs_record(step):
             raise StepFailedError("it waits until the status can be written")
-        if not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
+        # No reconcile follows the one that lets a cluster go.
+        is_last_chance = isinstance(step, DeleteVolume) and self._known().world.is_ending
+        if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
             await carry_out(step, self._known())
             return
         group = step.kind if isinstance(step, ApplyObject | DeleteObject) else type(step).__name__

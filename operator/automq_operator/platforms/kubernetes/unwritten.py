@@ -18,7 +18,7 @@ from automq_operator.steps import (
     ReleaseVolume,
     StartBroker,
     Step,
-    node_of,
+    UntaintHost,
 )
 
 _OF_RECOVERIES: Final = (GrantRescue, CreateAdopter, ReleaseVolume, ConfirmDrained, DeleteAdopter, StartBroker)
@@ -31,11 +31,6 @@ class Unwritten:
     uid: str
     memory: Memory
 
-    @property
-    def recovering(self) -> set[int]:
-        """Node ids."""
-        return {each.key.node_id for each in self.memory.recoveries if not each.is_done}
-
     def over(self, resource: Object) -> Memory:
         """What the resource remembers, with what failover has learned since."""
         stored = memory_of(resource)
@@ -43,9 +38,13 @@ class Unwritten:
             return stored
         return replace(stored, recoveries=self.memory.recoveries, machines=self.memory.machines)
 
-    def allows(self, step: Step) -> bool:
-        """Objects follow from the stored memory, and an adopter may need one."""
-        return isinstance(step, ApplyObject) or (isinstance(step, _OF_RECOVERIES) and node_of(step) in self.recovering)
+
+def needs_record(step: Step) -> bool:
+    """By its kind alone: not every failover has a Recovery, as that of a broker which is no longer wanted.
+
+    Objects follow from the stored memory, and an adopter may need one.
+    """
+    return not isinstance(step, (*_OF_RECOVERIES, UntaintHost, ApplyObject))
 
 
-__all__ = ["Unwritten"]
+__all__ = ["Unwritten", "needs_record"]
