@@ -73,6 +73,12 @@ TAKEN_OVER_BY_DETACH: Final = _seconds(105)
 TAKEN_OVER_BY_KUBERNETES: Final = _seconds(540)
 """The same where Kubernetes alone acts: it removes the pods of a deleted node after a minute, attachments after six."""
 
+TAKEN_OVER_UNWRITTEN: Final = _seconds(240)
+"""The same where each write of the status fails after 10 s; the operator may die with the node, holding a longer Lease."""
+
+LEASE_STRETCHED: Final = _seconds(60)
+"""Writes of the Lease take 5 s -> the operator has restarted, and has written a longer one."""
+
 FIRST_MESSAGE: Final = _seconds(60)
 """Operator there, resource applied -> records are acknowledged."""
 
