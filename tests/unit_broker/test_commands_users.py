@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import shutil
 from pathlib import Path
 from uuid import uuid4
 
@@ -88,3 +89,16 @@ def test_brokers_that_are_between_two_controllers_are_left_alone(
     asyncio.run(controller_stops_while_another_broker_serves())
     assert run(["users", "add", "admin", "--data", str(tmp_path)]) == REFUSED
     assert "broker 7 runs" in capsys.readouterr().err
+
+
+def test_a_command_that_was_cut_short_can_be_repeated(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    left = tmp_path / "left"
+
+    async def copy_while_a_command_leads() -> None:
+        settings = load_settings(flags=from_assignments([f"automq.data.dir={tmp_path}", "node.id=7"]))
+        async with metadata_without_brokers(settings):
+            shutil.copytree(tmp_path / "bucket", left / "bucket")
+
+    asyncio.run(copy_while_a_command_leads())
+    assert run(["users", "add", "admin", "--data", str(left)]) == OK
+    assert listed(left, capsys) == [{"user": "admin", "mechanism": "SCRAM-SHA-512", "iterations": 4096}]

@@ -5,6 +5,7 @@ import logging
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from random import Random
 
 from automq_broker.adapters.clock import SystemClock
@@ -15,6 +16,7 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import ControllerConfig, Identity
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.head import Head
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.offline.metadata import read_cluster
 from automq_broker.ports import Bucket
@@ -36,13 +38,7 @@ async def metadata_without_brokers(settings: Settings) -> AsyncIterator[Metadata
     await refuse_directory_that_is_away(settings, asks_wal=bool(settings.wal.path or not settings.bucket.data_buckets))
     try:
         async with asyncio.timeout(_PATIENCE_S), checked_bucket(settings.bucket_uri, log.info) as bucket:
-            await _check_free(bucket)
-            identity = Identity(
-                node_id=NodeId(settings.node.node_id),
-                incarnation=uuid.uuid4(),
-                endpoint="",
-                volume_uuid=uuid.uuid4(),
-            )
+            identity = _identity(settings, await _free_head(bucket))
             metadata = MetadataNode(bucket, SystemClock(), identity, rng=Random())
             try:
                 await metadata.start()
@@ -53,17 +49,30 @@ async def metadata_without_brokers(settings: Settings) -> AsyncIterator[Metadata
         raise Refused(f"the bucket, or leadership of the cluster, was not to be had within {_PATIENCE_S:g} s") from None
 
 
-async def _check_free(bucket: Bucket) -> None:
+def _identity(settings: Settings, head: Head | None) -> Identity:
+    """A command that ended while it led is succeeded at once, under its name. If it still runs, it is overtaken and waits."""
+    new = Identity(
+        node_id=NodeId(settings.node.node_id), incarnation=uuid.uuid4(), endpoint="", volume_uuid=uuid.uuid4()
+    )
+    if head is None or head.is_released:
+        return new
+    last = head.controller
+    return replace(new, node_id=last.node_id, volume_uuid=last.volume_uuid, wal_cluster_id=head.cluster_id)
+
+
+async def _free_head(bucket: Bucket) -> Head | None:
+    """None in an empty prefix. Raises Refused where a broker may run."""
     found = await RetryingBucket(bucket, Random(), ControllerConfig()).read_head()
     if found is None:
-        return
+        return None
     head, state = await read_cluster(bucket, Random())
-    if not head.is_released:
+    if not head.is_released and head.controller.endpoint:  # a command has no endpoint
         raise Refused(f"broker {head.controller.node_id} leads the cluster, or ended without a stop. {_REMEDY}")
     # SAFETY: leadership is also free between two controllers. This process hears no heartbeat, and would fence every broker.
     for node in state.nodes.values():
         if node.status in (NodeStatus.ACTIVE, NodeStatus.RECOVERING):
             raise Refused(f"broker {node.node_id} runs, or ended without a stop. {_REMEDY}")
+    return head
 
 
 __all__ = ["metadata_without_brokers"]
