@@ -59,3 +59,19 @@ def test_the_number_of_automq_up_counts_unless_another_is_given(tmp_path: Path, 
 def test_automq_up_tells_nothing_of_another_bucket(tmp_path: Path, topic: str) -> None:
     ran_under_up(tmp_path, "another", f"{SETTINGS[topic]}=4")
     assert partitions(tmp_path, topic) == 50
+
+
+def test_the_bucket_of_automq_up_may_be_spelt_another_way(tmp_path: Path, topic: str) -> None:
+    ran_under_up(tmp_path, "bucket", f"{SETTINGS[topic]}=4")
+    assert partitions(tmp_path, topic, "--bucket", f"0@file://{tmp_path}/bucket") == 4
+
+
+def test_a_number_that_an_earlier_rescue_overrules_is_told(tmp_path: Path, topic: str) -> None:
+    plan(tmp_path, topic)
+    assert CliRunner().invoke(command, ["--data", str(tmp_path)]).exit_code == 0
+    four = ("--set", f"{SETTINGS[topic]}=4")
+    assert any(
+        "50 partitions, not 4" in each and "--objects-only" in each for each in plan(tmp_path, topic, *four)["notes"]
+    )
+    assert not any("partitions, not" in each for each in plan(tmp_path, topic)["notes"])
+    assert partitions(tmp_path, topic, *four, "--objects-only") == 4

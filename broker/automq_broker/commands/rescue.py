@@ -1,7 +1,8 @@
 """`automq rescue`: build the metadata anew from what is left in the bucket."""
 
 import sys
-from pathlib import Path
+from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -129,20 +130,47 @@ async def _plan(
         new_ids=iter(uuid.uuid4, None),
         now_ms=int(time.time() * 1000),
     )
-    return plan, seen
+    return replace(plan, notes=(*plan.notes, *_overruled_partitions(settings, plan))), seen
+
+
+def _overruled_partitions(settings: Settings, plan: "RescuePlan") -> Iterator[str]:
+    """Surviving metadata win over a setting, but they may be the guess of an earlier rescue, even an interrupted one."""
+    from automq_broker.offline.rebuild_planner import PARTITIONS_SETTINGS  # noqa: PLC0415
+
+    wanted = _partitions_by(settings)
+    for topic in plan.topics if plan.older is not None else ():
+        key = PARTITIONS_SETTINGS.get(topic.name, "")
+        if key in settings.given.settings and len(topic.streams) != wanted[topic.name]:
+            yield (
+                f"{topic.name} keeps {len(topic.streams)} partitions, not {wanted[topic.name]} as {key} says; "
+                "if an earlier rescue chose that number and no broker has started since, add --objects-only"
+            )
 
 
 def _internal_partitions(settings: Settings) -> dict[str, int]:
     """As this command is told; else as the brokers of `automq up` were, if they ran on this bucket."""
     from automq_broker.offline.rebuild_planner import PARTITIONS_SETTINGS  # noqa: PLC0415
 
-    bucket = Path(settings.bucket_uri).resolve()
+    bucket = _place_of(settings.bucket_uri)
     of_up = (broker_settings(node, settings) for node in brokers_of_up(settings.data_dir))
-    ran = next((each for each in of_up if Path(each.bucket_uri).resolve() == bucket), settings)
+    ran = next((each for each in of_up if _place_of(each.bucket_uri) == bucket), settings)
     return {
         topic: _partitions_by(settings if key in settings.given.settings else ran)[topic]
         for topic, key in PARTITIONS_SETTINGS.items()
     }
+
+
+def _place_of(uri: str) -> object:
+    """Equal for URIs that differ only in spelling and options."""
+    from automq_broker.adapters.bucket_uri import DirectoryLocation, parse_bucket_uri  # noqa: PLC0415
+
+    try:
+        place = parse_bucket_uri(uri)
+    except Refused:  # the last `automq up` may have been mistyped
+        return uri
+    return (
+        place.path.resolve() if isinstance(place, DirectoryLocation) else (place.endpoint, place.bucket, place.prefix)
+    )
 
 
 def _partitions_by(settings: Settings) -> dict[str, int]:
