@@ -152,3 +152,14 @@ def test_a_rescue_passes_producer_ids_that_no_checkpoint_knows() -> None:
         carry_out(MemoryBucket(), planned(objects=one_object("t")), None, rng=Random(1), now_ms=now_ms)
     )
     assert state.next_producer_id > producer_ids.first_at(now_ms + 60_000)
+
+
+def test_a_second_rescue_names_the_records_of_a_log_that_the_first_did_not_see() -> None:
+    """To it they look like those of a deleted topic."""
+    found, forgotten = one_object("orders"), replace(tail(0, 9), stream_id=8)
+    _, state = asyncio.run(carry_out(MemoryBucket(), planned(objects=found), None, rng=Random(1), now_ms=1))
+    again = planned(tail(5, 9), forgotten, objects=found, older=Older(state=state, seq=1, source="a snapshot"))
+    (left_out,) = again.left_out
+    assert left_out.subject == "records 0..8 of stream 8 in the WAL"
+    assert "--objects-only" in left_out.reason
+    assert 8 in planned(forgotten, objects=found).streams

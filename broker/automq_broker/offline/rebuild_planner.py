@@ -33,6 +33,8 @@ PARTITIONS_SETTINGS = {
     SHARE_STATE_TOPIC: "share.coordinator.state.topic.num.partitions",
 }
 
+_DELETED_OR_UNSEEN = "their topic was deleted, or an earlier rescue did not see this log: then add --objects-only"
+
 _OLD_CLEANUP = (
     "an old retention or cleanup.policy deletes records that were to be kept: until the configs are checked, start brokers "
     "with log.retention.check.interval.ms=31536000000 and log.cleaner.enable=false"
@@ -213,8 +215,11 @@ class _Planner:
     def _take_unnamed_tails(self) -> None:
         used = {stream_id for topic in self._topics.values() for stream_id in topic.streams.values()}
         for tail in self._tails.values():
-            is_deleted = self._older is not None and tail.stream_id < self._older.next_stream_id
-            if tail.stream_id in used or is_deleted or tail.stream_id in self._seen:
+            if tail.stream_id in used or tail.stream_id in self._seen:
+                continue
+            if self._older is not None and tail.stream_id < self._older.next_stream_id:
+                subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
+                self._left_out.append(LeftOut(subject=subject, reason=_DELETED_OR_UNSEEN))
                 continue
             name = UNNAMED_TOPIC.format(tail.stream_id)
             topic_id = next(self._new_ids)
