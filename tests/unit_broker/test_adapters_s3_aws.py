@@ -127,10 +127,8 @@ def test_a_credential_process_in_trouble_denies_access_until_it_is_well(s3, monk
                 asyncio.run(call())
         with pytest.raises(BucketDenied, match=cause):
             asyncio.run(bucket.list(""))
-    for trouble in (
-        "null",
-        json.dumps(json.loads(keys_for(500)) | {"Expiration": None}),
-    ):  # as jq prints what is missing
+    # As jq prints what is missing.
+    for trouble in ("null", json.dumps(json.loads(keys_for(500)) | {"Expiration": None})):
         printed.write_text(trouble)
         with pytest.raises(BucketDenied):
             asyncio.run(bucket.list(""))
