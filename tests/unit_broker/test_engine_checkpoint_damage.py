@@ -186,3 +186,51 @@ def test_without_transactions_a_checkpoint_that_is_stored_damaged_holds_up_no_ob
             assert last.object_id not in life.control.state.objects
 
     run_virtual(scenario())
+
+
+async def with_damaged_last_checkpoint(world: World, life: Life, *, has_transactions: bool):
+    """Two partitions share all objects; returns the first one's last range."""
+    both = await partitions(life, 2)
+    if has_transactions:
+        await life.control.submit(CreateTopic(name=TRANSACTIONS_TOPIC, topic_id=uuid.UUID(int=2), partitions=1))
+    for sequence in range(UPLOADS):
+        await asyncio.gather(*(partition.append(batch(sequence)) for partition in both))
+        await life.running.engine.uploader.upload_round()
+    last = life.control.state.stream(both[0].stream_id).ranges[-1]
+    key = data_key(last.object_id)
+    world.store.plant(key, flipped(world.store.data(key), last.checkpoint_position + 20))
+    return last
+
+
+def test_an_object_counts_as_mended_once_the_records_of_its_damaged_checkpoint_are_deleted() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            last = await with_damaged_last_checkpoint(world, life, has_transactions=True)
+            compactor = life.running.engine.compactor
+            await asyncio.sleep(3 * 3600)  # young stream-set objects are left alone
+            await compactor.compact()
+            assert compactor.unreadable([last.object_id])
+            await life.running.engine.partition("t", 0).trim(last.end)
+            assert last.object_id in life.control.state.objects
+            await asyncio.sleep(3 * 3600)  # the waits between looks double
+            await compactor.compact()
+            assert not compactor.unreadable([last.object_id])
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_transactions", [False, True])
+def test_the_log_names_what_a_lost_checkpoint_costs_and_where(has_transactions, caplog) -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            await with_damaged_last_checkpoint(world, life, has_transactions=has_transactions)
+        async with world.life() as life:
+            (partition, _) = await partitions(life, 2)
+            await life.running.engine.producers.load(partition)
+
+    run_virtual(scenario())
+    (line,) = [each for each in caplog.records if each.message.startswith("producer state is lost")]
+    assert line.offset == UPLOADS
+    assert ("count as committed" in line.message) == has_transactions

@@ -17,6 +17,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
+from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import Corrupt, Fenced, Refused
 from automq_broker.metadata.rows import RangeRow
@@ -121,8 +122,7 @@ class ProducerStateReader:
             if not is_there:
                 trouble.outage(loop.time())
             elif is_lost or trouble.seconds(loop.time()) >= self._limit_s(partition):
-                event = "producer state is lost: batches of before, if retried, are appended twice"
-                self._tell(logging.ERROR, event, partition, trouble)
+                self._tell(logging.ERROR, f"producer state is lost: {self._at_stake()}", partition, trouble)
                 self.errors_total += 1
                 break
             if trouble.is_word_due(loop.time()):
@@ -170,10 +170,17 @@ class ProducerStateReader:
     def _limit_s(self, partition: Partition) -> float:
         return PRESSED_LIMIT_S if self._is_pressed(partition) else LIMIT_S
 
+    def _at_stake(self) -> str:
+        retries = "batches of before, if retried, are appended twice"
+        if has_transactions(self._metadata.state):
+            return f"{retries}, and records of transactions that were open at this offset count as committed"
+        return retries
+
     def _tell(self, level: int, event: str, partition: Partition, trouble: _Trouble) -> None:
         found = {
             "topic": partition.topic,
             "partition": partition.index,
+            "offset": partition.replay_from,
             "object": keys.PRODUCERS_PREFIX if trouble.place is None else keys.data_key(trouble.place.object_id),
             "reason": trouble.reason,
         }
