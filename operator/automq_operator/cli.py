@@ -58,7 +58,10 @@ def run() -> None:
 
     logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # else a line for every change of every pod
-    raise SystemExit(asyncio.run(work(_settings())))
+    with asyncio.Runner() as runner:
+        # SAFETY: no thread is waited for. A write that hangs in one could be stored after those of the Lease's next holder;
+        # the API server drops it when its connection closes.
+        os._exit(runner.run(work(_settings())))
 
 
 @main.command(
