@@ -104,6 +104,22 @@ def test_a_connection_whose_other_end_is_gone_without_a_word_breaks_within_secon
     assert options[socket.SOL_SOCKET, socket.SO_KEEPALIVE] == 1
     idle_s, every_s, times = (options[socket.IPPROTO_TCP, each] for each in TIMES)
     assert idle_s + every_s * times < BROKEN_MAX_S
+    # No probe is sent while a request is unacknowledged.
+    assert options[socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT] == 1000 * (idle_s + every_s * times)
+
+
+def test_a_write_is_waited_for_until_the_api_server_gives_it_up_and_a_read_is_not() -> None:
+    class Server(Empty):
+        def do_PATCH(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.do_GET()
+
+    with connected(Server) as api:
+        idle = api._api.rest_client.pool_manager.connection_from_url(api._api.configuration.host).pool.queue
+        asyncio.run(api.patch(CLUSTER, "shop", "orders", []))
+        assert 34 < idle[-1].timeout < 40
+        asyncio.run(api.list_all(CLUSTER))
+        assert idle[-1].timeout <= 10
 
 
 @contextmanager
@@ -111,7 +127,7 @@ def connected(
     handler: type[BaseHTTPRequestHandler], threads: ThreadPoolExecutor | None = None
 ) -> Iterator[KubernetesClient]:
     server = ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
     try:
         place = client.Configuration(host=f"http://127.0.0.1:{server.server_port}")
         yield KubernetesClient(client.ApiClient(place), threads)
