@@ -207,3 +207,19 @@ def test_objects_are_mended_without_a_record_unless_the_resource_has_changed_mea
     world.api.webhook = None
     refused(world, reconciler, 1)
     assert world.api.of("ConfigMap")
+
+
+def test_the_first_kind_that_can_be_written_again_ends_the_rest_of_all() -> None:
+    world, reconciler = running()
+
+    def hang(_: str, kind: kube.Kind, __: str) -> None:
+        if kind not in (kube.CLUSTER, kube.EVENT):
+            world.api.now += 30.0
+            raise kube.UnavailableError("failed calling webhook")
+
+    world.api.before_write = hang
+    world.change(brokers={"replicas": 4}, listeners=[{"name": "other", "port": 9095}])
+    world.run(reconciler, 1)
+    world.api.before_write = None
+    world.run(reconciler, 3, seconds=30.0)
+    assert world.pod(3)

@@ -15,6 +15,7 @@ from automq_operator.loop import StepFailedError
 
 _SLOW_S: Final = 1.0
 _TURN_S: Final = 5.0
+_NEVER: Final = float("-inf")
 
 
 @dataclass(slots=True)
@@ -28,7 +29,7 @@ class _Group:
     spans: dict[bool, tuple[float, float]] = field(default_factory=dict)
     """From the first slow write of this round to the last: of newcomers (True), and of the others."""
     is_cut_off: bool = False
-    rests_until: float = float("-inf")
+    rests_until: float = _NEVER
     why: str = ""
 
     def begin_round(self) -> None:
@@ -53,7 +54,10 @@ class _Group:
 
 
 class Turns:
-    """A group whose write fails slowly rests `rest_factor` times as long, after all that rest already."""
+    """A group whose write fails slowly rests `rest_factor` times as long, after all that rest already.
+
+    The first that succeeds after its rest ends all rests: they add up to minutes, and mostly have one cause.
+    """
 
     def __init__(self, clock: Callable[[], float], rest_factor: float = 0.0) -> None:
         self._clock = clock
@@ -76,6 +80,10 @@ class Turns:
         except (KubeError, StepFailedError) as error:
             failure = str(error)
             raise
+        else:
+            if _NEVER < group.rests_until <= began_at:
+                for each in self._groups.values():
+                    each.rests_until = _NEVER
         finally:
             if (now := self._clock()) - began_at >= _SLOW_S:
                 group.note_slow(name, began_at, now, failure)
