@@ -143,6 +143,7 @@ def test_it_is_held_by_one_behind_a_webhook_that_is_waited_for_and_ignored(secon
         await taking
         holding = asyncio.create_task(held.hold())
         await asyncio.sleep(100)
+        assert api.of("Lease")[0]["spec"]["leaseDurationSeconds"] <= 180
         api.webhook = None
         await asyncio.sleep(calm_s)
         assert (holding.done(), rival.done()) == (False, False)
