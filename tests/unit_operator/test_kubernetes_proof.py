@@ -204,3 +204,17 @@ def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_o
     assert own_taints(world) == []
     assert world.harmed == []
     assert [each["broker"] for each in world.status["recoveries"]] == [1]
+
+
+def test_a_broker_that_never_registered_is_scaled_away_from_a_dead_machine() -> None:
+    world = KubeWorld.of()
+    world.create(failover={"proof": EC2})
+    world.settle(reconciler := world.operator())
+    world.change(brokers={"replicas": 4})
+    run_virtual(reconciler.reconcile())
+    world.controllers.step()
+    world.controllers.kill_node(node_of(world, 3))
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 10, seconds=5.0)
+    assert 3 not in world.brokers
+    assert (world.pod(3), world.status["blocked"], world.harmed) == (None, [], [])

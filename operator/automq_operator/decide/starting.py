@@ -22,6 +22,8 @@ def start_blindly(case: Case, this_round: Round) -> Outcome:
     """No broker answers, or none of this id was ever seen: start it; what needs the metadata waits for it."""
     if case.is_wanted and is_down(case):
         return start(case, this_round, "it is wanted and does not run")
+    if case.world.is_metadata_known and is_down(case):
+        return release_unwanted(case)
     if case.instance is not None and case.instance.state is InstanceState.SILENT:
         return wait_for_proof(case, this_round)
     return Outcome()
