@@ -218,3 +218,13 @@ def test_a_broker_that_never_registered_is_scaled_away_from_a_dead_machine() -> 
     world.run(reconciler, 10, seconds=5.0)
     assert 3 not in world.brokers
     assert (world.pod(3), world.status["blocked"], world.harmed) == (None, [], [])
+
+
+def test_an_adopter_without_room_beside_survivors_does_not_lose_the_volume_to_a_crashing_broker_for_ever() -> None:
+    world = KubeWorld.of()
+    world.create()
+    world.settle(reconciler := world.operator())
+    world.controllers.full = {node_of(world, 0), node_of(world, 2)}
+    world.controllers.crashing = {"orders-broker-1"}
+    world.run(reconciler, 25, seconds=5.0)
+    assert (world.brokers[1].open, world.harmed) == (0, [])

@@ -107,12 +107,25 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
             return _give_up_lost(case, adopter, lost)
         case AdopterState.PENDING if adopter.lacks_cpu and adopter.attempt < _ANYWHERE_FROM:
             return _delete(case, adopter, "no survivor's machine has CPU to spare; the next adopter asks for less")
+        case AdopterState.PENDING if _is_overtaken(case, adopter, this_round):
+            return _try_anywhere(case, adopter)
         case AdopterState.PENDING:
             return _hand_volume_over(case, adopter, this_round)
         case AdopterState.RUNNING:
             assert case.broker is not None
             left = f"{case.broker.partitions_open} partitions are still to be closed"
             return _let_run(case, adopter, this_round, f"{left}{_why(adopter.detail)}")
+
+
+def _is_overtaken(case: Case, adopter: Adopter, this_round: Round) -> bool:
+    """Without room beside survivors the volume is never free for long: the broker's next pod takes it, and ends again."""
+    is_late = elapsed(adopter.since, this_round.now) >= this_round.policy.unschedulable_max_s
+    return is_late and case.is_restarted_in_place and not adopter.is_placed and adopter.attempt < _ANYWHERE_FROM
+
+
+def _try_anywhere(case: Case, adopter: Adopter) -> Outcome:
+    lack = f"no survivor's machine takes the adopter{_why(adopter.detail)}"
+    return _delete(case, adopter, f"{lack}; the next may be anywhere in {zone_name(case)}")
 
 
 def _replace_ended(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
@@ -159,8 +172,7 @@ def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcom
             gate="volume", reason=case.with_trouble(f"the adopter waits for the volume{_why(adopter.detail)}")
         )
     if adopter.attempt < _ANYWHERE_FROM:
-        lack = f"no survivor's machine takes the adopter{_why(adopter.detail)}"
-        return _delete(case, adopter, f"{lack}; the next may be anywhere in {zone_name(case)}")
+        return _try_anywhere(case, adopter)
     lack = f"no machine in {zone_name(case)} takes its adopter{_why(adopter.detail)}"
     reason = f"WAL of broker {case.node_id} unavailable: {lack}"
     return Outcome(gate="adopter without a machine", reason=reason)
