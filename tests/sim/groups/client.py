@@ -5,9 +5,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.handlers import index
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.java import partition_for
+from automq_broker.wire.apis.k12_heartbeat import HeartbeatRequest
 from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.index import APIS
 
@@ -32,7 +34,7 @@ class Unanswered(Exception):
 
 
 class Answer(NamedTuple):
-    """`leader_epoch` is None if the broker that answered does not lead the partition (any more)."""
+    """`leader_epoch` is None if the broker that answered does not lead the partition (any more), or answered blindly."""
 
     response: Any
     sent_at: float
@@ -48,9 +50,10 @@ class Requester(Client):
         broker, sent_at = await world.leader(key), now()
 
         async def handle() -> Answer:
+            is_blind = isinstance(request, HeartbeatRequest) and not broker.groups.is_ready(GROUPS_TOPIC, key[1])
             response = await broker.handle(index.find(api).load(), request, _VERSIONS[api])
             with suppress(ClientFault):
-                if world.is_current(broker, key):
+                if world.is_current(broker, key) and not is_blind:
                     return Answer(response, sent_at, find(broker, key).log.leader_epoch)
             return Answer(response, sent_at, None)
 
@@ -105,7 +108,10 @@ class GroupMember(Requester):
                 await self.leave()
 
     async def ask_coordinator(self, request: Any) -> Answer:
-        """A replaced coordinator answers heartbeats from memory, as in Kafka. That promises nothing, and counts as lost."""
+        """As in Kafka, a replaced coordinator answers heartbeats from memory, and one that loads accepts any classic one.
+
+        Neither promises anything, and both count as lost.
+        """
         answer = await self.ask(self.coordinator, request)
         if answer.leader_epoch is None:
             raise Unanswered
