@@ -14,7 +14,7 @@ from automq_broker.adapters.issuer_keys import IssuerKeys
 from automq_broker.adapters.workers import ThreadWorkers
 from automq_broker.assembly.handlers import serve_with
 from automq_broker.handlers.logins import Logins, Offer
-from automq_broker.kernel.errors import ClientFault, Refused
+from automq_broker.kernel.errors import ClientFault, CloseConnection, Refused
 from automq_broker.security.oauth import Expected, Identity, OAuthLogin, identity_of
 from automq_broker.settings import from_assignments, load_settings
 from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
@@ -77,6 +77,18 @@ def test_what_clients_send(message: bytes, is_good: bool) -> None:
     with pytest.raises(ClientFault) as caught:
         login.answer(b"\x01")
     assert caught.value.message == INVALID.decode()
+
+
+def test_a_token_that_has_just_expired_closes_the_connection_so_that_the_client_tries_again() -> None:
+    def login_after(late_s: float, **claims: str) -> OAuthLogin:
+        return OAuthLogin(lambda _: identity_of({**GOOD, **claims}, EXPECTED, NOW + 300 + late_s))
+
+    for late in (login_after(0), login_after(29.9)):
+        with pytest.raises(CloseConnection):
+            late.answer(first("a.b.c"))
+        assert late.user is None
+    assert login_after(30).answer(first("a.b.c")) == INVALID
+    assert login_after(0, aud="another").answer(first("a.b.c")) == INVALID
 
 
 def keys_of(issuer: Issuer, clock: Any = None) -> IssuerKeys:

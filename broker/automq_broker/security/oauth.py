@@ -1,14 +1,14 @@
 """SASL OAUTHBEARER as a server speaks it, and what a token has to say. Source: RFC 7628, KIP-255, KIP-768.
 
 A bad token is answered without an error first; the client confirms that it has read why, and then the login fails.
-Stricter than Kafka: one that has expired is refused, whatever the clocks' skew.
+One that expired within the clock skew closes the connection at once; Kafka accepts it, and closes at the next request.
 """
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.errors import ClientFault, CloseConnection
 from automq_broker.wire.codes import ErrorCode
 
 OAUTHBEARER: Final = "OAUTHBEARER"
@@ -20,6 +20,10 @@ _INVALID: Final = '{"status":"invalid_token"}'
 
 class KeyNotKnown(Exception):
     """The token is signed with a key that its issuer has not told yet: worth another look there."""
+
+
+class _JustExpiredError(ValueError):
+    """The token's client may not know yet, or be about to get the next one."""
 
 
 class Identity(NamedTuple):
@@ -38,7 +42,7 @@ class Expected:
     """One of these."""
     name_claim: str = "sub"
     skew_s: float = 30.0
-    """How much the issuer's clock may be ahead."""
+    """How much the issuer's clock may differ."""
 
 
 def identity_of(claims: Mapping[str, Any], expected: Expected, now: float) -> Identity:
@@ -59,7 +63,7 @@ def identity_of(claims: Mapping[str, Any], expected: Expected, now: float) -> Id
     assert isinstance(user, str)
     assert isinstance(ends, int | float)
     if ends <= now:
-        raise ValueError("it has expired")
+        raise (_JustExpiredError if now < ends + expected.skew_s else ValueError)("it has expired")
     if max(issued or 0, begins or 0) > now + expected.skew_s:
         raise ValueError("it is not valid yet: do the clocks agree?")
     return Identity(user, float(ends))
@@ -96,7 +100,10 @@ class OAuthLogin:
         self._is_refused = False
 
     def answer(self, token: bytes) -> bytes:
-        """Nothing for a good token, the reason for a bad one; raises ClientFault SASL_AUTHENTICATION_FAILED after that."""
+        """Nothing for a good token, the reason for a bad one; raises ClientFault SASL_AUTHENTICATION_FAILED after that.
+
+        Raises CloseConnection for one that has just expired: clients try again, whereas a refusal ends Kafka Streams.
+        """
         if self._is_refused or self.user is not None:
             raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, _INVALID)
         try:
@@ -104,6 +111,8 @@ class OAuthLogin:
             identity = self._identity(bearer)
             if on_behalf_of not in ("", identity.user):
                 raise ValueError("on behalf of another user")
+        except _JustExpiredError:
+            raise CloseConnection("a token that has just expired") from None
         except ValueError:
             self._is_refused = True
             return _INVALID.encode()

@@ -36,7 +36,7 @@ class OAuthSettings(Group):
         30,
         low=0,
         unit="s",
-        meaning="How much the issuer's clock may be ahead of the brokers'. One that has expired is refused at once.",
+        meaning="How much the issuer's clock may differ from the brokers'. An expired token never logs in.",
         why="Kafka's default.",
     )
     refresh_ms: int = long(
