@@ -127,6 +127,25 @@ def test_a_restart_keeps_topology_and_members() -> None:
     assert [row.endpoint.port for row in beat(bench, "a", 2, endpoints_epoch=known.endpoints_epoch).endpoints] == [1, 2]
 
 
+@pytest.mark.parametrize(
+    "mistyped",
+    [
+        Subtopology("0", ("tt",)),
+        Subtopology("0", ("t",), changelogs=(InternalTopic("log", configs=(("retention.ms", "7d"),)),)),
+    ],
+)
+def test_an_empty_group_takes_a_corrected_topology_and_keeps_its_offsets(mistyped: Subtopology) -> None:
+    bench = bench_of()
+    bench.commit(7)
+    wrong = Topology(0, (mistyped,))
+    assert beat(bench, "a", 0, topology=wrong).assignment == {}
+    assert beat(bench, "b", 0).error is E.INVALID_REQUEST
+    beat(bench, "a", -1)
+    assert beat(bench, "b", 0).assignment == active(0, 1)
+    restart(bench)
+    assert (beat(bench, "a", 0, topology=wrong).error, bench.position()) == (E.INVALID_REQUEST, 7)
+
+
 @pytest.mark.parametrize("lost", [17, 19, 20, 21, 22, 23])
 def test_a_group_goes_on_without_any_one_type_of_its_records(lost: int) -> None:
     bench = bench_of()

@@ -5,6 +5,7 @@ Checked: refused (UNSUPPORTED_VERSION) until the cluster has finalized streams.v
 shape of the topology (STREAMS_INVALID_TOPOLOGY); rights to the group, and to describe every topic of the topology. Missing
 internal topics are created with the member's rights; the status says why if that fails.
 Not served, as by Kafka 4.3 (INVALID_REQUEST): static members, source patterns, warm-up tasks, task offsets, topology updates.
+Ours: a group without members takes another topology.
 """
 
 import asyncio

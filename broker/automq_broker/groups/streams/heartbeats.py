@@ -67,7 +67,7 @@ def _decide(beat: StreamsHeartbeat, sitting: StreamsSitting) -> StreamsHeartbeat
         return StreamsHeartbeatAnswer(member_id=beat.member_id, epoch=beat.epoch)
     if not group.subscribers and config.initial_rebalance_delay_ms:
         turn.arm(group, TimerKind.JOIN, config.initial_rebalance_delay_ms)
-    if group.topology is None:
+    if group.topology is None or _changes_topology(group, beat):
         sitting.write(TopologyRecord(group.group_id, beat.topology))
     advancing.update_epoch(sitting, have_members_changed=_update_member(sitting, beat))
     delay = advancing.assign(sitting)
@@ -93,8 +93,8 @@ def _admit(sitting: StreamsSitting, beat: StreamsHeartbeat) -> None:
     group = sitting.group
     if beat.epoch == JOINS:
         members.check_room(group, beat.member_id, config_of(sitting).max_size)
-        sent, kept = beat.topology, group.topology
-        if sent is not None and kept is not None and sent.epoch >= kept.epoch and sent != kept:
+        # Kafka refuses an empty group too, which then has to be deleted with its offsets to correct a typing error.
+        if group.subscribers and _changes_topology(group, beat):
             raise ClientFault(ErrorCode.INVALID_REQUEST, "Topology updates are not supported yet.")
         return
     members.check_known(group, beat.member_id)
@@ -103,6 +103,11 @@ def _admit(sitting: StreamsSitting, beat: StreamsHeartbeat) -> None:
             raise ClientFault(ErrorCode.FENCED_MEMBER_EPOCH, "The group's topology was lost. The member must rejoin.")
         members.check_epoch(group, beat.member_id, beat.epoch, beat.owned)
         _check_tasks(beat.owned or {}, group.holding(beat.member_id), group.configured(sitting.turn.topics))
+
+
+def _changes_topology(group: StreamsGroup, beat: StreamsHeartbeat) -> bool:
+    sent, kept = beat.topology, group.topology
+    return sent is not None and kept is not None and sent.epoch >= kept.epoch and sent != kept
 
 
 def _check_tasks(owned: Tasks, holding: Holding[TaskKey], configured: ConfiguredTopology) -> None:
