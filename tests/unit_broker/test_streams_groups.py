@@ -146,6 +146,15 @@ def test_an_empty_group_takes_a_corrected_topology_and_keeps_its_offsets(mistype
     assert (beat(bench, "a", 0, topology=wrong).error, bench.position()) == (E.INVALID_REQUEST, 7)
 
 
+def test_an_endpoint_is_told_once_with_the_partitions_of_all_its_threads() -> None:
+    bench = bench_of(initial_rebalance_delay_ms=3000)
+    for member in "ab":
+        beat(bench, member, 0, process_id="p", endpoint=Endpoint("h", 1))
+    bench.advance(3000)
+    beat(bench, "a", 1)
+    assert [(row.endpoint.port, row.active) for row in beat(bench, "b", 1).endpoints] == [(1, {"t": [0, 1]})]
+
+
 @pytest.mark.parametrize("lost", [17, 19, 20, 21, 22, 23])
 def test_a_group_goes_on_without_any_one_type_of_its_records(lost: int) -> None:
     bench = bench_of()

@@ -3,38 +3,46 @@
 import zlib
 
 from automq_broker.groups.streams.state import StreamsGroup
-from automq_broker.groups.streams.tasks import Role
+from automq_broker.groups.streams.tasks import Role, TaskKey
 from automq_broker.groups.streams.values import (
     EndpointPartitions,
 )
+from automq_broker.groups.streams.written import Endpoint
 from automq_broker.groups.topics import Topics
 
 
 def current(group: StreamsGroup, topics: Topics) -> tuple[int, tuple[EndpointPartitions, ...]]:
-    """(epoch, one row for each member with an endpoint); members send the epoch back, and get the rows if it differs.
+    """(epoch, one row for each endpoint); members send the epoch back, and get the rows if it differs.
 
     The epoch is a checksum. A counter is in no record: it would begin anew at the next coordinator, and could meet the
     number that a member has from the last one.
     """
     if group.endpoints is None:
-        sizes = group.configured(topics).partitions
-        inputs = {each.subtopology_id: each.inputs for each in group.subtopologies}
-
-        def partitions(member_id: str, wanted: Role) -> dict[str, list[int]]:
-            return {
-                topic: found
-                for (role, name), held in sorted(group.holding(member_id).assigned.items())
-                for topic in inputs.get(name, ())
-                if role is wanted and (found := sorted(index for index in held if index < sizes.get(topic, 0)))
-            }
-
-        rows = tuple(
-            EndpointPartitions(member.endpoint, partitions(member_id, Role.ACTIVE), partitions(member_id, Role.STANDBY))
-            for member_id, member in group.subscribers.items()
-            if member.endpoint is not None
-        )
+        rows = _rows(group, topics)
         group.endpoints = (zlib.crc32(repr(rows).encode()) >> 1 or 1) if rows else 0, rows
     return group.endpoints
+
+
+def _rows(group: StreamsGroup, topics: Topics) -> tuple[EndpointPartitions, ...]:
+    """The threads of an instance share its endpoint, and of several rows for one Java keeps only the last."""
+    sizes = group.configured(topics).partitions
+    inputs = {each.subtopology_id: each.inputs for each in group.subtopologies}
+    tasks: dict[Endpoint, dict[TaskKey, set[int]]] = {}
+    for member_id, member in group.subscribers.items():
+        if member.endpoint is not None:
+            shared = tasks.setdefault(member.endpoint, {})
+            for key, indexes in group.holding(member_id).assigned.items():
+                shared.setdefault(key, set()).update(indexes)
+
+    def partitions(endpoint: Endpoint, wanted: Role) -> dict[str, list[int]]:
+        return {
+            topic: found
+            for (role, name), held in sorted(tasks[endpoint].items())
+            for topic in inputs.get(name, ())
+            if role is wanted and (found := sorted(index for index in held if index < sizes.get(topic, 0)))
+        }
+
+    return tuple(EndpointPartitions(at, partitions(at, Role.ACTIVE), partitions(at, Role.STANDBY)) for at in tasks)
 
 
 __all__ = ["current"]

@@ -33,7 +33,7 @@ class Status(NamedTuple):
 
 
 class EndpointPartitions(NamedTuple):
-    """The input partitions, by topic, whose state one member can be asked for."""
+    """The input partitions, by topic, whose state one instance can be asked for."""
 
     endpoint: Endpoint
     active: Mapping[str, list[int]]
