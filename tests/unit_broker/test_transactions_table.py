@@ -1,6 +1,6 @@
 """What requests make of a transactional id: the rows of Kafka's table, for producers of both versions.
 
-Expected answers were measured on Kafka 4.3.
+Expected answers were measured on Kafka 4.3, but for a commit that comes after the coordinator's abort (KAFKA-20785).
 """
 
 from collections.abc import Callable
@@ -87,6 +87,8 @@ TABLE: list[tuple[State, Ask, ErrorCode, Identity | None, State, int]] = [
     (COMMITTING, end(commit=False, v=2), AGAIN, NO_PRODUCER, COMMITTING, 5),
     (COMMITTED, end(commit=True, who=BEFORE, v=2), NONE, NOW, COMMITTED, 5),
     (COMMITTED, end(commit=False, who=BEFORE, v=2), WRONG_STATE, NO_PRODUCER, COMMITTED, 5),
+    (ABORTING, end(commit=True, who=BEFORE, v=2), FENCED, NO_PRODUCER, ABORTING, 5),
+    (ABORTED, end(commit=True, who=BEFORE, v=2), FENCED, NO_PRODUCER, ABORTED, 5),
     (ABORTED, end(commit=False, who=BEFORE, v=2), NONE, NOW, ABORTED, 5),
     (COMMITTED, end(commit=True, v=2), WRONG_STATE, NO_PRODUCER, COMMITTED, 5),
     (COMMITTED, end(commit=False, v=2), NONE, Identity(PID, 6), ABORTED, 6),
@@ -184,7 +186,7 @@ def test_a_producer_whose_transaction_took_too_long(level: int, new_identity: Id
     harness.wait(1)
     assert (harness.state, harness.value.epoch) == (ABORTED, 6)
     assert harness.end(NOW, is_commit=True).error is FENCED
-    assert harness.end(NOW, is_commit=True, version=2).error is WRONG_STATE
+    assert harness.end(NOW, is_commit=True, version=2).error is FENCED
     assert harness.init(NOW).who == new_identity
 
 

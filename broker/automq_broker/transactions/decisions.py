@@ -5,8 +5,8 @@ producer id is needed first; then the same is asked again with `new_id`.
 
 ORDER of the checks is Kafka's. A producer that is faster than its own last transaction must be told to come again
 (CONCURRENT_TRANSACTIONS) before its epoch is looked at, or it takes itself for fenced (KAFKA-18464).
-Source: Kafka's TransactionCoordinator (4.3). One difference: a producer that was replaced cannot end the transaction of its
-successor by asking for a new epoch.
+Source: Kafka's TransactionCoordinator (4.3, with KAFKA-20785). One difference: a producer that was replaced cannot end the
+transaction of its successor by asking for a new epoch.
 """
 
 from typing import Final, NamedTuple
@@ -135,7 +135,9 @@ def _end_with_epoch(present: Transaction | None, request: EndRequest, new_id: in
     if not (present.state.is_ended if is_retry else request.who == present.identity and not present.state.is_prepared):
         return _FENCED
     if is_retry:
-        return _told_again(present, request)
+        # The coordinator's own abort came first. Kafka Streams recovers from being fenced, and ends on INVALID_TXN_STATE.
+        is_overtaken = request.is_commit and present.state in (State.PREPARE_ABORT, State.COMPLETE_ABORT)
+        return _FENCED if is_overtaken else _told_again(present, request)
     if request.is_commit and present.state is not State.ONGOING:
         return _WRONG_STATE
     if present.is_exhausted and new_id == NO_ID:
