@@ -99,6 +99,16 @@ def test_members_that_start_together_get_one_assignment() -> None:
     assert (beat(bench, "a", 3).assignment, len(bench.log)) == (None, written)
 
 
+def test_an_initial_delay_that_is_corrected_shortens_the_wait_under_way() -> None:
+    bench = bench_of(initial_rebalance_delay_ms=30_000_000)
+    beat(bench, "a", 0)
+    bench.coordinator.config = bench_of(initial_rebalance_delay_ms=3000).config
+    for _ in range(3):
+        assert beat(bench, "a", 1).assignment is None
+        bench.advance(1000)
+    assert beat(bench, "a", 1).assignment == active(0, 1)
+
+
 def test_a_member_that_keeps_a_revoked_task_is_told_again_and_then_fenced() -> None:
     bench = bench_of()
     for member in "ab":

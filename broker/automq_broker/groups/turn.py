@@ -151,6 +151,12 @@ class Turn:
         """Set or move a deadline of a group or of a member; always in the future, whatever clients ask for."""
         self.timers.set((group.group_id, kind, member_id), self.now.monotonic_ms + max(delay_ms, 1))
 
+    def hasten(self, group: Writing, kind: TimerKind, delay_ms: int) -> None:
+        """Bring a deadline of a group forward, if it is set and further away than `delay_ms`."""
+        due_ms = self.timers.get((group.group_id, kind, ""))
+        if due_ms is not None and due_ms > self.now.monotonic_ms + delay_ms:
+            self.arm(group, kind, delay_ms)
+
     def disarm(self, group: Writing, kind: TimerKind, member_id: str = "") -> None:
         """Cancel a deadline."""
         self.timers.cancel((group.group_id, kind, member_id))

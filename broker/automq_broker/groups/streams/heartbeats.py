@@ -67,6 +67,7 @@ def _decide(beat: StreamsHeartbeat, sitting: StreamsSitting) -> StreamsHeartbeat
         return StreamsHeartbeatAnswer(member_id=beat.member_id, epoch=beat.epoch)
     if not group.subscribers and config.initial_rebalance_delay_ms:
         turn.arm(group, TimerKind.JOIN, config.initial_rebalance_delay_ms)
+    turn.hasten(group, TimerKind.JOIN, config.initial_rebalance_delay_ms)  # the config may have been lowered since
     if group.topology is None or _changes_topology(group, beat):
         sitting.write(TopologyRecord(group.group_id, beat.topology))
     advancing.update_epoch(sitting, have_members_changed=_update_member(sitting, beat))
