@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+import time
 from pathlib import Path
 from typing import Any
 
@@ -70,7 +71,8 @@ def test_an_access_token_has_the_rights_of_its_user(secured: SecuredBroker) -> N
     secured.allow("ivan", "DESCRIBE", "TOPIC", "secret")
     assert ivan.status("partitions", topic="secret") == 200
     assert ivan.ask("session")["visitor"]["name"] == "ivan"
-    assert secured.visit.status("login", access_token=secured.issuer.token(sub="ivan", exp=1)) == 401
+    for expiry in (1, int(time.time()) - 1):
+        assert secured.visit.status("login", access_token=secured.issuer.token(sub="ivan", exp=expiry)) == 401
     assert token not in secured.process.log()
 
 

@@ -4,10 +4,8 @@ Cookies would go to every port of the same host, and with requests that other pa
 """
 
 import asyncio
-import json
 import logging
 import secrets
-from base64 import urlsafe_b64decode
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -17,7 +15,7 @@ from pydantic import Field
 
 from automq_broker.console.guard import is_loopback
 from automq_broker.console.kafka.client import Client, Target
-from automq_broker.console.kafka.sasl import Login
+from automq_broker.console.kafka.sasl import Login, unverified_claims
 from automq_broker.contract.admin import Question
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.limited_log import LimitedLog
@@ -142,7 +140,7 @@ class Sessions:
         if claim is None or not (client := await self._accepted(Login(OAUTHBEARER, "", token))):
             return None
         # SAFETY: the listener has just verified the signature of these claims.
-        return Visitor(client, json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))[claim])
+        return Visitor(client, unverified_claims(token)[claim])
 
     async def _accepted(self, login: Login) -> Client | None:
         """The broker's listener judges."""

@@ -2,16 +2,20 @@
 
 import asyncio
 import hmac
+import json
 import secrets
-from base64 import b64decode, b64encode
+import time
+from base64 import b64decode, b64encode, urlsafe_b64decode
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from automq_broker.console.kafka.connection import Connection, checked
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.security import scram
 from automq_broker.security.oauth import OAUTHBEARER
 from automq_broker.wire.apis.k17_sasl_handshake import SaslHandshakeRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
+from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.frames import WireError
 
 _SCRAM: Final = {each.name: each for each in (scram.SCRAM_SHA_512, scram.SCRAM_SHA_256)}
@@ -34,9 +38,7 @@ async def log_in(connection: Connection, login: Login) -> float:
     if login.mechanism in _SCRAM:
         answer = await _scram(connection, _SCRAM[login.mechanism], login)
     elif login.mechanism == OAUTHBEARER:
-        answer = await _send(connection, f"n,,\x01auth=Bearer {login.password}\x01\x01".encode())
-        if answer.auth_bytes:  # a refusal, which the broker turns into an error once the client confirms it
-            await _send(connection, b"\x01")
+        answer = await _bearer(connection, login.password)
     else:
         answer = await _send(connection, f"\0{login.user}\0{login.password}".encode())
     return float(answer.session_lifetime_ms / 1000 or "inf")
@@ -44,6 +46,31 @@ async def log_in(connection: Connection, login: Login) -> float:
 
 async def _send(connection: Connection, token: bytes) -> Any:
     return checked(await connection.ask(SaslAuthenticateRequest(auth_bytes=token)))
+
+
+async def _bearer(connection: Connection, token: str) -> Any:
+    try:
+        answer = await _send(connection, f"n,,\x01auth=Bearer {token}\x01\x01".encode())
+    except (EOFError, ConnectionError):
+        # The broker hangs up so that clients come back with their next token. A visitor has to sign in again.
+        if _has_expired(token):
+            raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "the access token has expired") from None
+        raise
+    if answer.auth_bytes:  # a refusal, which the broker turns into an error once the client confirms it
+        await _send(connection, b"\x01")
+    return answer
+
+
+def unverified_claims(token: str) -> Any:
+    """What an access token says; its signature is not looked at."""
+    return json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))
+
+
+def _has_expired(token: str) -> bool:
+    try:
+        return bool(unverified_claims(token)["exp"] <= time.time())
+    except (LookupError, TypeError, ValueError, RecursionError):
+        return False
 
 
 async def _scram(connection: Connection, mechanism: scram.Mechanism, login: Login) -> Any:
