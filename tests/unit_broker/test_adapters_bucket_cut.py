@@ -16,7 +16,7 @@ BODY = bytes(range(256)) * 20
 
 
 @contextmanager
-def dying_sender(endpoint, body_bytes):
+def dying_sender(endpoint, body_bytes, heard):
     """A way to the store on which every PUT breaks off `body_bytes` behind its headers; yields its endpoint."""
     store = urlsplit(endpoint)
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -29,6 +29,7 @@ def dying_sender(endpoint, body_bytes):
                     return
                 with client, client.makefile("rb") as stream:
                     headers = b"".join(iter(stream.readline, b"\r\n"))
+                    heard.append(headers.lower())
                     if b"100-continue" in headers:
                         client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
                         headers = re.sub(rb"(?i)expect:[^\r]*\r\n", b"", headers)
@@ -62,7 +63,7 @@ def test_a_put_that_breaks_off_leaves_what_was_there(weed, sent):
         whole = open_bucket(weed.uri(prefix=prefix))
         etag = await whole.put("meta/head", [b"old"])
         await whole.put("meta/snapshot/1", [b"old"])
-        with dying_sender(weed.endpoint, sent) as endpoint:
+        with dying_sender(weed.endpoint, sent, heard) as endpoint:
             cut = open_bucket(weed.uri(prefix=prefix, endpoint=endpoint))
             for write in (
                 cut.put_if_match("meta/head", BODY, etag),
@@ -78,4 +79,7 @@ def test_a_put_that_breaks_off_leaves_what_was_there(weed, sent):
             await whole.head("wal/0/1/1")
         await whole.close()
 
+    heard = []
     asyncio.run(scenario())
+    # SeaweedFS 4.18 passes only with this; the version that is installed here does without.
+    assert [b"\r\ncontent-type: application/octet-stream" in each for each in heard] == [True] * 3

@@ -23,7 +23,7 @@ import obstore
 
 from automq_broker.adapters.bucket_threads import OBJECT_LANES, BucketThreads, Lanes
 from automq_broker.adapters.s3_answers import check_deleted, page_of, rest_of, said, stat_of
-from automq_broker.adapters.s3_clients import S3Clients, make_clients
+from automq_broker.adapters.s3_clients import CONTENT_TYPE, S3Clients, make_clients
 from automq_broker.adapters.s3_errors import SentElsewhere, UnnamedNotFound, translated
 from automq_broker.adapters.s3_lifecycle import read_warnings
 from automq_broker.adapters.s3_location import S3Location
@@ -202,6 +202,7 @@ class S3Bucket:
                     Key=self._prefix + key,
                     Body=data,
                     IfMatch=etag,
+                    ContentType=CONTENT_TYPE,
                     ChecksumSHA256=b64encode(sha256(data).digest()).decode(),
                     **self._encryption,
                 )

@@ -33,6 +33,8 @@ from automq_broker.ports import BucketDenied
 if TYPE_CHECKING:
     from mypy_boto3_s3 import S3Client
 
+CONTENT_TYPE = "application/octet-stream"
+"""SAFETY: of a PUT without one that breaks off behind its headers, SeaweedFS 4.18 makes an empty object, checksum or not."""
 _CONNECT_TIMEOUT_S = 5
 _READ_TIMEOUT_S = 30
 _DEFAULT_REGION = "us-east-1"
@@ -166,6 +168,7 @@ def _make_bulk(
         "connect_timeout": timedelta(seconds=_CONNECT_TIMEOUT_S),
         "timeout": timedelta(seconds=timeout_s),
         "allow_invalid_certificates": location.insecure,
+        "default_content_type": CONTENT_TYPE,
     }
     if authorities is not None:
         options["root_certificate"] = authorities
@@ -195,4 +198,4 @@ def _with_bucket(location: S3Location) -> str:
     return f"{scheme}://{location.bucket}.{host}"
 
 
-__all__ = ["S3Clients", "make_clients"]
+__all__ = ["CONTENT_TYPE", "S3Clients", "make_clients"]
