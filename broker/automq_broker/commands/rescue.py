@@ -152,7 +152,7 @@ def _internal_partitions(settings: Settings) -> dict[str, int]:
     from automq_broker.offline.rebuild_planner import PARTITIONS_SETTINGS  # noqa: PLC0415
 
     bucket = _place_of(settings.bucket_uri)
-    of_up = (broker_settings(node, settings) for node in brokers_of_up(settings.data_dir))
+    of_up = (broker_settings(node, settings, winning=()) for node in brokers_of_up(settings.data_dir))
     ran = next((each for each in of_up if _place_of(each.bucket_uri) == bucket), settings)
     return {
         topic: _partitions_by(settings if key in settings.given.settings else ran)[topic]

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from automq_broker.commands.offline import bucket_at, run_offline
-from automq_broker.commands.wal_place import brokers_of_up, wal_place
+from automq_broker.commands.wal_place import BUCKET, brokers_of_up, wal_place
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.settings import Settings
 
@@ -92,7 +92,7 @@ def see_logs(settings: Settings, others: Sequence[str]) -> SeenLogs:
     Raises Refused or Corrupt for this node's or one of `others`; what was only found may be anything, and ends no rescue.
     """
     logs = SeenLogs()
-    of_up = [wal_place(None, node, settings) for node in brokers_of_up(settings.data_dir)]
+    of_up = [wal_place(None, node, settings, winning=[BUCKET]) for node in brokers_of_up(settings.data_dir)]
     if settings.wal_bucket_uri is None and (settings.wal.path or not of_up):
         _see_own(logs, settings.wal_uri, is_named=bool(settings.wal.path))
     for uri in others:

@@ -1,5 +1,6 @@
 """Which write-ahead log a command means: a path, a bucket, or where the settings of a broker say that its log is."""
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -7,6 +8,9 @@ from automq_broker.commands.settings_options import settings_from
 from automq_broker.contract.local import CLUSTER_FILE, broker_directory, properties_file
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
+
+BUCKET = "s3.data.buckets"
+_PLACES = (BUCKET, "s3.wal.path")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,11 +21,13 @@ class WalPlace:
     node_id: int | None = None
 
 
-def wal_place(path: str | None, node_id: int | None, settings: Settings) -> WalPlace:
+def wal_place(
+    path: str | None, node_id: int | None, settings: Settings, *, winning: Collection[str] = _PLACES
+) -> WalPlace:
     """`path` as it is, else the log of broker `node_id` of the data directory. Raises Refused if that is not clear."""
     if path is not None:
         return WalPlace(uri=path, node_id=node_id)
-    settings = broker_settings(node_id, settings)
+    settings = broker_settings(node_id, settings, winning=winning)
     if settings.wal_bucket_uri is None:
         return WalPlace(uri=settings.wal_uri)
     return WalPlace(uri=settings.wal_bucket_uri, node_id=settings.node.node_id if node_id is None else node_id)
@@ -33,25 +39,29 @@ def brokers_of_up(data: Path) -> list[int]:
     return [node for node in sorted(map(int, names)) if properties_file(data, node).is_file()]
 
 
-def broker_settings(node_id: int | None, settings: Settings) -> Settings:
-    """Those of broker `node_id` where `automq up` keeps several, else `settings`. Raises Refused if that is not clear."""
+def broker_settings(node_id: int | None, settings: Settings, *, winning: Collection[str] = _PLACES) -> Settings:
+    """Those of broker `node_id` where `automq up` keeps several, else `settings`. Raises Refused if that is not clear.
+
+    What the command line gives for the keys in `winning` stays: the last run may have been mistyped, or its places moved.
+    """
     data = settings.data_dir
     if node_id is not None and (own := properties_file(data, node_id)).is_file():
-        return _where_it_is_now(own, data)
+        flags = settings.static_layers[-1]
+        return _where_it_is_now(own, data, tuple(f"{each.key}={each.value}" for each in flags if each.key in winning))
     if (data / CLUSTER_FILE).is_file():
         raise Refused(f"{data} holds the logs of several brokers, as `automq up` made them; name one with --node")
     return settings
 
 
-def _where_it_is_now(properties: Path, data: Path) -> Settings:
+def _where_it_is_now(properties: Path, data: Path, named: tuple[str, ...]) -> Settings:
     """In a data directory that was copied or moved, the file names the original's places until `automq up` has run."""
-    written = settings_from(properties, {}, ())
+    written = settings_from(properties, {}, named)
     original = written.data_dir.parent.parent
     if broker_directory(original, written.node.node_id) != written.data_dir:
         return written
     places = {"data": written.data_dir, "bucket": Path(written.bucket_uri), "wal": Path(written.wal_uri)}
     moved = {name: data / each.relative_to(original) for name, each in places.items() if each.is_relative_to(original)}
-    return settings_from(properties, moved, ())
+    return settings_from(properties, moved, named)
 
 
-__all__ = ["WalPlace", "broker_settings", "brokers_of_up", "wal_place"]
+__all__ = ["BUCKET", "WalPlace", "broker_settings", "brokers_of_up", "wal_place"]
