@@ -4,14 +4,14 @@ import asyncio
 import fcntl
 import json
 import shutil
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 from automq_operator.broker_api import BrokerApi
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout, lay_out
-from automq_operator.platforms.local.processes import Mark
+from automq_operator.platforms.local.processes import Mark, spawn
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.world import Broker
 from twins.child_process import free_port_range
@@ -81,3 +81,38 @@ def test_a_stop_tells_a_log_that_cannot_be_read_from_one_that_was_never_made(
         before.log(2).parent.mkdir()
         before.log(2).write_bytes(content * 4096)
     assert asyncio.run(_stop(_lay_out(tmp_path, 1), None)) == unflushed
+
+
+@pytest.mark.parametrize(
+    ("case", "unflushed"),
+    [("first run", []), ("log made", [1]), ("log in the bucket", [1]), ("served before", [1]), ("moved away", [1])],
+)
+def test_a_first_start_that_made_no_log_leaves_none_to_keep(tmp_path: Path, case: str, unflushed: list[int]) -> None:
+    async def fail_and_stop() -> list[int]:
+        api = BrokerApi({}, "")
+        fleet = Fleet(layout, api, asyncio.Event())
+        fleet.brokers[1] = await spawn(["false"], lock=tmp_path / "lock", log=tmp_path / "log", about={})
+        await fleet.brokers[1].wait()
+        return await Stop(layout, fleet, None, asyncio.Event()).run(api)
+
+    layout = _lay_out(tmp_path / "data", 1)
+    if case == "log made":
+        layout.log(1).parent.mkdir()
+        layout.log(1).touch()
+    elif case == "log in the bucket":
+        layout = replace(layout, settings=("s3.wal.path=s3",))
+    elif case == "served before":
+        layout.clusters_file.write_text('{"bucket": "c"}')
+    elif case == "moved away":
+        layout.data.rename(tmp_path / "elsewhere")
+    assert asyncio.run(fail_and_stop()) == unflushed
+
+
+@pytest.mark.parametrize("brokers", [1, 2])
+def test_a_failed_adopter_of_one_that_is_left_out_tells_how_to_correct_its_log(tmp_path: Path, brokers: int) -> None:
+    _lay_out(tmp_path, 2)
+    layout = _lay_out(tmp_path, brokers)
+    about = {"node_id": 2, "broker_epoch": 5, "volume": "v", "granted_epoch": 7, "beside": 1, "attempt": 1}
+    (layout.adopters / "2-7-1.lock").write_text(json.dumps(asdict(Mark(pid=0, started_at=0.0, about=about))))
+    (adopter,) = Fleet(layout, BrokerApi({}, ""), asyncio.Event()).seen_adopters()
+    assert ("--brokers 2 and the --wal" in adopter.detail) == (brokers == 1)

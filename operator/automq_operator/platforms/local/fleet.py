@@ -3,7 +3,7 @@
 import asyncio
 import re
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from automq_operator.broker_api import BrokerApi
 from automq_operator.memory import RecoveryKey
@@ -212,7 +212,18 @@ class Fleet:
 
     def seen_adopters(self) -> list[Adopter]:
         """Every adopter that was not deleted."""
-        return [_adopter(uid, process) for uid, process in sorted(self.adopters.items())]
+        return [self._with_advice(_adopter(uid, process)) for uid, process in sorted(self.adopters.items())]
+
+    def _with_advice(self, adopter: Adopter) -> Adopter:
+        """A broker that is left out keeps the --wal of its last run, also a mistaken one: its log then only seems lost."""
+        node_id = adopter.key.node_id
+        if adopter.state is not AdopterState.FAILED or node_id not in self._layout.left_out:
+            return adopter
+        advice = (
+            f"if the last run with broker {node_id} named the wrong log, "
+            f"start again with --brokers {node_id} and the --wal under which it served"
+        )
+        return replace(adopter, detail=f"{adopter.detail}; {advice}")
 
     def _watch(self, process: LockedProcess) -> None:
         async def wait() -> None:

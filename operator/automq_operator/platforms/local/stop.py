@@ -8,10 +8,12 @@ from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
 from automq_broker.contract import admin
+from automq_broker.contract.environment import variable_name
 
 from automq_operator.broker_api import BrokerApi, NoAnswerError, RefusedError
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout
+from automq_operator.platforms.local.properties import LOG
 from automq_operator.report.screen import say
 from automq_operator.world import Broker, Status
 
@@ -120,7 +122,14 @@ class Stop:
         if process.exit_code == 0 or node_id in self._flushed:
             return False
         told = next((each for each in self._known or () if each.node_id == node_id), None)
-        return told is None or _may_have_records(told)
+        return not self._never_had_a_log(node_id) if told is None else _may_have_records(told)
+
+    def _never_had_a_log(self, node_id: int) -> bool:
+        """As after a first start with a mistyped bucket. Where a cluster has served, it may be --wal that is mistaken."""
+        layout = self._layout
+        is_new = self._known is None and layout.properties_file(node_id).exists() and not layout.clusters_file.exists()
+        is_elsewhere = layout.setting_of(node_id, LOG) or variable_name(LOG) in layout.environment(node_id)
+        return is_new and node_id in layout.ports and not is_elsewhere and not layout.log(node_id).exists()
 
 
 def _may_have_records(broker: Broker) -> bool:
