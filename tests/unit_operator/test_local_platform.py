@@ -16,6 +16,7 @@ from automq_operator.broker_api import BrokerApi, NoAnswerError
 from automq_operator.decide.values import Plan
 from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory, RecoveryKey
+from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
@@ -366,4 +367,19 @@ def test_a_broker_gets_no_variable_for_a_bucket_that_was_named(tmp_path: Path, m
 
     monkeypatch.setenv("AUTOMQ_S3_DATA_BUCKETS", "s3://forgotten")
     monkeypatch.setenv("AUTOMQ_LOG_LEVEL", "debug")
+    on_a_bench(tmp_path, body)
+
+
+def test_a_start_that_does_not_come_to_serve_is_told_with_its_log(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(2)
+        pages = Pages()
+        pages.ready = set()
+        assert (await bench.up(pages)[1].observe()).waits == ""
+        fleet, platform = bench.up(pages)
+        await fleet.look(clock.now() - 31)
+        assert "brokers/2/broker.log" in (await platform.observe()).waits
+        pages.ready = {2}
+        assert (await platform.observe()).waits == ""
+
     on_a_bench(tmp_path, body)

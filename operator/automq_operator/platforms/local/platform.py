@@ -40,6 +40,7 @@ from automq_operator.steps import (
 from automq_operator.world import Broker, Host, Instance, InstanceState, Slot, Status, Volume, World
 
 _MEMORY = TypeAdapter(Memory)
+_UNREADY_S = 30.0
 
 
 class LocalPlatform:
@@ -94,7 +95,7 @@ class LocalPlatform:
             adopters=tuple(self._fleet.seen_adopters()),
             partitions=metadata.cluster.partitions if metadata else 0,
             partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
-            waits=self._waits(),
+            waits=self._waits() or self._unready(instances),
             memory=self._memory,
         )
 
@@ -111,6 +112,13 @@ class LocalPlatform:
                 f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "
                 "those of this one count after Ctrl-C and another start"
             )
+        return ""
+
+    def _unready(self, instances: list[Instance]) -> str:
+        """A broker waits for a bucket that does not answer without end, and says so only in its own log."""
+        for each in instances:
+            if each.unready_since is not None and clock.now() - each.unready_since >= _UNREADY_S:
+                return f"broker {each.node_id} to serve: {self._layout.broker(each.node_id) / 'broker.log'} says why"
         return ""
 
     def _as_it_is(self, told: admin.Broker) -> Broker:
