@@ -46,6 +46,7 @@ class Problem(Enum):
     EXTRA = "extra"
     METADATA = "metadata"
     LATER = "later"
+    UNREADABLE = "unreadable"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,13 +13,13 @@ from functools import partial
 from random import Random
 
 from automq_broker.engine.aborted import has_transactions
-from automq_broker.kernel.errors import Corrupt
+from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.invariants import findings as broken_invariants
 from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.metadata.state import State
-from automq_broker.objects.keys import DATA_PREFIX, WAL_PREFIX, data_key, parse_data_key, parse_wal_bulk_key
+from automq_broker.objects.keys import DATA_PREFIX, HEAD_KEY, WAL_PREFIX, data_key, parse_data_key, parse_wal_bulk_key
 from automq_broker.objects.objects import ObjectIndex, decode_index
 from automq_broker.objects.sweep import ListedKey
 from automq_broker.objects.verify import (
@@ -41,9 +41,11 @@ from automq_broker.objects.verify import (
 from automq_broker.offline.metadata import read_cluster
 from automq_broker.offline.objects import ReadRange, read_blocks, read_index
 from automq_broker.offline.survey import list_all
-from automq_broker.ports import Bucket, Buffer, NotFound, ObjectStat
+from automq_broker.ports import Bucket, BucketUnavailable, Buffer, NotFound, ObjectStat
 
 OBJECTS_AT_ONCE = 8
+_UNREADABLE_MAX = 10
+"""Each takes the whole patience with the bucket; with more of them, a part of the store is away."""
 _META_PREFIX = "meta/"
 
 
@@ -106,6 +108,7 @@ class _Verifier:
         self._is_deep = is_deep
         self._watching = watching
         self._gate = asyncio.Semaphore(OBJECTS_AT_ONCE)
+        self._unreadable: set[str] = set()
 
     async def run(self, head: Head, state: State) -> VerifyReport:
         listing = {stat.key: stat async for stat in list_all(self._bucket, DATA_PREFIX)}
@@ -151,13 +154,25 @@ class _Verifier:
 
         async def check(row: ObjectRow) -> list[Finding]:
             async with self._gate:
-                return await self._check_object(row, ranges[row.object_id], state)
+                try:
+                    return await self._check_object(row, ranges[row.object_id], state)
+                except Refused as error:
+                    return [await self._blame_object(data_key(row.object_id), error)]
 
         found: list[Finding] = []
         for first in range(0, len(rows), 1000):
             for each in await asyncio.gather(*map(check, rows[first : first + 1000])):
                 found.extend(each)
         return found
+
+    async def _blame_object(self, key: str, error: Refused) -> Finding:
+        """A store that finds its own checksum wrong fails each read of that object. Raises Refused for an outage."""
+        self._unreadable.add(key)
+        if not isinstance(error.__cause__, BucketUnavailable) or len(self._unreadable) > _UNREADABLE_MAX:
+            raise error
+        await self._bucket.get(HEAD_KEY, 0, 1)
+        detail = f"the store answers, but fails to hand this out: {error.__cause__}"
+        return Finding(severity=Severity.LOSS, problem=Problem.UNREADABLE, subject=key, detail=detail)
 
     async def _check_object(self, row: ObjectRow, ranges: Sequence[RangeRow], state: State) -> list[Finding]:
         """Everything that one object's own bytes tell. Its checkpoints lie between its data and its index."""
