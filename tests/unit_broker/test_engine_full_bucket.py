@@ -4,8 +4,12 @@ import asyncio
 import dataclasses
 
 import pytest
+from automq_broker.metadata.commands import DeleteTopic
+from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.keys import DATA_PREFIX
+from automq_broker.ports import BucketUnavailable
 from twins.engine_world import ENGINE_CONFIG, World
-from twins.virtual_time import run_virtual
+from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_engine_retention import started, starts, stored, upload, write
 
 CONFIG = dataclasses.replace(
@@ -47,5 +51,68 @@ def test_all_that_had_expired_makes_room_and_not_only_the_first_request_full(mon
             await asyncio.sleep(100)
             assert stored(life) == set()
             assert life.control.state.deleting == {}
+
+    run_virtual(scenario())
+
+
+def leave_room(life, room_bytes: int) -> None:
+    """As a directory on a disk that is nearly full: metadata are still taken."""
+    put, store = life.bucket.put, life.bucket.store
+
+    def used_bytes() -> int:
+        return sum(len(store.data(key)) for key in store.keys(DATA_PREFIX))
+
+    async def put_what_fits(key, segments, **options):
+        if key.startswith(DATA_PREFIX) and used_bytes() + sum(map(len, segments)) > disk_bytes:
+            raise BucketUnavailable("no space left on device")
+        return await put(key, segments, **options)
+
+    disk_bytes, life.bucket.put = used_bytes() + room_bytes, put_what_fits
+
+
+async def sharing_objects(life):
+    """A large topic and a small one, in the same two objects."""
+    large, small = await started(life, {"large": {}, "small": {}})
+    for _ in range(2):
+        await write(small)
+        await write(large, 300_000)
+        await upload(life)
+    assert len(stored(life)) == 2
+    return large, small
+
+
+def compacting(own_bytes: int):
+    compaction = CompactionConfig(own_bytes=own_bytes)
+    return dataclasses.replace(CONFIG, upload_interval_s=1e6, compaction_interval_s=10, compaction=compaction)
+
+
+@pytest.mark.parametrize("own_bytes", [64 << 20, 500_000], ids=["compaction is idle", "compaction waits for room"])
+def test_deleting_the_topic_that_filled_a_disk_makes_room_although_another_shares_its_objects(own_bytes: int) -> None:
+    async def scenario() -> None:
+        async with World().life(config=compacting(own_bytes)) as life:
+            _, small = await sharing_objects(life)
+            leave_room(life, 50_000)
+            await write(small, 100_000)
+            uploading = asyncio.create_task(upload(life))
+            await asyncio.sleep(100)
+            assert not uploading.done()
+            topic_id = life.control.state.topic("large").topic_id
+            await life.control.submit(DeleteTopic(topic_id=topic_id, now_ms=LoopClock().now_ms()))
+            await asyncio.wait_for(uploading, 100)
+            assert sum(each.records for each in life.control.state.stream(small.stream_id).ranges) == 3
+
+    run_virtual(scenario())
+
+
+def test_object_compaction_waits_for_room_for_records_that_are_still_wanted() -> None:
+    async def scenario() -> None:
+        async with World().life(config=compacting(500_000)) as life:
+            await sharing_objects(life)
+            put, first_free = life.bucket.put, max(life.control.state.objects) + 1
+            leave_room(life, 50_000)
+            await asyncio.sleep(200)
+            life.bucket.put = put
+            await asyncio.sleep(2 * BACKOFF_S)
+            assert set(life.control.state.objects) == {first_free, first_free + 1}, "its first attempt went through"
 
     run_virtual(scenario())

@@ -285,6 +285,21 @@ def test_a_stream_set_more_than_half_dead_is_written_again_without_its_dead_part
     assert plan_stream_sets(world.objects.values(), world.views(), now_ms=2**50, config=small) is None
 
 
+def test_a_young_stream_set_is_written_again_only_for_much_room_at_little_cost():
+    for dead, live, is_planned in [(16 * MIB, MIB, True), (14 * MIB, MIB, False), (100 * KIB, 100, False)]:
+        world = World()
+        world.add(ObjectKind.STREAM_SET, [(1, 0, 1, 0, dead), (2, 0, 1, 0, live)])
+        world.expire(1, 1)
+        plan = plan_stream_sets(world.objects.values(), world.views(), now_ms=0, config=CompactionConfig())
+        assert (plan is not None) == is_planned
+
+
+def test_a_stream_set_is_not_written_again_and_again_for_its_large_checkpoints():
+    row = Row(1, 2 * (100 + MIB), ObjectKind.STREAM_SET, 0)
+    streams = [_Stream(n, [Range(1, n, 0, 0, 1, 100 * n, 100, checkpoint_length=MIB)]) for n in range(2)]
+    assert plan_stream_sets([row], streams, now_ms=3 * HOUR, config=CompactionConfig()) is None
+
+
 def test_quiet_partitions_with_a_small_object_each_hide_nothing_newer():
     world = World()
     for stream in range(100, 100 + 2 * small.inputs_max):

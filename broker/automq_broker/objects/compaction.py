@@ -10,7 +10,8 @@ Why the price is bounded (bytes written again per byte produced):
   it, so each byte that leaves pays for at most one that stays: 2 in all.
 - Without that, sets of two hours' age are joined only where the result's ranges are on average 4 times larger than
   those of any input. A range that starts at 64 KiB can do so five times before it reaches 64 MiB; in practice once.
-- Half-dead sets are written again; what they free is more than what is written.
+- Half-dead sets of that age are written again, and younger ones of which less than a sixteenth lives; what they free is
+  more than what is written.
 - Stream objects are joined only when no input is larger than all others together, so an object at least doubles.
 
 Requests at 1000 partitions and 50 MB/s, per GB (10^9 bytes), 20 s each:

@@ -24,6 +24,9 @@ from automq_broker.objects.views import ObjectView, RangeView, StreamView
 _HALF: Final = 32
 _INDEX: Final = (1 << _HALF) - 1
 
+_HOLLOW_RATIO: Final = 16
+_HOLLOW_BYTES_MIN: Final = 256 * 1024
+
 
 @dataclass(slots=True)
 class _Set:
@@ -31,6 +34,8 @@ class _Set:
 
     row: ObjectView
     live_bytes: int = 0
+    checkpoint_bytes: int = 0
+    """Of its live ranges: written again with them."""
     places: "array[int]" = field(default_factory=lambda: array("Q"))
     """Each the number of a stream in its upper half, and of one of that stream's ranges in its lower."""
 
@@ -40,6 +45,14 @@ class _Set:
 
     def is_old(self, now_ms: int, config: CompactionConfig) -> bool:
         return has_aged(self.row.created_ms, now_ms=now_ms, age_ms=config.force_age_ms)
+
+    def shrinks_by(self, ratio: int) -> bool:
+        return ratio * (self.live_bytes + self.checkpoint_bytes) < self.row.index_position
+
+    @property
+    def is_hollow(self) -> bool:
+        """Next to nothing keeps it, as after a large topic was deleted to make room: its age is not waited for."""
+        return self.row.size >= _HOLLOW_BYTES_MIN and self.shrinks_by(_HOLLOW_RATIO)
 
 
 def plan_stream_sets(
@@ -106,6 +119,7 @@ def _live_sets(objects: Iterable[ObjectView], streams: Sequence[StreamView], own
                 before, is_touching = [], False
                 continue
             found.live_bytes += piece.length
+            found.checkpoint_bytes += piece.checkpoint_length
             found.places.append(number << _HALF | index)
             if found.row.kind == ObjectKind.STREAM_SET:
                 touching.update(before)
@@ -164,7 +178,7 @@ def _plan_half_dead(
     config: CompactionConfig,
     alone: Container[StreamId],
 ) -> CompactionPlan | None:
-    chosen = [one for one in sets if 2 * one.live_bytes < one.row.index_position and one.is_old(now_ms, config)]
+    chosen = [one for one in sets if one.is_hollow or (one.shrinks_by(2) and one.is_old(now_ms, config))]
     return (
         _plan_of(chosen, streams, config, alone, f"{len(chosen)} stream sets more than half dead") if chosen else None
     )

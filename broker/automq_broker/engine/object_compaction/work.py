@@ -7,6 +7,7 @@ A long plan takes longer than some topics keep their records, and one of thousan
 outputs that this touches are written again, and the commit follows as soon as all of them are as the metadata are.
 """
 
+import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -29,6 +30,8 @@ from automq_broker.ports import Clock, Metadata, Workers
 
 _PASSES_MAX = 20
 """Over the outputs of one plan; each writes less than the one before, unless ranges expire faster than they are written."""
+
+_LOOK_AGAIN_S = 30.0
 
 
 @dataclass(slots=True)
@@ -124,7 +127,26 @@ class CompactionWork:
     async def _write_group(self, outputs: Sequence[_Output]) -> None:
         pieces = await self._reads.pieces([output.planned for output in outputs])
         for output, object_id in zip(outputs, await self._ids.take(len(outputs)), strict=True):
-            output.row = await self._write(output.planned, object_id, pieces)
+            output.row = await self._write_while_live(output.planned, object_id, pieces)
+
+    async def _write_while_live(self, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
+        """Raises NotMine once half of it is deleted: a full disk refuses it for ever, and the rest may fit."""
+
+        async def watch(limit: asyncio.Timeout) -> None:
+            await asyncio.sleep(_LOOK_AGAIN_S)
+            while (left := renewed(planned, self._live_from, ())) is not None and 2 * left.length > planned.length:
+                await asyncio.sleep(_LOOK_AGAIN_S)
+            limit.reschedule(0)
+
+        limit = asyncio.timeout(None)
+        watcher = asyncio.create_task(watch(limit), name=f"records of object {object_id}")
+        try:
+            async with limit:
+                return await self._write(planned, object_id, pieces)
+        except TimeoutError:
+            raise NotMine("records were deleted while their object waited for the bucket") from None
+        finally:
+            watcher.cancel()
 
     async def _replace(self, inputs: Iterable[ObjectId], rows: Sequence[ObjectRow]) -> None:
         live = self._metadata.state.objects
