@@ -93,3 +93,28 @@ def test_a_pattern_that_is_taken_up_again_finds_topics_that_came_meanwhile() -> 
 @pytest.mark.parametrize("pattern", [r"\Qa", r"a\C*"])
 def test_quotes_and_bytes_in_patterns(pattern: str) -> None:
     assert join(bench_of(a=1, b=1), "m", pattern=pattern)["m"].keys() == {A}
+
+
+def restart_static(bench: Bench, instance_id: str, **said: Any) -> dict[str, Any]:
+    """The member that was named as its instance comes back with a `+`."""
+    assert not bench.ask("beat", Beat(group_id="g", member_id=instance_id, epoch=-2, instance_id=instance_id)).error
+    return join(bench, f"{instance_id}+", instance_id=instance_id, **said)
+
+
+@pytest.mark.parametrize(("before", "after"), [({"pattern": ".*"}, {}), ({"topics": frozenset("b")}, {"pattern": "a"})])
+def test_a_static_member_does_not_inherit_a_subscription(before: dict[str, Any], after: dict[str, Any]) -> None:
+    """Java's consumer joins with a null pattern when it has none."""
+    bench = bench_of(a=1, b=4)
+    join(bench, "i", instance_id="i", **before)
+    join(bench, "other", topics=frozenset("b"))
+    assert restart_static(bench, "i", **after) == {"i+": {A: {0}}, "other": {B: {0, 1, 2, 3}}}
+
+
+@pytest.mark.parametrize(("before", "after", "counts"), [(None, "range", [0, 2]), ("range", None, [1, 1])])
+def test_static_members_change_the_assignor_by_a_restart(before: str | None, after: str | None, counts: Any) -> None:
+    bench = bench_of(a=1, b=1)
+    for each in "ij":
+        join(bench, each, instance_id=each, topics=frozenset("ab"), assignor=before)
+    for each in "ij":
+        targets = restart_static(bench, each, topics=frozenset("ab"), assignor=after)
+    assert sorted(map(count, targets.values())) == counts

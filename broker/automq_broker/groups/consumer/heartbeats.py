@@ -1,5 +1,6 @@
 """ConsumerGroupHeartbeat: a member joins, goes on, lets go, and leaves."""
 
+from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
@@ -120,21 +121,25 @@ def hand_over(sitting: ConsumerSitting, former_id: str, member_id: str) -> None:
 
 
 def _subscribe(sitting: ConsumerSitting, beat: Beat) -> bool:
-    """Take in what the member says of itself; whether its subscription or its rack is another than before."""
+    """Take in what the member says of itself; whether its subscription, rack or assignor is another than before."""
     former = sitting.group.subscribers.get(beat.member_id)
     subscriber = _said(beat, former)
     if subscriber == former:
         return False
     sitting.write(SubscriberRecord(sitting.group.group_id, beat.member_id, subscriber))
     advancing.forget_unused_patterns(sitting)
-    wanted = (
-        (frozenset(), "", subscriber.rack_id) if former is None else (former.topics, former.pattern, former.rack_id)
-    )
+    if former is None:
+        return bool(subscriber.topics or subscriber.pattern)
+    if subscriber.instance_id is not None and subscriber.assignor != former.assignor:
+        return True  # the restart of a static member begins no epoch by itself (KAFKA-20434)
+    wanted = (former.topics, former.pattern, former.rack_id)
     return (subscriber.topics, subscriber.pattern, subscriber.rack_id) != wanted
 
 
 def _said(beat: Beat, former: Subscriber | None) -> Subscriber:
     was = Subscriber(client_id="", client_host="") if former is None else former
+    if beat.epoch == JOINS:  # null means "none" here, not "unchanged": a static member may be back with other settings
+        was = replace(was, topics=frozenset(), pattern="", assignor=None)
     return Subscriber(
         client_id=beat.client_id,
         client_host=beat.client_host,
