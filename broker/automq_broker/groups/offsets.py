@@ -11,6 +11,7 @@ from automq_broker.groups.committed import CommittedOffsets
 from automq_broker.groups.group import Group
 from automq_broker.groups.modern import committing
 from automq_broker.groups.modern.group import ModernGroup
+from automq_broker.groups.modern.reconciling import ReconcilingGroup
 from automq_broker.groups.states import COMMIT_ANSWERS, DELETE_ANSWERS, GroupState
 from automq_broker.groups.turn import AnyGroup, Continuation, Turn, when_all_ended
 from automq_broker.groups.values import (
@@ -235,9 +236,11 @@ def expired(group: AnyGroup, now_ms: int, retention_ms: int) -> Iterator[OffsetR
     """Records that forget what no client has needed for the retention time.
 
     With members: only topics that no consumer subscribes to any more, by commit time, and only while stable. Empty:
-    from the moment when the group became empty. Never had members (simple group): by commit time. Groups of the consumer
-    protocol: by commit time, whether they have members or not.
+    from the moment when the group became empty. Never had members (simple group): by commit time. Consumer and streams
+    groups: by commit time or from when they became empty, whichever is later. Kafka goes by commit time alone, and so
+    forgets the offsets of quiet partitions while an application restarts.
     """
+    emptied_ms = group.emptied_ms if isinstance(group, ReconcilingGroup) else 0
     if isinstance(group, ModernGroup) or group.protocol_type is None:
         base_ms = -1
     elif group.state is GroupState.EMPTY:
@@ -252,7 +255,7 @@ def expired(group: AnyGroup, now_ms: int, retention_ms: int) -> Iterator[OffsetR
         for partition, value in partitions:
             if group.offsets.has_pending and group.offsets.is_pending(topic, partition):
                 continue
-            since_ms = value.commit_ms if base_ms < 0 else base_ms
+            since_ms = max(value.commit_ms, emptied_ms) if base_ms < 0 else base_ms
             has_passed = now_ms >= value.expire_ms if value.expire_ms >= 0 else now_ms - since_ms >= retention_ms
             if has_passed:
                 yield OffsetRecord(group.group_id, topic, partition, None)

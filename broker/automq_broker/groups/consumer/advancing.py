@@ -75,8 +75,7 @@ def assign(sitting: ConsumerSitting) -> None:
 
 def wait_for_targets_ms(sitting: ConsumerSitting) -> int:
     """How long no new targets are computed."""
-    target = sitting.group.target
-    return 0 if target is None else target.wait_ms(sitting.turn.now.wall_ms, config_of(sitting).assignment_interval_ms)
+    return sitting.group.wait_for_targets_ms(sitting.turn.now.wall_ms, config_of(sitting).assignment_interval_ms)
 
 
 def _compute_targets(sitting: ConsumerSitting) -> None:
@@ -136,10 +135,13 @@ def reconcile(
 
 def remove(sitting: ConsumerSitting, member_ids: Iterable[str]) -> None:
     """Members are gone: what they had is free, and the others get new targets."""
+    group = sitting.group
     for member_id in member_ids:
         forget(sitting, member_id)
     forget_unused_patterns(sitting)
     look_at_topics(sitting, is_changed=True)
+    if not group.subscribers:  # the retention of its offsets begins
+        sitting.write(TargetRecord(group.group_id, Target(group.target_epoch, sitting.turn.now.wall_ms)))
 
 
 def forget_unused_patterns(sitting: ConsumerSitting) -> None:

@@ -74,6 +74,15 @@ class ReconcilingGroup(ModernGroup, Generic[K, M]):
         """How many members there are."""
         return len(self.subscribers)
 
+    @property
+    def emptied_ms(self) -> int:
+        """When the last member went; 0 while there are members."""
+        return 0 if self.subscribers or self.target is None else self.target.computed_ms
+
+    def wait_for_targets_ms(self, now_ms: int, interval_ms: int) -> int:
+        """How long no new targets are computed; the first ones are due at once."""
+        return self.target.wait_ms(now_ms, interval_ms) if self.target and self.targets else 0
+
     def holding(self, member_id: str) -> Holding[K]:
         """What a member has; nothing at epoch 0 if it is new."""
         return self.holdings.get(member_id, _NOT_A_MEMBER)

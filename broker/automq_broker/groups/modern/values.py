@@ -64,7 +64,10 @@ class Standing:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """For which epoch of the group the targets of its members were computed, and when."""
+    """For which epoch of the group the targets of its members were computed, and when.
+
+    An empty group has no targets. Its time is when the last member went, for which Kafka's records have no field.
+    """
 
     epoch: int
     computed_ms: int = 0

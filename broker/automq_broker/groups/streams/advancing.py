@@ -45,7 +45,7 @@ def assign(sitting: StreamsSitting) -> Status | None:
         return None
     if turn.is_armed(group, TimerKind.JOIN):
         reason = "initial rebalance delay"
-    elif group.target and group.target.wait_ms(turn.now.wall_ms, config_of(sitting).assignment_interval_ms):
+    elif group.wait_for_targets_ms(turn.now.wall_ms, config_of(sitting).assignment_interval_ms):
         reason = "assignment interval"
     else:
         _compute_targets(sitting)
@@ -91,6 +91,8 @@ def remove(sitting: StreamsSitting, member_id: str) -> None:
     sitting.turn.disarm_member(group, member_id)
     group.reset_if_empty(sitting.turn)
     update_epoch(sitting, have_members_changed=True)
+    if not group.subscribers:  # the retention of its offsets begins
+        sitting.write(TargetEpochRecord(group.group_id, Target(group.target_epoch, sitting.turn.now.wall_ms)))
 
 
 __all__ = ["assign", "reconcile", "remove", "update_epoch"]

@@ -1,0 +1,52 @@
+"""How long consumer and streams groups keep offsets. librdkafka and Streams do not commit for a quiet partition."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from automq_broker.groups.consumer.values import Beat
+from twins.group_log import Bench
+from twins.topic_facts import TopicFacts
+from unit_broker.test_streams_groups import beat as streams_beat
+from unit_broker.test_streams_groups import restart
+
+RETENTION_MS, CHECK_MS, SESSION_MS = 20_000, 1000, 45_000
+
+
+def consumer_beat(bench: Bench, member: str, epoch: int) -> Any:
+    return bench.ask("beat", Beat(group_id="g", member_id=member, epoch=epoch, topics=frozenset("t"), owned={}))
+
+
+def with_old_offset(beat: Callable[..., Any]) -> Bench:
+    bench = Bench(TopicFacts(t=2), offsets_retention_ms=RETENTION_MS, offsets_check_interval_ms=CHECK_MS)
+    assert not bench.commit(7, member_id="m", generation=beat(bench, "m", 0).epoch).error
+    bench.advance(SESSION_MS - 1)
+    return bench
+
+
+@pytest.mark.parametrize("beat", [consumer_beat, streams_beat])
+@pytest.mark.parametrize("end", ["leaves", "times out"])
+def test_retention_begins_when_the_last_member_is_gone(beat: Callable[..., Any], end: str) -> None:
+    bench = with_old_offset(beat)
+    if end == "leaves":
+        beat(bench, "m", -1)
+    bench.advance(RETENTION_MS // 2)
+    restart(bench)
+    bench.advance(RETENTION_MS // 2 - 1)
+    assert bench.position() == 7
+    bench.advance(2 * CHECK_MS)
+    assert bench.coordinator.groups == bench.reloaded().groups == {}
+
+
+def test_an_offset_that_is_set_in_an_empty_group_is_kept_from_then_on() -> None:
+    bench = with_old_offset(consumer_beat)
+    bench.advance(RETENTION_MS // 2)
+    bench.commit(9)
+    bench.advance(RETENTION_MS - 1)
+    assert bench.position() == 9
+
+
+def test_the_first_member_of_an_emptied_group_does_not_wait_for_the_assignment_interval() -> None:
+    bench = with_old_offset(consumer_beat)
+    consumer_beat(bench, "m", -1)
+    assert consumer_beat(bench, "next", 0).assignment
