@@ -257,6 +257,7 @@ def test_the_log_tells_all_that_counts() -> None:
             if harness.coordinator.names():
                 loaded = Harness(log=harness.log).value
                 assert {**fields(loaded), "last_epoch": 0} == {**fields(harness.value), "last_epoch": 0}
+                assert loaded.last_epoch in (-1, harness.value.last_epoch), "a load lets no fenced producer back in"
                 assert TransactionRecord(NAME, harness.value) == harness.written[-1]
 
 

@@ -190,6 +190,25 @@ def test_a_producer_whose_transaction_took_too_long(level: int, new_identity: Id
     assert harness.init(NOW).who == new_identity
 
 
+@pytest.mark.parametrize("holds_markers", [False, True])
+@pytest.mark.parametrize(
+    ("level", "epoch", "new_identity"),
+    [(1, 5, NO_PRODUCER), (2, 5, Identity(PID, 6)), (2, EPOCH_LAST, Identity(NEW_PID, 0))],
+)
+def test_a_producer_that_timed_out_is_told_the_same_by_the_next_coordinator(
+    level: int, epoch: int, new_identity: Identity, holds_markers: bool
+) -> None:
+    harness = harness_with(ONGOING, epoch, level=level)
+    harness.holds_markers = holds_markers
+    harness.wait(TIMEOUT_MS)
+    moved = Harness(level, log=harness.log)
+    assert moved.init(Identity(PID, epoch - 1)).error is FENCED
+    assert moved.init(Identity(PID, epoch)).who == new_identity
+    replaced = moved.value.identity
+    assert moved.init().error is NONE
+    assert Harness(level, log=moved.log).init(replaced).error is FENCED
+
+
 def test_timeouts_out_of_bounds_are_refused() -> None:
     for timeout_ms in (-1, 0, 900_001):
         assert Harness().init(timeout_ms=timeout_ms).error is ErrorCode.INVALID_TRANSACTION_TIMEOUT

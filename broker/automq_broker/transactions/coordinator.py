@@ -318,7 +318,8 @@ class Coordinator:
             name, value = record.transactional_id, record.value
             if value is not None:
                 # SAFETY: the floor is durable, so every later coordinator decides the same without a record.
-                self._entries[name] = Entry(name, value.retired() if value.producer_id < self._floor(name) else value)
+                is_retired = value.producer_id < self._floor(name)
+                self._entries[name] = Entry(name, value.retired() if is_retired else value.reloaded())
 
     def on_loaded(self, now: Now) -> list[Effect]:
         """Go on where the coordinator before stopped: what was decided is carried out, maybe a second time."""

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
+from automq_broker.transactions.config import EPOCH_PER_TRANSACTION
+
 EPOCH_MAX: Final = 32767
 """No producer ever gets it, so that there is always an epoch left to shut one out with."""
 EPOCH_LAST: Final = EPOCH_MAX - 1
@@ -69,7 +71,7 @@ class Transaction:
     """A transactional id as its last record tells it; times in ms of the wall clock.
 
     `last_epoch` is not written: the epoch whose holder may ask for the present one again, because it was given to that
-    very producer (KIP-360). Another producer's coming ends that, and so does the loss of memory.
+    very producer (KIP-360). Another producer's coming ends that, and so does a load that cannot infer it (`reloaded`).
     """
 
     producer_id: int
@@ -167,6 +169,12 @@ class Transaction:
             last_epoch=NO_EPOCH,
             client_version=version,
         )
+
+    def reloaded(self) -> "Transaction":
+        """With the `last_epoch` that `ended_for_good` has left: the record shows that this was its last change of epoch."""
+        if not self.state.is_ended or self.client_version < EPOCH_PER_TRANSACTION:
+            return self
+        return replace(self, last_epoch=self.epoch - 1 if self.epoch else EPOCH_LAST)
 
     def retired(self) -> "Transaction | None":
         """What is left to do for a producer id whose later records may be lost; None if nothing.
