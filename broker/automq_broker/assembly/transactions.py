@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from automq_broker.coordinators.joins import JoinSender
 from automq_broker.coordinators.markers import Ask, MarkerSender
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig, TransactionCoordinators
 from automq_broker.engine.joining import Entrant, Transacting, TransactionalAppends, Word
@@ -17,7 +18,7 @@ from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features, producer_floors
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import NO_NODE
-from automq_broker.ports import Clock, PeerDenied, PeerUnavailable
+from automq_broker.ports import Clock, PeerUnavailable
 from automq_broker.wire.apis.k20007_join_transactions import Join, JoinTransactionsRequest
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.schema import Message
@@ -39,6 +40,7 @@ class Transactions:
         metadata = engine.metadata
         self._engine = engine
         self._ask_other = ask_other
+        self._joins = JoinSender(self.ask, supervisor.start)
 
         def partition_count(name: str) -> int | None:
             topic = metadata.state.topic(name)
@@ -84,11 +86,10 @@ class Transactions:
             partition=partition.index,
             topic_id=partition.topic_id,
         )
-        try:
-            response = await self.ask(coordinator, JoinTransactionsRequest(joins=[join]))
-        except (PeerUnavailable, PeerDenied):
-            return Word(ErrorCode.COORDINATOR_NOT_AVAILABLE, -1)
-        (answer,) = response.answers
+        if coordinator == self._engine.node_id:
+            (answer,) = (await self.ask(coordinator, JoinTransactionsRequest(joins=[join]))).answers
+        else:
+            answer = await self._joins.join(coordinator, join)
         return Word(answer.error_code, answer.coordinator_epoch, answer.orders_done)
 
     async def _raise_floor(self, index: int) -> None:
