@@ -156,6 +156,35 @@ def test_an_empty_group_takes_a_corrected_topology_and_keeps_its_offsets(mistype
     assert (beat(bench, "a", 0, topology=wrong).error, bench.position()) == (E.INVALID_REQUEST, 7)
 
 
+def test_a_refused_append_brings_back_the_topology_with_its_last_member() -> None:
+    bench = bench_of()
+    bench.holds = True
+    beat(bench, "a", 0)
+    beat(bench, "a", -1)
+    beat(bench, "b", 0, topology=JOINED)
+    bench.let_go(1)
+    bench.refuses = E.COORDINATOR_NOT_AVAILABLE
+    bench.let_go()
+    bench.holds, bench.refuses = False, None
+    assert beat(bench, "a", 2, owned={}).assignment == active(0, 1)
+    assert beat(bench, "b", 0, topology=JOINED).error is E.INVALID_REQUEST
+
+
+def test_an_empty_group_does_not_go_back_to_an_older_topology_epoch() -> None:
+    bench = bench_of()
+    beat(bench, "a", 0, topology=Topology(1, SIMPLE.subtopologies))
+    beat(bench, "a", -1)
+    assert [status.code for status in beat(bench, "b", 0).statuses] == [StatusCode.STALE_TOPOLOGY]
+
+
+def test_an_endpoint_names_only_partitions_that_exist_and_only_in_their_role() -> None:
+    bench = bench_of()
+    bench.topics.create("narrow", 1)
+    merged = Topology(0, (Subtopology("0", ("narrow", "t")),))
+    (row,) = beat(bench, "a", 0, topology=merged, endpoint=Endpoint("h", 1)).endpoints
+    assert (row.active, row.standby) == ({"narrow": [0], "t": [0, 1]}, {})
+
+
 def test_an_endpoint_is_told_once_with_the_partitions_of_all_its_threads() -> None:
     bench = bench_of(initial_rebalance_delay_ms=3000)
     for member in "ab":
