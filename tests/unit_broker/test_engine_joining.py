@@ -228,3 +228,16 @@ async def test_with_an_epoch_for_each_transaction_the_next_one_begins_at_0(life:
     assert await coordinator.send(partition, transactional(7, 4, 1, b"x"), version=2) is E.OUT_OF_ORDER_SEQUENCE_NUMBER
     assert await coordinator.send(partition, transactional(7, 3, 1, b"x"), version=2) is E.INVALID_PRODUCER_EPOCH
     assert await coordinator.send(partition, transactional(7, 4, 0, b"x"), version=2) is E.NONE
+
+
+@on_a_broker
+async def test_a_late_copy_of_a_forgotten_order_is_not_fatal_for_the_next_transaction(
+    life: Life, partition: Partition
+) -> None:
+    coordinator, batch = FakeCoordinator(life), transactional(7, 0, 0, b"x")
+    coordinator.words = [Word(E.NONE, 3, orders_done=5)] * 3
+    coordinator.meanwhile = lambda: taken(life, order(partition, 5))
+    assert [await coordinator.send(partition, batch) for _ in range(2)] == [E.COORDINATOR_NOT_AVAILABLE, E.NONE]
+    assert (partition.log.last_stable_offset, partition.log.high_watermark) == (1, 2)
+    coordinator.meanwhile = lambda: taken(life, order(partition, 6)._replace(producer_id=8))
+    assert await coordinator.send(partition, transactional(8, 0, 0, b"x")) is E.INVALID_TXN_STATE, "its own marker"

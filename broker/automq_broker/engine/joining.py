@@ -13,6 +13,7 @@ from automq_broker.engine.append import Done
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.log.entries import Guard
 from automq_broker.ports import Buffer, Clock
 from automq_broker.wire.batches import BATCH_HEADER_BYTES, MAGIC, BatchHeader, read_batch_header
 from automq_broker.wire.codes import ErrorCode
@@ -189,9 +190,19 @@ class TransactionalAppends:
             await asyncio.sleep(_AGAIN_S)
         if error:
             raise ClientFault(error, "the coordinator of the transaction refuses the partition's part in it")
-        self._engine.marker_orders.settle(partition, header.producer_id, (word.coordinator_epoch, word.orders_done))
-        if not _is_open(partition, header):  # else another request that asked at the same time was faster
-            producers.entering.finish(header.producer_id, guard)
+        self._finish(partition, header, guard, (word.coordinator_epoch, word.orders_done))
+
+    def _finish(self, partition: Partition, entrant: Entrant, guard: Guard, over: tuple[int, int]) -> None:
+        """The coordinator said yes, and that its orders up to `over` were for earlier transactions."""
+        orders, entering = self._engine.marker_orders, partition.log.producers.entering
+        is_last_order_over = orders.is_last_within(partition, entrant.producer_id, over)
+        orders.settle(partition, entrant.producer_id, over)
+        if _is_open(partition, entrant):
+            return  # another request that asked at the same time was faster
+        if is_last_order_over and not entering.holds(entrant.producer_id, guard):
+            # A late copy of a forgotten order ended nothing, and INVALID_TXN_STATE would end the producer.
+            raise ClientFault(ErrorCode.COORDINATOR_NOT_AVAILABLE, "a marker of an earlier transaction came in between")
+        entering.finish(entrant.producer_id, guard)
 
     def _let_in(self, partition: Partition, waiting: _Waiting) -> None:
         left_s = waiting.deadline - self._clock.monotonic()

@@ -111,6 +111,11 @@ class MarkerOrders:
         if partition.is_open and (known is None or (known.waiting is None and known.place < place)):
             self._remember(partition, producer_id, _Taken(place, None))
 
+    def is_last_within(self, partition: Partition, producer_id: int, place: tuple[int, int]) -> bool:
+        """Whether the producer's last order here is known, and is none beyond (coordinator epoch, number)."""
+        known = self._taken.get(partition, {}).get(producer_id)
+        return known is not None and known.place <= place
+
     def write(self, partition: Partition, producer_id: int, producer_epoch: int, marker: Marker, told: Told) -> None:
         """Write a marker that no coordinator has ordered, as often as a client asks."""
         if not self._is_keeper_ready(partition):

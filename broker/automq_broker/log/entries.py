@@ -53,9 +53,13 @@ class Entries:
 
     def finish(self, producer_id: int, guard: Guard) -> None:
         """The coordinator said yes. Raises ClientFault INVALID_TXN_STATE if a marker came meanwhile."""
-        if self._find(producer_id, guard.epoch) is not guard:
+        if not self.holds(producer_id, guard):
             raise _too_late(producer_id)
         guard.has_joined = True
+
+    def holds(self, producer_id: int, guard: Guard) -> bool:
+        """Whether neither a marker nor the transaction's first batch has come since `begin`."""
+        return self._find(producer_id, guard.epoch) is guard
 
     def void(self, producer_id: int, marker_epoch: int, *, has_own_epoch: bool) -> None:
         """A marker is written. With an epoch of its own it ended a transaction before that epoch, and no later one."""
