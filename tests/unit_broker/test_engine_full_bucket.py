@@ -116,3 +116,23 @@ def test_object_compaction_waits_for_room_for_records_that_are_still_wanted() ->
             assert set(life.control.state.objects) == {first_free, first_free + 1}, "its first attempt went through"
 
     run_virtual(scenario())
+
+
+def test_what_was_stored_before_the_deleted_topic_waited_for_room_is_committed() -> None:
+    """As an orphan it would take the room that the next plan needs for the same records."""
+
+    async def scenario() -> None:
+        async with World().life(config=compacting(500_000)) as life:
+            small, large = await started(life, {"small": {}, "large": {}})
+            for _ in range(2):
+                await write(small, 15_000)
+                await write(large, 300_000)
+                await upload(life)
+            leave_room(life, 50_000)
+            await asyncio.sleep(100)
+            assert len(stored(life)) == 3
+            await life.control.submit(DeleteTopic(topic_id=large.topic_id, now_ms=LoopClock().now_ms()))
+            await write(small, 100_000)
+            await asyncio.wait_for(upload(life), 100)
+
+    run_virtual(scenario())

@@ -82,10 +82,11 @@ class CompactionWork:
         lost: set[ObjectId] = set()
         refusal: str | None = None  # COST: the error itself would keep what its frames have read
         for _ in range(_PASSES_MAX):
+            count_before = len(outputs)
             outputs = self._renewed(outputs, lost)
             missing = [output for output in outputs if output.row is None]
-            if refusal is not None and not missing:
-                break
+            if refusal is not None and not missing and len(outputs) == count_before:
+                break  # nothing has changed that could explain the refusal
             refusal = None
             try:
                 if not missing:
