@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from automq_broker.groups.consumer.values import Beat
+from automq_broker.wire.codes import ErrorCode
 from twins.group_log import Bench
 from twins.topic_facts import TopicFacts
 from unit_broker.test_streams_groups import beat as streams_beat
@@ -50,3 +51,17 @@ def test_the_first_member_of_an_emptied_group_does_not_wait_for_the_assignment_i
     bench = with_old_offset(consumer_beat)
     consumer_beat(bench, "m", -1)
     assert consumer_beat(bench, "next", 0).assignment
+
+
+@pytest.mark.parametrize("beat", [consumer_beat, streams_beat])
+@pytest.mark.parametrize("moves", [False, True])
+def test_a_classic_member_that_only_asks_for_its_id_costs_no_offsets(beat: Callable[..., Any], moves: bool) -> None:
+    bench = with_old_offset(beat)
+    bench.advance(RETENTION_MS // 4)
+    assert bench.join().error is ErrorCode.MEMBER_ID_REQUIRED
+    if moves:
+        restart(bench)
+    bench.advance(RETENTION_MS * 3 // 4 - 1)
+    assert bench.position() == 7
+    bench.advance(RETENTION_MS // 2)
+    assert bench.coordinator.groups == bench.reloaded().groups == {}

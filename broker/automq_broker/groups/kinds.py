@@ -20,6 +20,7 @@ from automq_broker.groups.states import GroupState
 from automq_broker.groups.turn import AnyGroup, TimerKind, Turn
 from automq_broker.groups.types import BY_GROUP
 from automq_broker.groups.values import (
+    CONSUMER_PROTOCOL_TYPE,
     HeartbeatAnswer,
     HeartbeatRequest,
     JoinAnswer,
@@ -29,6 +30,7 @@ from automq_broker.groups.values import (
     SyncAnswer,
     SyncRequest,
 )
+from automq_broker.groups.written import GroupRecord
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.machines import Token
 from automq_broker.wire.codes import ErrorCode
@@ -54,7 +56,7 @@ def on_join(turn: Turn, group: AnyGroup, request: JoinRequest, token: Token) -> 
     if group.size or not committing.keeps_offsets(group):
         _join_modern(turn, group, request, token)
     else:
-        vacate(turn, group, vacated)
+        vacate(turn, group, vacated, is_kept=True)
 
 
 def _join_modern(turn: Turn, group: ModernGroup, request: JoinRequest, token: Token) -> None:
@@ -109,8 +111,13 @@ def on_beat(turn: Turn, group: AnyGroup | None, beat: Beat, token: Token) -> Non
         turn.reply(token, heartbeats.refusal(fault))
 
 
-def vacate(turn: Turn, group: ModernGroup, then: Callable[[Turn, ClientFault | None], None]) -> None:
-    """Let an empty modern group become an empty classic one, which keeps its offsets; `then` hears if it could not."""
+def vacate(
+    turn: Turn, group: ModernGroup, then: Callable[[Turn, ClientFault | None], None], *, is_kept: bool = False
+) -> None:
+    """Let an empty modern group become an empty classic one, which keeps its offsets; `then` hears if it could not.
+
+    One that `is_kept` is written as just emptied. Without a record its offsets would expire by their commit times.
+    """
 
     def decide(sitting: sittings.Sitting[ModernGroup]) -> None:
         if group.size:
@@ -118,6 +125,9 @@ def vacate(turn: Turn, group: ModernGroup, then: Callable[[Turn, ClientFault | N
         for record in list(group.records()):
             sitting.tell_log(replace(record, value=None))
         empty = Group(group.group_id, sitting.turn.now.wall_ms, group.offsets, group.writes)
+        if is_kept:
+            empty.load(replace(empty.to_value({}), protocol_type=CONSUMER_PROTOCOL_TYPE))
+            sitting.tell_log(GroupRecord(group.group_id, empty.durable))
         sitting.successor = partial(rebalancing.resume, group=empty)
 
     sittings.submit(turn, group, sittings.Event(decide, lambda turn, _, fault: then(turn, fault)))
