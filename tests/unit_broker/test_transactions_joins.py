@@ -13,6 +13,7 @@ from automq_broker.wire.apis.k20007_join_transactions import (
     JoinTransactionsResponse,
 )
 from automq_broker.wire.codes import ErrorCode as E
+from automq_broker.wire.frames import encode_request
 from twins.group_broker import story
 from twins.virtual_time import run_virtual
 
@@ -24,20 +25,22 @@ class Others:
 
     def __init__(self) -> None:
         self.frozen: set[int] = set()
+        self.requests: list[JoinTransactionsRequest] = []
         self.slots = {node_id: asyncio.Semaphore(16) for node_id in (1, 2)}
         self.sender = JoinSender(self.ask, lambda _, work: asyncio.create_task(work))
 
     async def ask(self, node_id: NodeId, request: JoinTransactionsRequest) -> JoinTransactionsResponse:
+        self.requests.append(request)
         async with self.slots[node_id]:
             await asyncio.sleep(TIMEOUT_S if node_id in self.frozen else WRITE_S)
         if node_id in self.frozen:
             raise PeerUnavailable("no answer")
         return JoinTransactionsResponse(answers=[JoinAnswer(orders_done=each.partition) for each in request.joins])
 
-    def join(self, node_id: int, count: int, apart_s: float = 0) -> list[asyncio.Task[JoinAnswer]]:
+    def join(self, node_id: int, count: int, apart_s: float = 0, name: str = "") -> list[asyncio.Task[JoinAnswer]]:
         async def one(index: int) -> JoinAnswer:
             await asyncio.sleep(index * apart_s)
-            return await self.sender.join(NodeId(node_id), Join(partition=index))
+            return await self.sender.join(NodeId(node_id), Join(transactional_id=name, partition=index))
 
         return [asyncio.create_task(one(index)) for index in range(count)]
 
@@ -63,3 +66,14 @@ async def test_a_frozen_broker_costs_its_own_joins_one_timeout() -> None:
     assert {each.error_code for each in answers} == {E.COORDINATOR_NOT_AVAILABLE}
     others.frozen.clear()
     assert (await others.join(1, 1)[0]).error_code == E.NONE
+
+
+@pytest.mark.parametrize(("count", "length"), [(600, 10), (100, 32_767), (10, 900_000)])
+def test_requests_stay_small_although_each_join_repeats_its_transactional_id(count: int, length: int) -> None:
+    async def scenario() -> None:
+        others = Others()
+        await asyncio.wait_for(asyncio.gather(*others.join(1, count, name="x" * length)), 1.5 * WRITE_S)
+        assert max(len(each.joins) for each in others.requests) <= 500
+        assert max(len(encode_request(20007, 0, 0, "", each)) for each in others.requests) < 1 << 20
+
+    run_virtual(scenario())
