@@ -294,6 +294,18 @@ def test_a_young_stream_set_is_written_again_only_for_much_room_at_little_cost()
         assert (plan is not None) == is_planned
 
 
+def test_compacted_streams_cost_a_put_each_only_when_a_hollow_set_is_old():
+    world = World()
+    world.add(ObjectKind.STREAM_SET, [(0, 0, 1, 0, MIB), *((stream, 0, 1, 0, 100) for stream in range(1, 11))])
+    world.expire(0, 1)
+    world.streams[1] = [replace(world.streams[1][0], max_timestamp=-1)]  # never rewritten for its neighbours' sake
+    for now_ms, puts in [(0, 2), (3 * HOUR, 10)]:
+        plan = plan_stream_sets(
+            world.objects.values(), world.views(), now_ms=now_ms, config=CompactionConfig(), alone=range(1, 11)
+        )
+        assert len(plan.outputs) == puts
+
+
 def test_a_stream_set_is_not_written_again_and_again_for_its_large_checkpoints():
     row = Row(1, 2 * (100 + MIB), ObjectKind.STREAM_SET, 0)
     streams = [_Stream(n, [Range(1, n, 0, 0, 1, 100 * n, 100, checkpoint_length=MIB)]) for n in range(2)]

@@ -18,6 +18,7 @@ from automq_broker.objects.compaction_plan import (
     pack_slices,
     slice_of,
 )
+from automq_broker.objects.compaction_undated import is_undated
 from automq_broker.objects.values import ObjectKind
 from automq_broker.objects.views import ObjectView, RangeView, StreamView
 
@@ -67,7 +68,7 @@ def plan_stream_sets(
 
     `objects` are those that may be taken (usually this node's own), `streams` all streams that may have ranges in them:
     an object of which a live range is missing here cannot be replaced later. Work is proportional to the live ranges.
-    Streams that are to be `alone` share no output with others.
+    Streams that are to be `alone` share no output with others, except for their dated records out of young hollow sets.
     """
     ordered = sorted(streams, key=lambda one: one.stream_id)
     sets = _live_sets(objects, ordered, config.own_bytes)
@@ -179,6 +180,10 @@ def _plan_half_dead(
     alone: Container[StreamId],
 ) -> CompactionPlan | None:
     chosen = [one for one in sets if one.is_hollow or (one.shrinks_by(2) and one.is_old(now_ms, config))]
+    if not any(one.is_old(now_ms, config) for one in chosen):
+        # COST: beside a topic with a short retention, each compacted stream would take a PUT in every round.
+        runs = _runs(chosen, streams)
+        alone = {run[0].stream_id for run in runs if run[0].stream_id in alone and any(map(is_undated, run))}
     return (
         _plan_of(chosen, streams, config, alone, f"{len(chosen)} stream sets more than half dead") if chosen else None
     )

@@ -7,7 +7,7 @@ from automq_broker.kernel.ids import ObjectId, StreamId
 from automq_broker.objects.ages import has_aged
 from automq_broker.objects.compaction_plan import CompactionConfig
 from automq_broker.objects.values import Batch, ObjectKind
-from automq_broker.objects.views import ObjectView, StreamView
+from automq_broker.objects.views import ObjectView, RangeView, StreamView
 
 
 class Undated(NamedTuple):
@@ -17,6 +17,11 @@ class Undated(NamedTuple):
     """Have such records, and get objects of their own: in a shared one they would be rewritten for their neighbours' sake."""
     settled: set[ObjectId]
     """Those objects once they are as old as a segment, and have had their turn to be joined: they stay as they are."""
+
+
+def is_undated(piece: RangeView) -> bool:
+    """Whether it has records, and none of them a timestamp."""
+    return piece.max_timestamp < 0 and piece.records > 0
 
 
 def find_undated(
@@ -35,7 +40,7 @@ def find_undated(
     """
     found = Undated(set(), set())
     for stream in streams:
-        holders = [piece.object_id for piece in stream.ranges if piece.max_timestamp < 0 and piece.records]
+        holders = [piece.object_id for piece in stream.ranges if is_undated(piece)]
         if not holders or not (span_ms := span_ms_of(stream.stream_id)):
             continue
         found.streams.add(stream.stream_id)
@@ -77,4 +82,4 @@ def age_of(blocks: Iterable[Batch], created_ms: int, span_ms: int) -> Age:
     return Age(created_ms // span_ms, created_ms) if span_ms and oldest_ms < 0 else Age(-1)
 
 
-__all__ = ["NO_RECORDS", "Age", "Undated", "age_of", "find_undated"]
+__all__ = ["NO_RECORDS", "Age", "Undated", "age_of", "find_undated", "is_undated"]
