@@ -136,3 +136,27 @@ def test_what_was_stored_before_the_deleted_topic_waited_for_room_is_committed()
             await asyncio.wait_for(upload(life), 100)
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("deleted", "is_given_up"), [("small", False), ("large", True)])
+def test_a_shared_output_that_waits_is_given_up_once_half_of_it_is_deleted(deleted: str, is_given_up: bool) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(CONFIG, upload_interval_s=1e6, compaction=CompactionConfig(force_age_ms=0))
+        async with World().life(config=config) as life:
+            large, small = await started(life, {"large": {}, "small": {}})
+            for _ in range(5):
+                await write(small)
+                await write(large, 3000)
+                await upload(life)
+            leave_room(life, 18_000)  # for either topic
+            compacted = asyncio.create_task(life.running.engine.compactor.compact())
+            await asyncio.sleep(1)
+            topic_id = life.control.state.topic(deleted).topic_id
+            await life.control.submit(DeleteTopic(topic_id=topic_id, now_ms=LoopClock().now_ms()))
+            await asyncio.sleep(40)
+            assert compacted.done() == is_given_up
+            compacted.cancel()
+            await asyncio.sleep(1)
+            assert not [each for each in asyncio.all_tasks() if each.get_name().startswith("records of object")]
+
+    run_virtual(scenario())

@@ -65,3 +65,25 @@ def test_a_classic_member_that_only_asks_for_its_id_costs_no_offsets(beat: Calla
     assert bench.position() == 7
     bench.advance(RETENTION_MS // 2)
     assert bench.coordinator.groups == bench.reloaded().groups == {}
+
+
+@pytest.mark.parametrize("beat", [consumer_beat, streams_beat])
+def test_new_targets_do_not_keep_the_offsets_of_a_topic_that_no_member_reads(beat: Callable[..., Any]) -> None:
+    bench = Bench(TopicFacts(t=2, old=1), offsets_retention_ms=RETENTION_MS, offsets_check_interval_ms=CHECK_MS)
+    bench.commit(7, topic="old")
+    bench.advance(RETENTION_MS // 2)
+    beat(bench, "m", 0)
+    bench.advance(RETENTION_MS // 2 + CHECK_MS)
+    assert bench.position(topic="old") is None
+
+
+@pytest.mark.parametrize("beat", [consumer_beat, streams_beat])
+def test_a_member_that_leaves_others_behind_does_not_delay_their_targets(beat: Callable[..., Any]) -> None:
+    bench = with_old_offset(beat)
+    beat(bench, "other", 0)
+    bench.advance(RETENTION_MS)
+    group = bench.coordinator.groups["g"]
+    beat(bench, "third", 0)
+    bench.advance(RETENTION_MS)
+    beat(bench, "other", -1)
+    assert beat(bench, "third", 0).epoch == group.epoch

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from automq_broker.coordinators.joins import JoinSender
 from automq_broker.kernel.ids import NodeId
-from automq_broker.ports import PeerUnavailable
+from automq_broker.ports import PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20007_join_transactions import (
     Join,
     JoinAnswer,
@@ -52,6 +52,15 @@ def test_joins_share_requests(count: int, apart_s: float, writes: int) -> None:
         assert [each.orders_done for each in answers] == list(range(count))
 
     run_virtual(scenario())
+
+
+@story
+async def test_a_broker_that_denies_this_one_is_a_coordinator_that_is_not_available() -> None:
+    async def deny(*_: object) -> None:
+        raise PeerDenied("another secret")
+
+    sender = JoinSender(deny, lambda _, work: asyncio.create_task(work))
+    assert (await asyncio.wait_for(sender.join(NodeId(1), Join()), 1)).error_code == E.COORDINATOR_NOT_AVAILABLE
 
 
 @story
