@@ -47,6 +47,7 @@ _FILLING_NICENESS = 5
 _NO_TESTS = 5
 """Pytest's exit code when the markers left nothing to run."""
 _PORTS = range(12_000, 32_000)
+"""Shared out among the suites. A test that names a port takes one below these."""
 """Below the ephemeral ones. Each suite has a share, so that none takes a port that another has just found free."""
 
 

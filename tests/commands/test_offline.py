@@ -391,7 +391,7 @@ def test_wal_inspect_finds_the_log_of_a_data_directory(running: BrokerProcess) -
 @pytest.mark.parametrize("kind", ["file", "s3"])
 def test_wal_inspect_asks_which_of_several_brokers_is_meant(tmp_path: Path, kind: str) -> None:
     logs = "s3" if kind == "s3" else str(tmp_path / "elsewhere.bin")
-    layout = lay_out(tmp_path / "up", brokers=2, bucket=None, port=21092, settings=(f"2:s3.wal.path={logs}",))
+    layout = lay_out(tmp_path / "up", brokers=2, bucket=None, port=11392, settings=(f"2:s3.wal.path={logs}",))
     layout.broker(2).mkdir(exist_ok=True)
     arguments = ["--config", layout.properties_file(2), "--set", f"s3.wal.capacity={64 << 20}"]
     serving = subprocess.Popen(
@@ -414,7 +414,7 @@ def test_wal_inspect_asks_which_of_several_brokers_is_meant(tmp_path: Path, kind
 def test_commands_on_a_copy_of_the_data_of_automq_up_do_not_look_at_the_original(
     tmp_path: Path, bucket: str | None
 ) -> None:
-    original = lay_out(tmp_path / "original", brokers=2, bucket=bucket, port=21092, settings=())
+    original = lay_out(tmp_path / "original", brokers=2, bucket=bucket, port=11392, settings=())
     copy = shutil.copytree(original.data, tmp_path / "copy")
     found = broker_settings(2, settings_from(None, {"data": copy}, ()))
     assert found.wal_uri == f"{copy}/brokers/2/wal/wal.bin"
@@ -422,7 +422,7 @@ def test_commands_on_a_copy_of_the_data_of_automq_up_do_not_look_at_the_original
 
 
 def test_a_lone_broker_takes_no_place_among_those_of_automq_up(tmp_path: Path) -> None:
-    lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=())
+    lay_out(tmp_path, brokers=2, bucket=None, port=11392, settings=())
     ended = automq("serve", "--data", tmp_path, "--port", 0, "--admin-port", 0)
     refusal = f"{tmp_path} holds the brokers of `automq up`: start that, or name another directory with --data"
     assert ended[::2] == (1, f"automq: {refusal}\n")

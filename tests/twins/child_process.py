@@ -123,7 +123,7 @@ class ChildProcess:
         """
         deadline = self.started_at + timeout_s
         while not is_ready():
-            if not self.is_running:
+            if not self.is_running and not is_ready():  # its end may be what is waited for
                 raise ServerFailed(
                     f"{self._title()} ended with {self.exit_code} before it was ready:\n{self._log_tail()}"
                 )

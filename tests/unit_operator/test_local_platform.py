@@ -72,7 +72,7 @@ class Bench:
     """A data directory in which an earlier `automq up` has left processes."""
 
     def __init__(self, data: Path) -> None:
-        self.layout: Layout = lay_out(data, brokers=2, bucket=None, port=21092, settings=())
+        self.layout: Layout = lay_out(data, brokers=2, bucket=None, port=11092, settings=())
         self.processes: list[LockedProcess] = []
 
     async def leave(self, lock: Path, program: str, about: dict[str, object]) -> LockedProcess:

@@ -93,7 +93,7 @@ def test_on_a_full_disk_no_process_starts_that_nobody_would_know(tmp_path: Path)
 
 
 def test_what_cannot_be_noted_on_a_full_disk_is_told_and_noted_later(tmp_path: Path) -> None:
-    layout = lay_out(tmp_path, brokers=1, bucket=None, port=21092, settings=())
+    layout = lay_out(tmp_path, brokers=1, bucket=None, port=11092, settings=())
     draft = layout.memory_file.with_name("memory.json.new")
 
     async def body() -> None:
@@ -113,7 +113,7 @@ def test_what_cannot_be_noted_on_a_full_disk_is_told_and_noted_later(tmp_path: P
 
 def test_a_later_run_expects_the_cluster_in_the_same_bucket_alone(tmp_path: Path) -> None:
     def known(bucket: str | None = None, *settings: str) -> KnownClusters:
-        return KnownClusters(lay_out(tmp_path, brokers=1, bucket=bucket, port=21092, settings=settings))
+        return KnownClusters(lay_out(tmp_path, brokers=1, bucket=bucket, port=11092, settings=settings))
 
     asyncio.run(known().note("first"))
     asyncio.run(known("s3://other").note("second"))
@@ -124,7 +124,7 @@ def test_a_later_run_expects_the_cluster_in_the_same_bucket_alone(tmp_path: Path
 
 
 def test_new_brokers_make_no_second_cluster_beside_the_logs_of_the_first(tmp_path: Path) -> None:
-    first = lay_out(tmp_path, brokers=1, bucket="s3://meant", port=21092, settings=())
+    first = lay_out(tmp_path, brokers=1, bucket="s3://meant", port=11092, settings=())
     asyncio.run(KnownClusters(first).note("first"))
     first.log(1).parent.mkdir()
     first.log(1).touch()
@@ -159,7 +159,7 @@ def test_an_end_with_a_code_is_told_with_the_last_line(tmp_path: Path) -> None:
 )
 def test_an_adopter_at_work_says_what_is_left(tmp_path: Path, last: str, detail: str) -> None:
     async def body() -> None:
-        layout = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=())
+        layout = lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=())
         lock = layout.adopters / "2-7-1.lock"
         said = f"2026-11-26T03:08:25.792Z info automq.adopt draining {last}"
         about = {"node_id": 2, "broker_epoch": 5, "volume": "v", "granted_epoch": 7, "beside": 1, "attempt": 1}
@@ -193,16 +193,16 @@ def test_no_moment_of_the_first_start_leaves_an_empty_secret_or_half_a_file(tmp_
                 assert each.is_dir() or each.suffix == ".new" or each.stat().st_size, (each, what, path)
 
         disk.before = look
-        layout = lay_out(disk.top / "data", brokers=1, bucket=None, port=21092, settings=())
+        layout = lay_out(disk.top / "data", brokers=1, bucket=None, port=11092, settings=())
         look("the end", "")
         assert layout.secret_file.stat().st_mode & 0o777 == 0o600
         layout.secret_file.write_text("")  # as earlier releases could leave it
-        lay_out(disk.top / "data", brokers=1, bucket=None, port=21092, settings=())
+        lay_out(disk.top / "data", brokers=1, bucket=None, port=11092, settings=())
         assert layout.secret_file.stat().st_size
 
 
 def test_ports_and_secrets_of_an_earlier_run_stay(tmp_path: Path) -> None:
-    first = lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=())
+    first = lay_out(tmp_path, brokers=3, bucket=None, port=11092, settings=())
     token = first.token_file.read_text()
     again = lay_out(tmp_path, brokers=4, bucket=None, port=None, settings=("num.partitions=7",))
     assert {node: again.ports[node] for node in (1, 2, 3)} == first.ports
@@ -219,13 +219,13 @@ def read_settings(layout: Layout, node_id: int) -> dict[str, str]:
 
 
 def test_a_mistyped_run_is_not_kept_for_the_adopter_of_a_broker_that_is_left_out(tmp_path: Path) -> None:
-    lay_out(tmp_path, brokers=3, bucket="s3://mistyped", port=21092, settings=("num.partitions=none",))
+    lay_out(tmp_path, brokers=3, bucket="s3://mistyped", port=11092, settings=("num.partitions=none",))
     found = read_settings(lay_out(tmp_path, brokers=2, bucket="s3://right", port=None, settings=()), 3)
     assert (found["s3.data.buckets"], found.get("num.partitions")) == ("s3://right", None)
 
 
 def test_a_broker_that_is_left_out_moves_with_the_data_directory(tmp_path: Path) -> None:
-    lay_out(tmp_path / "old", brokers=3, bucket=None, port=21092, settings=())
+    lay_out(tmp_path / "old", brokers=3, bucket=None, port=11092, settings=())
     lay_out(tmp_path / "old", brokers=2, bucket=None, port=None, settings=())
     moved = lay_out((tmp_path / "old").rename(tmp_path / "new"), brokers=2, bucket=None, port=None, settings=())
     assert str(tmp_path / "old") not in moved.properties_file(3).read_text()
@@ -235,7 +235,7 @@ def test_a_broker_that_is_left_out_moves_with_the_data_directory(tmp_path: Path)
 @pytest.mark.parametrize("log", ["", "s3.wal.path=s3", "3:s3.wal.path=/mnt/wal.bin"])
 def test_a_broker_that_is_left_out_keeps_its_log_and_its_own_settings(tmp_path: Path, log: str) -> None:
     settings = ("3:broker.rack=c", *filter(None, [log]))
-    before = read_settings(lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=settings), 3)
+    before = read_settings(lay_out(tmp_path, brokers=3, bucket=None, port=11092, settings=settings), 3)
     texts = set()
     for _ in range(2):
         again = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("s3.wal.path=0@s3://logs",))
@@ -245,7 +245,7 @@ def test_a_broker_that_is_left_out_keeps_its_log_and_its_own_settings(tmp_path: 
 
 
 def test_the_folder_of_a_broker_that_is_left_out_stays_deleted(tmp_path: Path) -> None:
-    shutil.rmtree(lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=()).broker(3))
+    shutil.rmtree(lay_out(tmp_path, brokers=3, bucket=None, port=11092, settings=()).broker(3))
     assert not lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=()).broker(3).exists()
 
 
@@ -253,7 +253,7 @@ def test_the_first_broker_goes_on_with_the_log_of_a_lone_one(tmp_path: Path) -> 
     lone = tmp_path / "wal" / "wal.bin"
     lone.parent.mkdir()
     lone.touch()
-    layout = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=())
+    layout = lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=())
     assert f"s3.wal.path={lone}\n" in layout.properties_file(1).read_text()
     assert f"s3.wal.path={layout.broker(2)}/wal/wal.bin\n" in layout.properties_file(2).read_text()
     own = layout.broker(1) / "wal" / "wal.bin"
@@ -264,46 +264,46 @@ def test_the_first_broker_goes_on_with_the_log_of_a_lone_one(tmp_path: Path) -> 
 
 
 def test_ports_that_are_asked_for_replace_those_of_an_earlier_run(tmp_path: Path) -> None:
-    lay_out(tmp_path, brokers=3, bucket=None, port=21092, settings=())
-    again = lay_out(tmp_path, brokers=3, bucket=None, port=21093, settings=())
-    assert again.bootstrap == "127.0.0.1:21093,127.0.0.1:21094,127.0.0.1:21095"
+    lay_out(tmp_path, brokers=3, bucket=None, port=11092, settings=())
+    again = lay_out(tmp_path, brokers=3, bucket=None, port=11093, settings=())
+    assert again.bootstrap == "127.0.0.1:11093,127.0.0.1:11094,127.0.0.1:11095"
 
 
 @pytest.mark.parametrize("ran_before", [False, True])
 def test_the_port_that_clients_were_promised_is_never_replaced(tmp_path: Path, ran_before: bool) -> None:
     if ran_before:
-        lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=())
-    with socket.create_server(("127.0.0.1", 21096)):
-        with pytest.raises(PortTakenError, match="port 21096 of broker 1 is in use"):
-            lay_out(tmp_path, brokers=2, bucket=None, port=21096, settings=())
-        ports = lay_out(tmp_path, brokers=2, bucket=None, port=21095, settings=()).ports
-    assert ports[1].kafka == 21095
-    assert ports[2].kafka not in (21095, 21096)
+        lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=())
+    with socket.create_server(("127.0.0.1", 11096)):
+        with pytest.raises(PortTakenError, match="port 11096 of broker 1 is in use"):
+            lay_out(tmp_path, brokers=2, bucket=None, port=11096, settings=())
+        ports = lay_out(tmp_path, brokers=2, bucket=None, port=11095, settings=()).ports
+    assert ports[1].kafka == 11095
+    assert ports[2].kafka not in (11095, 11096)
 
 
-@pytest.mark.parametrize("port", [22092, 22093, 23092])
+@pytest.mark.parametrize("port", [11192, 11193, 11292])
 def test_clients_may_have_a_port_that_served_another_purpose_in_an_earlier_run(tmp_path: Path, port: int) -> None:
-    lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=(), internal_port=22092, admin_port=23092)
+    lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=(), internal_port=11192, admin_port=11292)
     ports = lay_out(tmp_path, brokers=2, bucket=None, port=port, settings=()).ports
     assert ports[1].kafka == port
     assert len({number for each in ports.values() for number in (each.kafka, each.internal, each.admin)}) == 6
 
 
 def test_ports_for_scrapers_and_brokers_can_be_chosen_and_are_no_others_then(tmp_path: Path) -> None:
-    chosen = {"internal_port": 22092, "admin_port": 23092}
-    first = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=(), **chosen)
-    assert [(each.internal, each.admin) for each in first.ports.values()] == [(22092, 23092), (22093, 23093)]
-    again = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=(), admin_port=23093)
-    assert [(each.internal, each.admin) for each in again.ports.values()] == [(22092, 23093), (22093, 23094)]
+    chosen = {"internal_port": 11192, "admin_port": 11292}
+    first = lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=(), **chosen)
+    assert [(each.internal, each.admin) for each in first.ports.values()] == [(11192, 11292), (11193, 11293)]
+    again = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=(), admin_port=11293)
+    assert [(each.internal, each.admin) for each in again.ports.values()] == [(11192, 11293), (11193, 11294)]
     with (
-        socket.create_server(("127.0.0.1", 23092)),
-        pytest.raises(PortTakenError, match="port 23092 of broker 1 is in use"),
+        socket.create_server(("127.0.0.1", 11292)),
+        pytest.raises(PortTakenError, match="port 11292 of broker 1 is in use"),
     ):
-        lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=(), admin_port=23092)
+        lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=(), admin_port=11292)
 
 
 def test_a_port_that_is_another_process_s_by_now_is_replaced_or_named_where_clients_know_it(tmp_path: Path) -> None:
-    before = lay_out(tmp_path, brokers=1, bucket=None, port=21092, settings=()).ports[1]
+    before = lay_out(tmp_path, brokers=1, bucket=None, port=11092, settings=()).ports[1]
     with socket.create_server(("127.0.0.1", before.admin)), socket.create_server(("127.0.0.1", before.internal)):
         after = lay_out(tmp_path, brokers=1, bucket=None, port=None, settings=()).ports[1]
         assert after.kafka == before.kafka
@@ -319,7 +319,7 @@ def test_a_broker_that_ends_before_it_ever_answered_did_not_run_however_long_tha
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("automq_operator.platforms.local.fleet.QUICK_END_S", 0.0)  # as on a machine without time for it
-    layout = lay_out(tmp_path, brokers=1, bucket=None, port=21092, settings=("num.partitions=none",))
+    layout = lay_out(tmp_path, brokers=1, bucket=None, port=11092, settings=("num.partitions=none",))
 
     async def body() -> None:
         fleet = Fleet(layout, BrokerApi({}, ""), asyncio.Event())
@@ -334,7 +334,7 @@ def test_a_broker_that_ends_before_it_ever_answered_did_not_run_however_long_tha
 
 def test_the_end_of_a_short_earlier_run_delays_no_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("automq_operator.platforms.local.fleet.QUICK_END_S", 3600.0)
-    layout = lay_out(tmp_path, brokers=1, bucket=None, port=21092, settings=("num.partitions=none",))
+    layout = lay_out(tmp_path, brokers=1, bucket=None, port=11092, settings=("num.partitions=none",))
 
     async def body() -> None:
         earlier = Fleet(layout, BrokerApi({}, ""), asyncio.Event())
@@ -348,7 +348,7 @@ def test_the_end_of_a_short_earlier_run_delays_no_start(tmp_path: Path, monkeypa
 
 def test_a_setting_of_one_broker_reaches_it_alone_and_wins_over_what_all_have(tmp_path: Path) -> None:
     settings = ("2:broker.rack=b", "broker.rack=a", "listeners=PLAINTEXT://127.0.0.1:1")
-    layout = lay_out(tmp_path, brokers=2, bucket=None, port=21092, settings=settings)
+    layout = lay_out(tmp_path, brokers=2, bucket=None, port=11092, settings=settings)
     racks = [
         [line for line in layout.properties_file(node).read_text().splitlines() if line.startswith("broker.rack")][-1]
         for node in (1, 2)
