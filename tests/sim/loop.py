@@ -16,8 +16,9 @@ from twins.virtual_time import VirtualLoop
 
 T = TypeVar("T")
 
-_CALLBACKS_AT_ONCE_MAX = 200_000
-"""More than any honest work does within a moment; beyond it something spins."""
+_CALLBACKS_AT_ONCE_MAX = 500_000
+"""More than any honest work does within a moment; beyond it something spins. A log in hundreds of objects takes 200 000 to
+load from a bucket without latency that garbles every third answer, through a cache of one block."""
 
 _MOMENT_S = 0.001
 """Less may pass between the turns of what spins: each timer that it sets takes nanoseconds."""
@@ -118,6 +119,7 @@ class SeededLoop(VirtualLoop):
             self._last_moment = self.time()
             self._ready.taken = 0
         elif self._ready.taken > _CALLBACKS_AT_ONCE_MAX:
+            self._ready.taken = 0  # or cancelling the tasks would raise again, and name only those that are left
             spinning = sorted({task.get_name() for task in asyncio.all_tasks(self)})
             raise RuntimeError(f"something spins without waiting, among {spinning}: {list(self._ready)[:5]}")
 

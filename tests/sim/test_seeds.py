@@ -33,3 +33,11 @@ def test_promises_are_kept_by_brokers_that_forget_producers(seed: int, brokers: 
     (outcome,) = run_many([seed], MINUTES, jobs=1, brokers=brokers, workload=workload)
     assert outcome.violation is None, "\n".join(failure_of(outcome))
     assert outcome.counts["forgettings"] > 10
+
+
+@pytest.mark.slow
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+def test_a_long_load_from_a_bucket_without_latency_is_no_spin() -> None:
+    (outcome,) = run_many([1798511358], 1.0, jobs=1)
+    assert outcome.violation is None, "\n".join(failure_of(outcome))
