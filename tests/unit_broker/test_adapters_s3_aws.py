@@ -10,6 +10,7 @@ from pathlib import Path
 
 import boto3
 import pytest
+from automq_broker.adapters import s3_credential_process
 from automq_broker.adapters.bucket_selftest import learn_about
 from automq_broker.adapters.bucket_uri import open_bucket, parse_bucket_uri
 from automq_broker.adapters.s3_bucket import open_s3_bucket
@@ -133,6 +134,28 @@ def test_a_credential_process_in_trouble_denies_access_until_it_is_well(s3, monk
         with pytest.raises(BucketDenied):
             asyncio.run(bucket.list(""))
     printed.write_text(keys_for(3600))
+    assert asyncio.run(bucket.list("")) == []
+    asyncio.run(bucket.close())
+
+
+@pytest.mark.parametrize("is_at_terminal", [False, True])
+@pytest.mark.parametrize("role", ["", "role_arn = arn:aws:iam::123456789012:role/b\nsource_profile = s\n[profile s]\n"])
+def test_a_credential_process_that_hangs_is_ended_and_run_again(s3, monkeypatch, tmp_path, role, is_at_terminal):
+    script, config = tmp_path / "script", tmp_path / "config"
+    config.write_text(f"[default]\n{role}credential_process = sh {shlex.quote(str(script))} hush\n")
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(config))
+    monkeypatch.setenv("AWS_ENDPOINT_URL_STS", f"http://127.0.0.1:{s3.port}")
+    monkeypatch.setattr(s3_credential_process, "_has_terminal", lambda: is_at_terminal)
+    script.write_text(f"echo '{keys_for(500)}'")
+    bucket = open_bucket(s3.uri())
+    script.write_text("sleep 5; exit 1")
+    with monkeypatch.context() as hurried:
+        hurried.setattr(s3_credential_process, "_LIMIT_AT_TERMINAL_S" if is_at_terminal else "_LIMIT_S", 0.1)
+        with pytest.raises(BucketDenied, match="credential_process did not end") as denied:
+            asyncio.run(bucket.list(""))
+    assert "hush" not in str(denied.value)
+    script.write_text(f"echo '{keys_for(500)}'")
     assert asyncio.run(bucket.list("")) == []
     asyncio.run(bucket.close())
 

@@ -24,6 +24,7 @@ from botocore.session import get_session
 from obstore.store import S3Store
 
 from automq_broker.adapters.bucket_threads import OBJECT_LANES
+from automq_broker.adapters.s3_credential_process import limit_processes
 from automq_broker.adapters.s3_credentials import RenewedCredentials
 from automq_broker.adapters.s3_errors import translated
 from automq_broker.adapters.s3_location import S3Location
@@ -88,6 +89,7 @@ def _found_by_chain(region: str | None) -> Credentials | None:
     core = get_session()
     if region is not None:
         core.set_config_variable("region", region)
+    limit_processes(core.get_component("credential_provider").providers)
     return core.get_credentials()
 
 
