@@ -4,12 +4,12 @@ import asyncio
 import contextlib
 import random
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.http import AdminServer, text
+from automq_broker.admin.http import AdminServer, json_response, text
 from automq_broker.admin.token import Token
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.contract import admin
@@ -63,6 +63,7 @@ def serving(
     controller_host: str = "127.0.0.1",
     port: int = 0,
     readyz: tuple[str, int] = ("ok", 200),
+    status: Callable[[], dict[str, object]] = dict,
 ) -> Iterator[str]:
     """Serve as broker `node_id` until the block ends; yields the URL. Without a world the broker is still starting.
 
@@ -87,7 +88,15 @@ def serving(
             metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum
         )
     readiness = text("starting", 503) if world is None else text(*readyz)
-    server = AdminServer({**api.routes(), ("GET", "/readyz"): lambda _: readiness}, host=host, port=port)
+    server = AdminServer(
+        {
+            **api.routes(),
+            ("GET", "/readyz"): lambda _: readiness,
+            ("GET", "/status"): lambda _: json_response(status()),
+        },
+        host=host,
+        port=port,
+    )
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="admin twin")
     thread.start()

@@ -13,6 +13,7 @@ from pydantic import ValidationError
 
 from automq_broker.adapters.authorities import client_context
 from automq_broker.commands.local_cluster import local_cluster
+from automq_broker.commands.standstill import standstills
 from automq_broker.contract import admin, readiness
 from automq_broker.contract.local import DEFAULT_ADMIN_URL
 from automq_broker.kernel.errors import Refused
@@ -84,7 +85,9 @@ class AdminClient:
 
     def troubles(self) -> dict[str, str]:
         """By address, what keeps those of `urls` that answer from their work. The metadata know nothing of it."""
-        return {url: probe.trouble for url, probe in self._probes.items() if probe.trouble}
+        told = {url: probe.trouble for url, probe in self._probes.items() if probe.trouble}
+        others = [url for url, probe in self._probes.items() if probe.rank == _READY and url not in told]
+        return told | standstills(others, lambda url: self._at(url, _PROBES_S[-1]).page("/status"))
 
     def silent(self) -> list[str]:
         """Those of `urls` that neither answered in time nor refused the connection: their troubles are not known."""

@@ -39,6 +39,7 @@ def status(client: AdminClient, as_json: bool) -> None:
     stopped is not missed, since that may be meant: who waits for a number of brokers asks for it. A full write-ahead log,
     a bucket that denies access and groups that cannot be loaded are told of the brokers that are asked and answer: all of
     `automq up`, else each --admin. One that does not answer in time is named, and counts once it is fenced.
+    A log that finishes no write and a bucket that fails are watched for 5 s, and count if they last.
     """
     cluster = client.ask(admin.CLUSTER, admin.Cluster)
     is_well = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
