@@ -45,6 +45,8 @@ class MeteredBucket:
         self._is_outage_told = False
         self.bytes_in = 0
         self.bytes_out = 0
+        self.wal_bucket: MeteredBucket | None = None
+        """That of a write-ahead log without a disk: it counts for itself, and its trouble is told here as well."""
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """As the port says."""
@@ -89,11 +91,13 @@ class MeteredBucket:
     @property
     def trouble(self) -> str | None:
         """What the bucket last said to calls that do not work now; None while all do."""
+        if not self._troubles and self.wal_bucket is not None and (trouble := self.wal_bucket.trouble):
+            return f"write-ahead log: {trouble}"
         return next((f"{kind}: {error}" for kind, error in self._troubles.items()), None)
 
     @property
     def denial(self) -> str | None:
-        """As `trouble`, where retries will not help: bad credentials, no permission, no such bucket."""
+        """Its own `trouble`, where retries will not help: bad credentials, no permission, no such bucket."""
         found = (f"{kind}: {error}" for kind, error in self._troubles.items() if isinstance(error, BucketDenied))
         return next(found, None)
 
@@ -113,7 +117,7 @@ class MeteredBucket:
             yield Sample(metrics.BUCKET_DURATION, histogram.distribution(), (kind,))
         yield Sample(metrics.BUCKET_BYTES, self.bytes_in, ("in",))
         yield Sample(metrics.BUCKET_BYTES, self.bytes_out, ("out",))
-        yield Sample(metrics.BUCKET_TROUBLE, int(bool(self._troubles)))
+        yield Sample(metrics.BUCKET_TROUBLE, int(self.trouble is not None))
 
     async def _count(self, kind: str, call: Awaitable[T], *, keys: int = 1) -> T:
         started = time.monotonic()

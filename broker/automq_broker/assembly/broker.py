@@ -82,7 +82,6 @@ class Broker:
         self._slabs = SlabPool(max_bytes=settings.cache.wal_cache_size + settings.cache.upload_memory_size)
         self._running: Running | None = None
         self._bucket: MeteredBucket
-        self._wal_bucket: MeteredBucket | None
         self._device: DirectWal | BulkWal
         self._control: MetadataNode | None = None
         self._inter_broker = InterBroker(settings, self._clock, self._rng) if settings.inter_broker_listener else None
@@ -99,9 +98,7 @@ class Broker:
             self._device.start_zeroing(running.engine.zeroing_from)
         self._supervisor.start("memory", give_back_memory(self._slabs))
         self._open_handlers(running)
-        cost = build_cost(
-            self._settings, running.engine, self._bucket, self._wal_bucket, self._inter_broker, self._supervisor
-        )
+        cost = build_cost(self._settings, running.engine, self._bucket, self._inter_broker, self._supervisor)
         self._pages.serve_broker(
             running,
             self.control,
@@ -138,7 +135,7 @@ class Broker:
         await refuse_directory_that_is_away(self._settings)
         self._bucket = await stack.enter_async_context(checked_bucket(self._settings.bucket_uri, self._pages.starting))
         self._pages.watch_bucket(self._bucket)
-        self._device, self._wal_bucket = await stack.enter_async_context(
+        self._device, self._bucket.wal_bucket = await stack.enter_async_context(
             wal_device(self._settings, self._pages.starting)
         )
 

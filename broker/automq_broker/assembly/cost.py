@@ -19,11 +19,11 @@ def build_cost(
     settings: Settings,
     engine: Engine,
     bucket: MeteredBucket,
-    wal_bucket: MeteredBucket | None,
     others: InterBroker | None,
     supervisor: Supervisor,
 ) -> ClusterCost:
-    """Counting begins now. `wal_bucket` is None for a log on a disk, `others` for a lone broker."""
+    """Counting begins now. `others` is None for a lone broker."""
+    wal_bucket = bucket.wal_bucket
 
     def requests() -> Requests:
         if wal_bucket is None:
