@@ -241,3 +241,16 @@ async def test_a_late_copy_of_a_forgotten_order_is_not_fatal_for_the_next_transa
     assert (partition.log.last_stable_offset, partition.log.high_watermark) == (1, 2)
     coordinator.meanwhile = lambda: taken(life, order(partition, 6)._replace(producer_id=8))
     assert await coordinator.send(partition, transactional(8, 0, 0, b"x")) is E.INVALID_TXN_STATE, "its own marker"
+
+
+@on_a_broker
+async def test_a_late_copy_of_a_forgotten_order_does_not_end_the_open_transaction(
+    life: Life, partition: Partition
+) -> None:
+    coordinator = FakeCoordinator(life)
+    coordinator.words = [Word(E.NONE, 3, orders_done=5)]
+    assert await coordinator.send(partition, transactional(7, 0, 0, b"x")) is E.NONE
+    await taken(life, order(partition, 5))
+    assert (partition.log.last_stable_offset, partition.log.high_watermark) == (0, 1)
+    await taken(life, order(partition, 6))
+    assert partition.log.last_stable_offset == 2

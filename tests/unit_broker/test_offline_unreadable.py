@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 from automq_broker.kernel.errors import Refused
-from automq_broker.objects.keys import DATA_PREFIX
+from automq_broker.objects.keys import DATA_PREFIX, HEAD_KEY
 from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.verify import Watching, verify
 from automq_broker.ports import BucketUnavailable, Buffer
@@ -14,10 +14,10 @@ from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 
 
-async def problems(rotten: int, *, is_outage: bool = False) -> list[str]:
+async def problems(rotten: int, *, is_outage: bool = False, also: str = "") -> list[str]:
     class Rotting(MemoryBucket):
         async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
-            if key in others[:rotten]:
+            if key in (*others[:rotten], also):
                 self.faults.outage = is_outage
                 raise BucketUnavailable(f"get {key}: the answer broke off")
             return await super().get(key, start, end)
@@ -44,3 +44,8 @@ def test_verify_names_unreadable_objects_beside_its_other_findings() -> None:
 def test_verify_calls_no_outage_a_loss(rotten: int, is_outage: bool) -> None:
     with pytest.raises(Refused, match="cannot be reached"):
         run_virtual(problems(rotten, is_outage=is_outage))
+
+
+def test_verify_blames_no_object_when_the_same_read_of_the_head_fails_too() -> None:
+    with pytest.raises(Refused, match="cannot be reached"):
+        run_virtual(problems(1, also=HEAD_KEY))
