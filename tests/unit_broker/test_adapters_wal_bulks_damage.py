@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from automq_broker.kernel.errors import Corrupt, Fenced
-from automq_broker.objects.keys import wal_bulk_key
+from automq_broker.objects.keys import wal_bulk_key, wal_claim_key
+from automq_broker.ports import WalWriteFailed
 from twins.bulk_world import NODE, Process
 from twins.memory_bucket import Faults, MemoryBucket, MemoryStore
 from twins.virtual_time import run_virtual
@@ -99,5 +100,40 @@ def test_a_claim_that_comes_damaged_when_it_is_read_back_is_read_again():
         owner.append(VALUES[0])
         await asyncio.sleep(1)
         assert (owner.failure, owner.acked, bucket.flips) == (None, VALUES[:1], 0)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("size", [0, 8, 15, 16, 100])
+def test_a_claim_that_is_cut_short_is_damage_for_its_owner_and_for_the_next_one(size):
+    async def scenario():
+        store, key = MemoryStore(), wal_claim_key(NODE)
+        owner = await wrote(store)
+        store.plant(key, store.data(key)[:size])
+        owner.write_superblock()
+        await asyncio.sleep(1)
+        assert isinstance(owner.failure, Corrupt)
+        with pytest.raises(Corrupt, match=key):
+            await started(store, 2)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("call", ["put", "put_if_match"])
+def test_an_unforeseen_error_of_a_write_ends_the_log_instead_of_leaving_it_silent(call, monkeypatch):
+    async def broken(*_, **__):
+        raise RuntimeError("can't start new thread")
+
+    async def scenario():
+        store = MemoryStore()
+        owner = await wrote(store)
+        with monkeypatch.context() as patch:
+            patch.setattr(MemoryBucket, call, broken)
+            owner.write_superblock()
+            owner.append(b"d" * 100)
+            await asyncio.sleep(1)
+        assert isinstance(owner.failure, WalWriteFailed)
+        assert owner.acked == VALUES
+        assert (await started(store, 2)).recovered[:3] == VALUES
 
     run_virtual(scenario())

@@ -22,7 +22,7 @@ from automq_broker.adapters.bulk_reads import BulkReads
 from automq_broker.adapters.bulk_store import BulkStore, ClaimMoved
 from automq_broker.kernel.errors import AutomqError, Bug, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, Lsn, NodeId
-from automq_broker.ports import Bucket, Buffer, NotFound
+from automq_broker.ports import Bucket, Buffer, NotFound, WalWriteFailed
 from automq_broker.wal.bulk_index import BulkIndex, Piece
 from automq_broker.wal.bulks import Bulk, Claim, Log
 from automq_broker.wal.format import BLOCK_ALIGNMENT, RING_POSITION, decode_block_header
@@ -204,7 +204,13 @@ class BulkWal:
 
     def _hand_over(self, handed: _Handed, work: Callable[[], Awaitable[None]]) -> None:
         self._queue.append(handed)
-        self._start(self._carry_out(handed, work))
+        self._start(self._carry_out(handed, work)).add_done_callback(self._fail_if_broken)
+
+    def _fail_if_broken(self, write: "asyncio.Task[None]") -> None:
+        """An unforeseen error is an outcome too: silence would pass for an outage, and hold back all acks for ever."""
+        if not write.cancelled() and (error := write.exception()) is not None:
+            self._failure = self._failure or WalWriteFailed(f"a write to the WAL in the bucket failed: {error!r}")
+            self._deliver()
 
     async def _carry_out(self, handed: _Handed, work: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -349,10 +355,11 @@ class BulkWal:
             for task in self._tasks:
                 task.cancel()
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
 
 async def open_bulk_wal(

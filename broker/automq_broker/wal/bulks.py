@@ -110,7 +110,7 @@ def encode_claim(claim: Claim) -> bytes:
 
 def decode_claim(data: Bytes, key: str) -> Claim:
     """Raises Corrupt, which names the `key`, or Refused for a newer format."""
-    if bytes(data[:8]) != _CLAIM_MAGIC:
+    if bytes(data[:8]) != _CLAIM_MAGIC or len(data) < _START.size + _CLAIM.size:
         raise Corrupt(f"{key} is no claim of a write-ahead log")
     body = _checked(data, key)
     node_id, nonce, count = _CLAIM.unpack_from(body)
