@@ -27,6 +27,7 @@ from automq_broker.ports import (
     NotFound,
     ObjectStat,
     PreconditionFailed,
+    WalWriteFailed,
 )
 from automq_broker.store.damage import Damage
 from automq_broker.store.hedging import Hedge
@@ -51,6 +52,14 @@ _DELETES_AT_ONCE = 1000
 
 class ClaimMoved(Fenced):
     """The claim is not the one that was read or put last."""
+
+
+class ClaimDeleted(ClaimMoved, WalWriteFailed):
+    """The claim is gone. For its owner that is a disk that died: no other process can read the log either."""
+
+
+class ClaimDamaged(Corrupt, WalWriteFailed):
+    """The claim is stored wrong, with the same meaning for its owner."""
 
 
 class BulkStore:
@@ -79,7 +88,7 @@ class BulkStore:
         """Raises ClaimMoved unless the claim is that of the process with this nonce."""
         claim, _ = await self._look_at_claim()
         if claim is None or claim.nonce != nonce:
-            raise ClaimMoved(self._taken_by(claim))
+            raise self._moved(claim)
 
     async def _look_at_claim(self) -> tuple[Claim | None, str | None]:
         damage = Damage()
@@ -87,9 +96,9 @@ class BulkStore:
             data, etag = found
             try:
                 return decode_claim(data, self._claim_key), etag
-            except Corrupt:
+            except Corrupt as error:
                 if damage.is_stored(data):
-                    raise
+                    raise ClaimDamaged(str(error)) from None
         return None, None
 
     async def put_claim(self, claim: Claim) -> None:
@@ -106,7 +115,7 @@ class BulkStore:
                 self._claim_etag = etag
                 return
             if etag != known:
-                raise ClaimMoved(self._taken_by(found))
+                raise self._moved(found)
             await backoff.wait()
 
     async def _swap_claim(self, data: bytes, known: str | None) -> str:
@@ -121,11 +130,13 @@ class BulkStore:
         except NotFound:
             return None
 
-    def _taken_by(self, found: Claim | None) -> str:
+    def _moved(self, found: Claim | None) -> ClaimMoved:
         if found is None:
-            return f"{self._claim_key}, the write-ahead log's claim, was deleted"
+            return ClaimDeleted(f"{self._claim_key}, the write-ahead log's claim, was deleted")
         epoch = found.logs[-1].epoch
-        return f"the write-ahead log of node {self.node_id} was taken over by another process at broker epoch {epoch}"
+        return ClaimMoved(
+            f"the write-ahead log of node {self.node_id} was taken over by another process at broker epoch {epoch}"
+        )
 
     # bulks and seals
 

@@ -42,6 +42,7 @@ from automq_broker.controller.preflight import preflight
 from automq_broker.controller.values import Identity as ControlIdentity
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.hand_over import hand_over
+from automq_broker.engine.last_upload import upload_acknowledged
 from automq_broker.engine.parts import Identity, Outside
 from automq_broker.engine.recover import read_superblock
 from automq_broker.engine.running import Running
@@ -245,9 +246,12 @@ class Broker:
             await engine_start.stop(self._running, keeps_partitions=not are_given)
         await self.abandon()
 
-    async def cut_off(self) -> None:
+    async def cut_off(self, failure: BaseException) -> None:
         """The process has to end: no client may hear from it any more, whatever else takes its time."""
+        self._pages.stopping()
         await self.server.stop(0.0)
+        if self._running is not None:
+            await upload_acknowledged(self._running, failure, self._settings.network.shutdown_timeout_ms / 1000)
 
     async def abandon(self) -> None:
         """Give leadership back and end the threads; all that is left of a start that was cut short."""

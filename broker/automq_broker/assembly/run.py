@@ -83,7 +83,7 @@ async def _serve(
         return await _stop_in_time(broker, supervisor, limit_s)
     # The device or the bucket that failed may hang for good, and so may the call that closes it.
     end_after(limit_s, f"the broker failed ({failure}) and did not end by itself")
-    await broker.cut_off()
+    await broker.cut_off(failure)
     return failure
 
 
@@ -138,6 +138,7 @@ async def _stop_in_time(broker: Broker, supervisor: Supervisor, timeout_s: float
         return stop.exception()
     stop.cancel()
     if failed.done() and not failed.cancelled():
+        await broker.cut_off(failed.result())
         return failed.result()
     return Unfinished(f"stopped after {limit_s:g} s with {broker.unfinished()}")
 

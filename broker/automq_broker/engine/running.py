@@ -12,6 +12,8 @@ class Running:
 
     engine: Engine
     recovered_batches: int = 0
+    moves: asyncio.Task[None]
+    """Closes the partitions that go to other brokers."""
     chores: list[asyncio.Task[None]] = field(default_factory=list)
     """What runs beside the data path and ends first at a stop."""
     heartbeats: asyncio.Task[None] | None = None

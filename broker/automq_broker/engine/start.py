@@ -72,20 +72,20 @@ async def start(
     recovered_batches = replay(contents, engine.partition_of, engine.cache, outside.clock)
     engine.ring_keeper.committed()
     await metadata.submit(NodeRecovered(node_id=identity.node_id, broker_epoch=broker_epoch))
-    return Running(engine=engine, recovered_batches=recovered_batches, chores=_start_work(engine))
+    return _start_work(engine, recovered_batches)
 
 
-def _start_work(engine: Engine) -> list[asyncio.Task[None]]:
-    """Everything that runs by itself; returns what ends first at a stop."""
+def _start_work(engine: Engine, recovered_batches: int) -> Running:
+    """Everything that runs by itself."""
     supervisor, config, clock = engine.supervisor, engine.config, engine.outside.clock
     supervisor.start("partitions", engine.open_partitions.run())
-    supervisor.start("moves", engine.closer.run())
+    moves = supervisor.start("moves", engine.closer.run())
     watch = watch_device(engine.outside.device, engine.appender, engine.ring_keeper, config.wal_heartbeat_s)
     supervisor.start("write-ahead log", watch)
     supervisor.start("upload", engine.uploader.run())
     supervisor.start("producer ids", engine.producer_ids.run())
     expiry = expire_producers(engine.open_partitions, config.producer_check_interval_s, clock)
-    return [
+    chores = [
         supervisor.start("retention", engine.retention.run()),
         supervisor.start("compaction", engine.compactor.run()),
         supervisor.start("compaction by key", engine.cleaner.run()),
@@ -94,6 +94,7 @@ def _start_work(engine: Engine) -> list[asyncio.Task[None]]:
         supervisor.start("producer expiry", expiry),
         supervisor.start("fill of the write-ahead log", watch_ring(engine.admission)),
     ]
+    return Running(engine=engine, recovered_batches=recovered_batches, moves=moves, chores=chores)
 
 
 async def stop(running: Running, *, keeps_partitions: bool = False) -> None:

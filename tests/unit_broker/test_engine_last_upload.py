@@ -1,0 +1,140 @@
+"""A log that fails under a running broker takes no acknowledged record with it, whether it comes back or not."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from automq_broker.engine.last_upload import upload_acknowledged
+from automq_broker.kernel.errors import Fenced
+from automq_broker.kernel.ids import NodeId, Offset
+from automq_broker.objects.keys import wal_claim_key
+from automq_broker.wire import records
+from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Life, World
+from twins.memory_wal import Platter, WalFaults
+from twins.moves_world import Cluster, in_cluster
+from twins.producing import batch, partitions
+from twins.virtual_time import run_virtual
+
+BEATING = replace(ENGINE_CONFIG, wal_heartbeat_s=1.0)
+CLAIM = wal_claim_key(NodeId(1))
+DISKS = {"EIO": WalFaults(write_fails=1.0), "ENOSPC": WalFaults(is_full=True), "silent": WalFaults(latency_s=1e6)}
+COMPLETE = "all acknowledged records are in the bucket"
+
+
+async def with_three_acks(life: Life):
+    (partition,) = await partitions(life)
+    for sequence in range(3):
+        await partition.append(batch(sequence))
+    return partition
+
+
+async def end(life: Life, shutdown_timeout_s: float = 60) -> float:
+    """The seconds that the last upload took."""
+    failure = await asyncio.wait_for(life.supervisor.wait_failed(), 20)
+    begun = asyncio.get_running_loop().time()
+    await upload_acknowledged(life.running, failure, shutdown_timeout_s)
+    return asyncio.get_running_loop().time() - begun
+
+
+async def sequences_after_retries(world: World, *, is_log_lost: bool) -> list[int]:
+    """What the next process holds once the producer has sent its third and fourth batch again."""
+    if is_log_lost:
+        world.platter = Platter(CAPACITY_BYTES)
+        world.store.objects.pop(CLAIM, None)
+    async with world.life() as life:
+        await life.start(accept_wal_loss=is_log_lost)
+        await asyncio.sleep(1)
+        partition, found = life.running.engine.partition("t", 0), []
+        for sequence in (2, 3):
+            await partition.append(batch(sequence))
+        while len(found) < partition.log.high_watermark:
+            read = memoryview(b"".join(await partition.read(Offset(len(found)), 1 << 20)))
+            found += [header.base_sequence for _, header in records.iter_headers(read)]
+        return found
+
+
+@pytest.mark.parametrize("is_log_lost", [True, False], ids=["lost", "back"])
+@pytest.mark.parametrize("disk", DISKS)
+def test_what_was_acknowledged_outlives_a_failed_disk(disk, is_log_lost, caplog):
+    async def scenario():
+        world = World()
+        async with world.life(config=BEATING, loses_power=False) as life:
+            partition = await with_three_acks(life)
+            life.device.faults = DISKS[disk]
+            unanswered = asyncio.ensure_future(partition.append(batch(3)))
+            assert await end(life) < 1
+            assert not unanswered.done()
+            assert life.control.state.stream_head(partition.stream_id).committed_end == 3
+        assert await sequences_after_retries(world, is_log_lost=is_log_lost) == [0, 1, 2, 3]
+
+    run_virtual(scenario())
+    assert COMPLETE in caplog.text
+
+
+@pytest.mark.parametrize("left", [None, b"", b"something else"], ids=["deleted", "emptied", "overwritten"])
+def test_what_was_acknowledged_outlives_the_claim_of_a_log_in_the_bucket(left):
+    async def scenario():
+        world = World(has_disk=False)
+        async with world.life(config=BEATING) as life:
+            await with_three_acks(life)
+            del world.store.objects[CLAIM]
+            if left is not None:
+                world.store.plant(CLAIM, left)
+            await end(life)
+        assert await sequences_after_retries(world, is_log_lost=True) == [0, 1, 2, 3]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("shutdown_timeout_s", "limit_s"), [(60, 10), (6, 3)])
+def test_without_the_bucket_the_process_ends_in_time_and_says_what_is_left(shutdown_timeout_s, limit_s, caplog):
+    async def scenario():
+        world = World()
+        async with world.life(config=BEATING) as life:
+            await with_three_acks(life)
+            life.device.faults, life.bucket.faults.outage = DISKS["EIO"], True
+            assert await end(life, shutdown_timeout_s) == pytest.approx(limit_s, abs=0.1)
+        assert await sequences_after_retries(world, is_log_lost=False) == [0, 1, 2, 3]
+
+    run_virtual(scenario())
+    assert [each.bytes_left for each in caplog.records if "the WAL has failed" in each.message] == [3 * len(batch(0))]
+
+
+def test_a_disk_that_answers_after_it_was_given_up_frees_no_ack():
+    async def scenario():
+        async with World().life(config=BEATING) as life:
+            partition = await with_three_acks(life)
+            life.device.faults = WalFaults(latency_s=15)
+            late = asyncio.ensure_future(partition.append(batch(3)))
+            await end(life)
+            await asyncio.sleep(60)
+            assert not late.done()
+
+    run_virtual(scenario())
+
+
+def test_a_process_that_was_replaced_uploads_nothing():
+    async def scenario():
+        async with World().life() as life:
+            await with_three_acks(life)
+            puts = life.bucket.puts
+            await upload_acknowledged(life.running, Fenced("the log was taken over"), 60)
+            assert life.bucket.puts == puts
+
+    run_virtual(scenario())
+
+
+def test_a_move_that_waits_for_the_disk_keeps_no_other_partition_out_of_the_bucket():
+    async def scenario(cluster: Cluster):
+        node, _ = await cluster.start(1, config=BEATING), await cluster.start(2)
+        going, staying = await cluster.make_topic("t", 2, owner=1)
+        await node.serves([going, staying])
+        await node.running.engine.partition("t", 1).append(batch(0))
+        node.device.faults = DISKS["silent"]
+        unanswered = asyncio.ensure_future(node.running.engine.partition("t", 0).append(batch(0)))
+        await cluster.assign([going], 2)
+        await end(node)
+        assert [cluster.control.state.stream_head(each).committed_end for each in (going, staying)] == [0, 1]
+        assert not unanswered.done()
+
+    run_virtual(in_cluster(scenario))
