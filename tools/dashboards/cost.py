@@ -73,7 +73,7 @@ COST_PAGE = Dashboard(
                                 'automq_bucket_bytes_total{$selector,direction="out"}',
                                 "automq_wal_bytes_total{$selector}",
                             ),
-                            "uploads, compaction and metadata",
+                            "uploads, compaction, metadata and a WAL in the bucket",
                         ),
                     ),
                 ),

@@ -46,7 +46,7 @@ class MeteredBucket:
         self.bytes_in = 0
         self.bytes_out = 0
         self.wal_bucket: MeteredBucket | None = None
-        """That of a write-ahead log without a disk: it counts for itself, and its trouble is told here as well."""
+        """That of a write-ahead log without a disk: it counts its calls itself; its trouble and bytes are told here."""
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """As the port says."""
@@ -115,8 +115,11 @@ class MeteredBucket:
             yield Sample(metrics.BUCKET_REQUESTS, count, (kind, result))
         for kind, histogram in self._durations.items():
             yield Sample(metrics.BUCKET_DURATION, histogram.distribution(), (kind,))
-        yield Sample(metrics.BUCKET_BYTES, self.bytes_in, ("in",))
-        yield Sample(metrics.BUCKET_BYTES, self.bytes_out, ("out",))
+        both = (
+            [self] if self.wal_bucket is None else [self, self.wal_bucket]
+        )  # scaling goes by all that the line carries
+        yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_in for each in both), ("in",))
+        yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_out for each in both), ("out",))
         yield Sample(metrics.BUCKET_TROUBLE, int(self.trouble is not None))
 
     async def _count(self, kind: str, call: Awaitable[T], *, keys: int = 1) -> T:

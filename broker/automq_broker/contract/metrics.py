@@ -149,7 +149,9 @@ BILLED_AS_PUT, BILLED_AS_GET = ("put", "put_if_match", "list"), ("get", "head")
 BUCKET_DURATION = Metric(
     "automq_bucket_request_duration_seconds", Kind.HISTOGRAM, "Time of the calls that succeeded.", ("kind",)
 )
-BUCKET_BYTES = _counter("automq_bucket_bytes_total", "Bytes moved; direction is in (read) or out.", "direction")
+BUCKET_BYTES = _counter(
+    "automq_bucket_bytes_total", "Bytes moved, also by a WAL in a bucket; direction is in (read) or out.", "direction"
+)
 BUCKET_TROUBLE = _gauge("automq_bucket_trouble", "1 while the bucket refuses or does not answer. An alert if it stays.")
 
 # --- metadata and partitions

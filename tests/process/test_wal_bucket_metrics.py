@@ -1,5 +1,6 @@
-"""The bucket of the write-ahead log fails while that of the data works: nothing is acknowledged, and an alert must know."""
+"""A write-ahead log without a disk has its own client of the bucket, which alerts and scaling must see."""
 
+import re
 from pathlib import Path
 
 from process.load import make_topic, produce
@@ -24,3 +25,17 @@ def test_trouble_with_the_logs_own_bucket_is_told_while_it_lasts(tmp_path: Path)
             wait_until(lambda: "\nautomq_bucket_trouble 0" in broker.metrics(), 30, "the gauge falls")
         finally:
             broker.stop()
+
+
+def test_what_the_log_writes_counts_as_traffic_with_the_bucket(tmp_path: Path) -> None:
+    settings = {"s3.wal.capacity": str(64 << 20), "s3.wal.path": "s3", "s3.wal.upload.interval.ms": "600000"}
+    broker, value = BrokerProcess(tmp_path, settings=settings), bytes(500_000)
+    broker.start()
+    try:
+        make_topic(broker.bootstrap, "orders")
+        assert produce(broker.bootstrap, "orders", [value]) == [value]
+        (sent,) = re.findall(r'automq_bucket_bytes_total\{direction="out"\} (\S+)', broker.metrics())
+        assert broker.status()["wal"]["waiting_for_upload_bytes"] > len(value)
+        assert len(value) < float(sent) < 2 * len(value)
+    finally:
+        broker.stop()
