@@ -139,10 +139,15 @@ def _replace_ended(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
 
 def _let_run(case: Case, adopter: Adopter, this_round: Round, doing: str) -> Outcome:
     """It may wait for a bucket at an address that was corrected since. The next one keeps what this one has uploaded."""
-    is_late = case.world.has_other_form(adopter.revision) and elapsed(adopter.since, this_round.now) >= PATIENCE_S
-    if not is_late or is_form_ready(case.world, adopter.revision) or is_log_at_stake(case):
+    if not _is_form_to_blame(case, adopter, this_round):
         return Outcome(reason=doing)
     return _delete(case, adopter, f"the adopter has run for {PATIENCE_S:.0f} s, and another form of it is wanted")
+
+
+def _is_form_to_blame(case: Case, adopter: Adopter, this_round: Round) -> bool:
+    """It takes long in a form that is not wanted any more and is not seen to work, and its volume outlives it."""
+    is_late = case.world.has_other_form(adopter.revision) and elapsed(adopter.since, this_round.now) >= PATIENCE_S
+    return is_late and not is_form_ready(case.world, adopter.revision) and not is_log_at_stake(case)
 
 
 def _give_up_lost(case: Case, adopter: Adopter, lost: Proof) -> Outcome:
@@ -164,6 +169,8 @@ def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcom
         )
     if adopter.cannot_start:
         return _leave_to_kubelet(case, adopter)
+    if adopter.is_placed and _is_form_to_blame(case, adopter, this_round):
+        return _delete(case, adopter, f"the adopter has not started in {PATIENCE_S:.0f} s, and another form is wanted")
     free_since = case.recovery.free_since if case.recovery else None
     free_s = elapsed(free_since, this_round.now) if free_since is not None else 0.0
     is_stuck = free_since is not None and free_s >= this_round.policy.unschedulable_max_s
@@ -171,9 +178,16 @@ def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcom
         return Outcome(
             gate="volume", reason=case.with_trouble(f"the adopter waits for the volume{_why(adopter.detail)}")
         )
+    return _seek_machine(case, adopter)
+
+
+def _seek_machine(case: Case, adopter: Adopter) -> Outcome:
+    """The volume has been free for a while, and no machine takes the adopter."""
     if adopter.attempt < _ANYWHERE_FROM:
         return _try_anywhere(case, adopter)
     lack = f"no machine in {zone_name(case)} takes its adopter{_why(adopter.detail)}"
+    if case.world.has_other_form(adopter.revision):
+        return _delete(case, adopter, f"{lack}; another form of it is wanted, which may select other machines")
     reason = f"WAL of broker {case.node_id} unavailable: {lack}"
     return Outcome(gate="adopter without a machine", reason=reason)
 

@@ -1,0 +1,54 @@
+"""A corrected resource reaches pods that get nowhere in their form, although no rollout can begin."""
+
+import pytest
+from automq_operator import names
+from automq_operator.kube import Object
+from twins.kube_controllers import Controllers
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_failover import node_of, running, until_recovered
+
+
+def add_pool(world: KubeWorld, pool: str, zones: str) -> Object:
+    """A node in each of these zones; `brokers` of a resource that selects them."""
+    for zone in zones:
+        name = f"n{len(world.api.of('Node')) + 1}"
+        world.controllers.add_node(name, zone)
+        world.controllers.node(name)["metadata"]["labels"]["pool"] = pool
+    return {"template": {"nodeSelector": {"pool": pool}}}
+
+
+def lose_node_of(world: KubeWorld, node_id: int) -> None:
+    world.controllers.kill_node(node_of(world, node_id))
+    world.controllers.taint(node_of(world, node_id), names.OUT_OF_SERVICE)
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+def test_an_adopter_without_a_node_follows_to_another_pool(wal: str) -> None:
+    world = KubeWorld.of(0)
+    world.create(brokers=add_pool(world, "spot", "aaa"), wal={"type": wal})
+    world.settle(reconciler := world.operator())
+    world.controllers.full = {"n1", "n2", "n3"}
+    lose_node_of(world, 1)
+    world.run(reconciler, 15, seconds=10.0)
+    assert world.condition("WALUnavailable")["reason"] == "Unschedulable"
+    world.change(brokers=add_pool(world, "on-demand", "a"))
+    until_recovered(world, reconciler, 15)
+    assert world.harmed == []
+
+
+def test_an_adopter_whose_container_is_never_created_gets_the_correction(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As with a mistyped hostPath or CSI volume: the kubelet says ContainerCreating and no more."""
+    typo, kubelet = {"name": "ca", "hostPath": {"path": "/etc/sssl", "type": "Directory"}}, Controllers._kubelet
+
+    def mount(self: Controllers, pod: Object) -> None:
+        if typo not in pod["spec"]["volumes"] or "deletionTimestamp" in pod["metadata"]:
+            kubelet(self, pod)
+
+    monkeypatch.setattr(Controllers, "_kubelet", mount)
+    world, reconciler = running()
+    world.change(brokers={"template": {"volumes": [typo]}})
+    lose_node_of(world, 1)
+    world.run(reconciler, 12, seconds=10.0)
+    assert world.adopters()[0]["spec"]["nodeName"]
+    world.change(brokers={})
+    until_recovered(world, reconciler, 15)
