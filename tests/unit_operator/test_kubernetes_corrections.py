@@ -52,3 +52,27 @@ def test_an_adopter_whose_container_is_never_created_gets_the_correction(monkeyp
     assert world.adopters()[0]["spec"]["nodeName"]
     world.change(brokers={})
     until_recovered(world, reconciler, 15)
+
+
+def test_a_zone_without_nodes_does_not_keep_a_correction_from_the_others() -> None:
+    world = KubeWorld.of(0)
+    world.create(zones=["a", "b", "c"], brokers=add_pool(world, "typo", ""))
+    world.run(reconciler := world.operator(), 5)
+    world.change(brokers=add_pool(world, "kafka", "ab"))
+    world.run(reconciler, 10, seconds=50.0)
+    assert 0 not in world.brokers, "it may still come as it is"
+    world.run(reconciler, 15, seconds=50.0)
+    assert [each.status for each in world.brokers.values()] == ["ACTIVE"] * 2
+
+
+def test_a_log_that_no_node_takes_does_not_keep_a_correction_from_another_zone() -> None:
+    world = KubeWorld.of(0)
+    world.create(zones=["a", "b"], brokers=add_pool(world, "spot", "aabb") | {"replicas": 4})
+    world.settle(reconciler := world.operator())
+    world.controllers.full = {"n1", "n2", "n3", "n4"}
+    lose_node_of(world, max(world.brokers))
+    world.api.remove(world.pod(0))
+    world.run(reconciler, 20, seconds=10.0)
+    world.change(brokers=add_pool(world, "on-demand", "a") | {"replicas": 4})
+    world.run(reconciler, 10)
+    assert world.brokers[0].status == "ACTIVE"

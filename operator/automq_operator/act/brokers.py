@@ -4,10 +4,12 @@ from automq_operator import kube, names
 from automq_operator.act.context import StepContext
 from automq_operator.act.pods import take_from_dead_host
 from automq_operator.decide.proof import is_well
+from automq_operator.decide.unready import DOUBT_S
 from automq_operator.kube import Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import missing
+from automq_operator.observe.fields import seconds
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status
@@ -30,7 +32,7 @@ async def _start(step: StartBroker, context: StepContext) -> None:
         await _make_in_new_form(step.node_id, absent, context)
         return
     if step.node_id in waiting:
-        if _is_next(step.node_id, waiting, context) and _is_new_form_well(context):
+        if _is_next(step.node_id, waiting, context) and _is_new_form_well(waiting[step.node_id], context):
             await _restart(step.node_id, waiting[step.node_id], context)
         return
     instance = context.world.instance(step.node_id)
@@ -67,22 +69,24 @@ def _waiting(context: StepContext) -> dict[int, Object]:
 
 def _is_next(node_id: int, waiting: dict[int, Object], context: StepContext) -> bool:
     """Whether it is the highest that waits in an old form. No turn is kept for one that is not wanted: nothing may ever start
-    it, and its place goes only once a broker answers."""
+    it, and its place goes only once a broker answers. Nor for one with an adopter, which may never find a node."""
     world = context.world
     outdated = [each for each, pod in waiting.items() if seen_pods.is_outdated(pod, world.revision)]
-    return node_id in outdated and not any(each > node_id and world.is_wanted(each) for each in outdated)
+    rivals = set(outdated) - {each.key.node_id for each in world.adopters}
+    return node_id in outdated and not any(each > node_id and world.is_wanted(each) for each in rivals)
 
 
-def _is_new_form_well(context: StepContext) -> bool:
+def _is_new_form_well(waiting: Object, context: StepContext) -> bool:
     """Whether each broker that has the wanted form serves. What waits for a node may still come as it was; so it is restarted
-    only where that is no step into a rollout that halts."""
+    only where that is no step into a rollout that halts. After a long wait, others that lack a node too do not count."""
     world = context.world
+    is_overdue = context.now - seconds(waiting["metadata"].get("creationTimestamp")) >= DOUBT_S
     for pod in context.look.pods:
         node_id = seen_pods.node_id_of(pod)
         if node_id is None or pod["metadata"].get("annotations", {}).get(names.REVISION) != world.revision:
             continue
-        if not world.is_wanted(node_id) and not pod["spec"].get("nodeName"):
-            continue  # it may wait for a zone that was mistyped
+        if (is_overdue or not world.is_wanted(node_id)) and not pod["spec"].get("nodeName"):
+            continue  # it may wait for a zone that is full, or was mistyped
         broker = world.broker(node_id)
         if not is_well(world, world.instance(node_id)) or broker is None or broker.status is not Status.ACTIVE:
             return False

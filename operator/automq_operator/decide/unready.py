@@ -15,7 +15,7 @@ from automq_operator.world import Instance, Status, World
 PATIENCE_S: Final = 60.0
 """What can reach its bucket and the controller has done so long before."""
 
-_DOUBT_S: Final = 600.0
+DOUBT_S: Final = 600.0
 """So long a broker that may yet come is spared a form that has failed so far. Not for ever: those that have it may fail for
 reasons of their own."""
 
@@ -75,9 +75,9 @@ def _is_settled(world: World, instance: Instance | None) -> bool:
 def _why_in_doubt(world: World, unready_s: float) -> str:
     """A rollout that has halted must not spread to those that only wait for the end of an outage."""
     is_tried = any(each.revision == world.revision for each in world.instances)
-    if not is_tried or is_form_ready(world, world.revision) or unready_s >= _DOUBT_S:
+    if not is_tried or is_form_ready(world, world.revision) or unready_s >= DOUBT_S:
         return ""
-    return f"no broker in that form is ready, which is waited for for another {_DOUBT_S - unready_s:.0f} s at most"
+    return f"no broker in that form is ready, which is waited for for another {DOUBT_S - unready_s:.0f} s at most"
 
 
-__all__ = ["PATIENCE_S", "is_form_ready", "is_log_at_stake", "renew_unready"]
+__all__ = ["DOUBT_S", "PATIENCE_S", "is_form_ready", "is_log_at_stake", "renew_unready"]
