@@ -76,3 +76,28 @@ def test_a_log_that_no_node_takes_does_not_keep_a_correction_from_another_zone()
     world.change(brokers=add_pool(world, "on-demand", "a") | {"replicas": 4})
     world.run(reconciler, 10)
     assert world.brokers[0].status == "ACTIVE"
+
+
+def test_brokers_that_run_out_of_memory_after_minutes_get_a_larger_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With five minutes between their starts, the moment in which all are well does not come."""
+    world = KubeWorld.of(3, "abc")
+    world.create(zones=["a", "b", "c"])
+    world.settle(reconciler := world.operator())
+    phases = {each["metadata"]["uid"]: 130 * at for at, each in enumerate(world.api.of("Pod"))}
+    kubelet = Controllers._kubelet
+
+    def back_off(self: Controllers, pod: Object) -> None:
+        phase = phases.get(pod["metadata"]["uid"])
+        if phase is None or (self.api.now + phase) % 390 < 90 or "deletionTimestamp" in pod["metadata"]:
+            kubelet(self, pod)
+        elif "running" in (container := pod["status"]["containerStatuses"][0])["state"]:
+            self._end(pod, 137)
+            container["restartCount"] += 3
+            container["state"] = {"waiting": {"reason": "CrashLoopBackOff"}}
+
+    monkeypatch.setattr(Controllers, "_kubelet", back_off)
+    world.run(reconciler, 20, seconds=30.0)
+    world.change(brokers={"resources": {"limits": {"memory": "8Gi"}}})
+    world.run(reconciler, 30, seconds=15.0)
+    assert {each["spec"]["containers"][0]["resources"]["limits"]["memory"] for each in world.api.of("Pod")} == {"8Gi"}
+    assert world.condition("Ready")["status"] == "True"

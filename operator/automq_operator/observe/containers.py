@@ -24,6 +24,8 @@ _CANNOT_START: Final = frozenset(
 """Why a container waits that did not begin to run, in the kubelet's own words (the last one: observe.complaints)."""
 _NEVER_RAN: Final = _CANNOT_START | {"CrashLoopBackOff"}
 _QUICK_END_S: Final = 60.0
+_BACKOFF_RESET_S: Final = 600.0
+"""After a run of this length the kubelet's pauses start over."""
 
 
 def container_state(pod: Object) -> tuple[InstanceState, float, str, bool]:
@@ -92,8 +94,12 @@ def was_ready_since_its_end(pod: Object) -> bool:
 
 
 def quick_ends(pod: Object, last: Object) -> int:
+    """Longer runs count while the kubelet pauses between them: brokers in such loops may never all be well at once."""
+    status = container_status(pod)
+    is_backing_off = status.get("state", {}).get("waiting", {}).get("reason") == "CrashLoopBackOff"
+    limit_s = _BACKOFF_RESET_S if is_backing_off else _QUICK_END_S
     lasted_s = seconds(last.get("finishedAt")) - seconds(last.get("startedAt"))
-    return int(container_status(pod).get("restartCount", 0)) if last and lasted_s < _QUICK_END_S else 0
+    return int(status.get("restartCount", 0)) if last and lasted_s < limit_s else 0
 
 
 def container_status(pod: Object) -> Object:
