@@ -216,3 +216,18 @@ def test_watches_that_are_late_do_not_have_the_successor_of_a_dead_broker_fenced
         await reconciler.reconcile()
 
     assert watching(scenario).harmed == []
+
+
+def test_an_operator_that_has_lost_its_lease_begins_nothing_for_what_kopf_still_tells() -> None:
+    """kopf takes seconds to end, and after a freeze it has the successor's writes to tell."""
+
+    async def go() -> None:
+        world = KubeWorld.of()
+        world.create()
+        reconcilers = Reconcilers(lambda _, name: world.operator(name))
+        await reconcilers.stop()
+        reconcilers.seen("shop", "orders")
+        await asyncio.sleep(5.0)
+        assert world.api.writes == []
+
+    run_virtual(go())

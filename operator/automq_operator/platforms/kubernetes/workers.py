@@ -26,11 +26,14 @@ class Workers(Generic[W]):
         self._make = make
         self._title = title
         self._kept: dict[tuple[str, str], tuple[W, asyncio.Task[None]]] = {}
+        self._is_stopped = False
         self.ended = asyncio.Event()
         self.failure: BaseException | None = None
 
     def seen(self, namespace: str, name: str) -> None:
         """Something that is to be looked after is there or has changed."""
+        if self._is_stopped:
+            return  # SAFETY: kopf and the watches end later, and the Lease may be another operator's by now.
         key = namespace, name
         if key not in self._kept:
             worker = self._make(namespace, name)
@@ -73,7 +76,8 @@ class Workers(Generic[W]):
         return sum(worker.wake.is_set() for worker, _ in list(self._kept.values()))
 
     async def stop(self) -> None:
-        """End all tasks; what they do is cut off where it is, and the next operator goes on."""
+        """End all tasks for good; what they do is cut off where it is, and the next operator goes on."""
+        self._is_stopped = True
         tasks = [task for _, task in self._kept.values()]
         for task in tasks:
             task.cancel()
