@@ -2,7 +2,7 @@
 
 import pytest
 from automq_operator import names
-from automq_operator.kube import Object
+from automq_operator.kube import InvalidError, Object
 from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import node_of, running, until_recovered
@@ -101,3 +101,19 @@ def test_brokers_that_run_out_of_memory_after_minutes_get_a_larger_limit(monkeyp
     world.run(reconciler, 30, seconds=15.0)
     assert {each["spec"]["containers"][0]["resources"]["limits"]["memory"] for each in world.api.of("Pod")} == {"8Gi"}
     assert world.condition("Ready")["status"] == "True"
+
+
+def test_a_port_that_was_changed_by_hand_is_put_back() -> None:
+    world, reconciler = running()
+
+    def ports() -> list[Object]:
+        return world.api.objects["Service", "shop", "orders-bootstrap"]["spec"]["ports"]
+
+    def merge_by_number(_: Object) -> None:
+        if ports()[0]["port"] != 9092:
+            raise InvalidError('spec.ports[1].name: Duplicate value: "plain"')
+
+    ports()[0]["port"] = 9093
+    world.api.before_apply = merge_by_number
+    world.run(reconciler, 2)
+    assert [each["port"] for each in ports()] == [9092]

@@ -6,7 +6,7 @@ from typing import Final
 from automq_operator import kube, names
 from automq_operator.act import certificates, pods
 from automq_operator.act.context import StepContext
-from automq_operator.kube import KINDS, ConflictError, NotFoundError, Object
+from automq_operator.kube import KINDS, ConflictError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
 from automq_operator.observe.frame import bases_of
@@ -62,8 +62,31 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
                 raise StepFailedError(
                     f"it belongs to {rival}: another name of a listener, or of a cluster, keeps them apart"
                 )
-            stored = await context.api.apply(KINDS[step.kind], marked(wanted))
-            context.admitted[step.kind, step.name] = outcome(wanted, stored)
+            context.admitted[step.kind, step.name] = outcome(wanted, await _store(wanted, context))
+
+
+async def _store(wanted: Object, context: StepContext) -> Object:
+    """An apply merges a Service's ports by number: beside one that was changed by hand, its name would be there twice."""
+    kind = KINDS[wanted["kind"]]
+    try:
+        return await context.api.apply(kind, marked(wanted))
+    except InvalidError:
+        if kind is not kube.SERVICE or not (changes := _renumbering(wanted, context.look.objects)):
+            raise
+    await context.api.patch(kind, context.cluster.namespace, wanted["metadata"]["name"], changes)
+    return await context.api.apply(kind, marked(wanted))
+
+
+def _renumbering(wanted: Object, objects: list[Object]) -> list[Object]:
+    """The patch that gives a Service's ports the wanted numbers; empty if they have them."""
+    name = wanted["metadata"]["name"]
+    live = next((each for each in objects if (each["kind"], each["metadata"]["name"]) == ("Service", name)), None)
+    if live is None:
+        return []
+    numbers = {each["name"]: each["port"] for each in wanted["spec"]["ports"]}
+    before = live["spec"].get("ports") or []
+    after = [each | {"port": numbers.get(each.get("name"), each["port"])} for each in before]
+    return [*_same(live), {"op": "add", "path": "/spec/ports", "value": after}] if after != before else []
 
 
 async def _secret(name: str, context: StepContext) -> None:
