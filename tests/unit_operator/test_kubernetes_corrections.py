@@ -117,3 +117,8 @@ def test_a_port_that_was_changed_by_hand_is_put_back() -> None:
     world.api.before_apply = merge_by_number
     world.run(reconciler, 2)
     assert [each["port"] for each in ports()] == [9092]
+
+
+def test_a_volume_without_a_source_is_applied_with_the_default_so_that_a_correction_removes_that() -> None:
+    world, _ = running(brokers={"template": {"volumes": [{"name": "ca"}]}})
+    assert {"name": "ca", "emptyDir": {}} in world.api.of("StatefulSet")[0]["spec"]["template"]["spec"]["volumes"]

@@ -29,10 +29,17 @@ def broker_template(cluster: Cluster, zone: str) -> Manifest:
     """Pod template of a zone's brokers. The revision in it is the same in all zones."""
     template = _template(cluster)
     template["metadata"]["annotations"][names.REVISION] = revision(cluster)
+    template["spec"]["volumes"] = [_with_source(each) for each in template["spec"]["volumes"]]
     if zone:
         template["metadata"]["labels"][names.ZONE_LABEL] = zone
         template["spec"]["nodeSelector"] = template["spec"]["nodeSelector"] | {names.TOPOLOGY_ZONE: zone}
     return template
+
+
+def _with_source(volume: Manifest) -> Manifest:
+    """The API server's own default would outlast later applies, and make any source that is added then invalid."""
+    has_source = any(value is not None for key, value in volume.items() if key != "name")
+    return volume if has_source else volume | {"emptyDir": {}}
 
 
 def revision(cluster: Cluster) -> str:
