@@ -11,6 +11,7 @@ Reads always wait for commits that were sent before them.
 Members of the consumer protocol name their epoch: a commit or a fetch with another one is a STALE_MEMBER_EPOCH, except a
 commit for partitions that the member has had since.
 Ours: OffsetFetch 2-7 repeats in every partition that the coordinator is elsewhere, loading or not available.
+A member's offset is kept without its leader epoch if the partition has not reached that epoch (`committed_epochs`).
 """
 
 import asyncio
@@ -21,6 +22,7 @@ from automq_broker.groups import values
 from automq_broker.groups.values import OffsetToCommit
 from automq_broker.groups.written import NO_TOPIC_ID
 from automq_broker.handlers.access import Operation, group_named, topic_named
+from automq_broker.handlers.committed_epochs import with_known_epochs
 from automq_broker.handlers.offsets_fetch import offset_fetch
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k08_offset_commit import (
@@ -126,7 +128,7 @@ def _commit(
 ) -> values.CommitRequest:
     return values.CommitRequest(
         group_id=request.group_id,
-        offsets=offsets,
+        offsets=with_known_epochs(offsets, request.generation_id_or_member_epoch, context),
         member_id=request.member_id,
         instance_id=request.group_instance_id,
         generation=request.generation_id_or_member_epoch,

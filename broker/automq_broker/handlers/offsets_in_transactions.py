@@ -1,7 +1,7 @@
 """TxnOffsetCommit (key 28), versions 0-5: the offsets of a group that are committed together with a transaction's records.
 
 Checked: rights, partitions that do not exist fail alone, and the member if one is named (KIP-447). Who may write is the
-word of the transaction's coordinator. Topic ids are kept with the offsets, as by OffsetCommit.
+word of the transaction's coordinator. Topic ids and leader epochs are kept with the offsets, as by OffsetCommit.
 From version 5 on the group's partition takes part by itself; before, AddOffsetsToTxn comes first.
 """
 
@@ -12,6 +12,7 @@ from automq_broker.engine.joining import Entrant, Transacting
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.groups.values import CommitAnswer, OffsetToCommit, TransactionalCommitRequest
 from automq_broker.handlers.access import Operation, group_named, topic_named
+from automq_broker.handlers.committed_epochs import with_known_epochs
 from automq_broker.handlers.transacting import refusal
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.transactions.config import EPOCH_PER_TRANSACTION
@@ -99,7 +100,7 @@ async def _commit(
     asked = TransactionalCommitRequest(
         group_id=request.group_id,
         producer=producer,
-        offsets=offsets,
+        offsets=with_known_epochs(offsets, request.generation_id, context),
         member_id=request.member_id,
         instance_id=request.group_instance_id,
         generation=request.generation_id,
