@@ -65,9 +65,20 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
             context.admitted[step.kind, step.name] = outcome(wanted, await _store(wanted, context))
 
 
+async def _check_none_is_stopped(wanted: Object, context: StepContext) -> None:
+    """SAFETY: `replicas` follows from a watch. One that is late would take brokers away that nothing has emptied."""
+    cluster = context.cluster
+    live = await context.api.list_all(kube.STATEFUL_SET, cluster.namespace, f"{names.INSTANCE_LABEL}={cluster.name}")
+    counts = {each["metadata"]["name"]: each["spec"].get("replicas", 0) for each in live}
+    if counts.get(wanted["metadata"]["name"], 0) > wanted["spec"]["replicas"]:
+        raise StepFailedError("it has more brokers than were seen")
+
+
 async def _store(wanted: Object, context: StepContext) -> Object:
     """An apply merges a Service's ports by number: beside one that was changed by hand, its name would be there twice."""
     kind = KINDS[wanted["kind"]]
+    if kind is kube.STATEFUL_SET:
+        await _check_none_is_stopped(wanted, context)
     try:
         return await context.api.apply(kind, marked(wanted))
     except InvalidError:
