@@ -240,8 +240,7 @@ def _addresses(objects: list[Object], spec: AutoMQClusterSpec, cluster: str) -> 
         is_bootstrap = each["metadata"]["name"] in bootstraps
         if each["kind"] != "Service" or not (is_bootstrap or node_id is not None):
             continue
-        port = each["spec"]["ports"][0]
-        if port["name"] in listeners:
+        for port in (port for port in each["spec"]["ports"] if port.get("name") in listeners):
             ingress: Object = next(iter(each.get("status", {}).get("loadBalancer", {}).get("ingress") or ()), {})
             host = ingress.get("hostname") or ingress.get("ip") or ""
             number = BOOTSTRAP if is_bootstrap else int(node_id)

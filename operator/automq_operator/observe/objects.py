@@ -8,6 +8,7 @@ from automq_operator.observe.ending import abandoned_pods, held_pods, running_se
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
+from automq_operator.observe.ports import listening_as, with_former_ports
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
@@ -21,7 +22,7 @@ def wanted_objects(look: Look, cluster: Cluster) -> list[Manifest]:
     """All that is to exist. StatefulSets wait until every broker's address is known; at the end nothing is wanted."""
     if is_ending(look.resource):
         return []
-    found = manifests(cluster, existing_of(look, cluster))
+    found = with_former_ports(manifests(cluster, existing_of(look, cluster)), look, cluster)
     found += _older_configurations(look, cluster)
     if unknown_addresses(cluster):
         return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
@@ -43,7 +44,7 @@ def _older_configurations(look: Look, cluster: Cluster) -> list[Manifest]:
     for name, files in data.items():
         text = files.get(names.COMMON_KEY)
         if text is not None and name != present and name in used:
-            parts = config.of_nodes(cluster, text, cluster.node_ids(), config.parts_in(used, name))
+            parts = config.of_nodes(listening_as(cluster, text), text, cluster.node_ids(), config.parts_in(used, name))
             found += [each | {"data": each["data"] | data.get(each["metadata"]["name"], {})} for each in parts]
     return found
 

@@ -1,0 +1,90 @@
+"""A listener's former port stays open while brokers listen on it: their rollout may wait for a window, or halt."""
+
+from dataclasses import replace
+from typing import NamedTuple
+
+from automq_operator import names
+from automq_operator.observe.complaints import missing
+from automq_operator.observe.look import Look
+from automq_operator.shapes.cluster import Cluster, Manifest
+
+
+class _Route(NamedTuple):
+    """What Services of one type lead to."""
+
+    type: str
+    listener: str
+    port: int
+
+
+def with_former_ports(wanted: list[Manifest], look: Look, cluster: Cluster) -> list[Manifest]:
+    """SAFETY: only where they are open already: a listener may have got its login and its load balancer in the same change."""
+    former = _former(look, cluster)
+    if not former:
+        return wanted
+    found = []
+    for each in wanted:
+        changed = {}
+        if each["kind"] == "Service":
+            changed = {"ports": _service_ports(each["spec"], former)}
+        elif each["kind"] == "NetworkPolicy" and "ingress" in each["spec"]:
+            changed = {"ingress": _ingress(each["spec"]["ingress"], former)}
+        found.append(each | {"spec": each["spec"] | changed} if changed else each)
+    return found
+
+
+def _former(look: Look, cluster: Cluster) -> list[_Route]:
+    """A pod that is missing may come back in its old form."""
+    wanted = {each.name: each.port for each in cluster.spec.listeners}
+    routes = {
+        _Route(each["spec"].get("type", "ClusterIP"), listener, port["port"])
+        for each in look.objects
+        if each["kind"] == "Service"
+        for port in each["spec"].get("ports") or ()
+        if (listener := port.get("name", "").partition("-")[0]) in wanted
+        and port["port"] != wanted[listener]
+        and port.get("targetPort") in (port["port"], listener)
+    }
+    if not routes or missing(look.stateful_sets, look.pods):
+        return sorted(routes)
+    boxes = (box for pod in look.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
+    served = {(port.get("name"), port["containerPort"]) for box in boxes for port in box.get("ports") or ()}
+    return sorted(each for each in routes if (each.listener, each.port) in served)
+
+
+def _service_ports(spec: Manifest, former: list[_Route]) -> list[Manifest]:
+    """By its name a port leads to brokers of both forms. A load balancer keeps numbers, lest it register its targets anew;
+    a NodePort Service keeps its one entry, since a second would have another node port."""
+    kind = spec.get("type", "ClusterIP")
+    ports = {each["name"]: dict(each) for each in spec["ports"]}
+    for _, listener, number in (each for each in former if each.type == kind and each.listener in ports):
+        if kind != "LoadBalancer":
+            ports[listener]["targetPort"] = listener
+        if kind == "NodePort":
+            ports[listener]["port"] = number
+        elif all(each["port"] != number for each in ports.values()):
+            name, target = f"{listener}-{number}", number if kind == "LoadBalancer" else listener
+            ports[name] = ports[listener] | {"name": name, "port": number, "targetPort": target}
+    return list(ports.values())
+
+
+def _ingress(rules: list[Manifest], former: list[_Route]) -> list[Manifest]:
+    clients, *others = rules
+    numbers = {each.port for each in former} - {each["port"] for each in clients["ports"]}
+    kept = [{"port": each, "protocol": "TCP"} for each in sorted(numbers)]
+    return [clients | {"ports": [*clients["ports"], *kept]}, *others]
+
+
+def listening_as(cluster: Cluster, text: str) -> Cluster:
+    """With the listeners and ports of an older configuration: a broker that is added in that form can advertise no others."""
+    entries = f"\n{text}".partition("\nlisteners=")[2].partition("\n")[0].split(",")
+    ports = {each.partition("://")[0].lower(): each.rpartition(":")[2] for each in entries}
+    listeners = [
+        each.model_copy(update={"port": int(ports[each.name])})
+        for each in cluster.spec.listeners
+        if ports.get(each.name, "").isdecimal()
+    ]
+    return replace(cluster, spec=cluster.spec.model_copy(update={"listeners": listeners}))
+
+
+__all__ = ["listening_as", "with_former_ports"]
