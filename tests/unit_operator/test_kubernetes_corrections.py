@@ -122,3 +122,19 @@ def test_a_port_that_was_changed_by_hand_is_put_back() -> None:
 def test_a_volume_without_a_source_is_applied_with_the_default_so_that_a_correction_removes_that() -> None:
     world, _ = running(brokers={"template": {"volumes": [{"name": "ca"}]}})
     assert {"name": "ca", "emptyDir": {}} in world.api.of("StatefulSet")[0]["spec"]["template"]["spec"]["volumes"]
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_an_adopter_that_holds_a_deleted_claim_is_kept(has_failed: bool) -> None:
+    world, reconciler = running()
+    world.controllers.missing_images = {"automq/broker:typo"}
+    world.change(image="automq/broker:typo")
+    lose_node_of(world, 1)
+    world.run(reconciler, 12, seconds=10.0)
+    world.controllers.delete_claim("wal-orders-broker-1")
+    if has_failed:
+        world.controllers.finish(world.adopters()[0], 1)
+    world.change(image="automq/broker:0.1.0")
+    world.run(reconciler, 12, seconds=10.0)
+    assert ("PersistentVolumeClaim", "shop", "wal-orders-broker-1") not in world.api.dropped
+    assert world.condition("VolumeDeleted")["reason"] == "LogAtStake"

@@ -132,7 +132,7 @@ def _replace_ended(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
     """Where the broker is not started after too many of them, they may fail for ever; one that has ended holds nobody up."""
     ended = f"the adopter {adopter.state}, and partitions are open: {adopter.detail or 'no reason given'}"
     if case.may_start or elapsed(adopter.since, this_round.now) >= _PAUSE_S:
-        return _delete(case, adopter, ended)
+        return _delete_unless_at_stake(case, adopter, ended)
     way_out = f"only a log that is lost for good is given up by `automq cluster accept-wal-loss {case.node_id}`"
     return Outcome(gate="backoff", reason=f"{ended}; the next one follows {_PAUSE_S:.0f} s later; {way_out}")
 
@@ -197,7 +197,7 @@ def _leave_to_kubelet(case: Case, adopter: Adopter) -> Outcome:
     if not case.world.has_other_form(adopter.revision):
         reason = f"the adopter cannot start: {adopter.cannot_start}; it is kept, and its kubelet tries again by itself"
         return Outcome(gate="cannot start", reason=reason)
-    return _delete(
+    return _delete_unless_at_stake(
         case, adopter, f"the adopter cannot start in its form ({adopter.cannot_start}), and another is wanted"
     )
 
@@ -212,6 +212,14 @@ def confirm(case: Case, this_round: Round) -> Outcome:
         return _let_run(case, case.adopter, this_round, "the adopter marks the log clean")
     reason = "no partition is open in its name any more"
     return Outcome(ConfirmDrained(key=case.key, granted_epoch=case.broker.broker_epoch, reason=reason), reason=reason)
+
+
+def _delete_unless_at_stake(case: Case, adopter: Adopter, reason: str) -> Outcome:
+    """SAFETY: a deleted claim goes with the last pod on a node that names it, ended or not; no next adopter could have it."""
+    if not adopter.is_placed or not is_log_at_stake(case):
+        return _delete(case, adopter, reason)
+    kept = "its pod is kept: its volume was deleted and may hold the only copy of records"
+    return Outcome(gate="log at stake", reason=f"{reason}; {kept}")
 
 
 def _delete(case: Case, adopter: Adopter, reason: str) -> Outcome:
