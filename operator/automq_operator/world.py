@@ -182,6 +182,8 @@ class Volume:
     """It is to be larger than its file system is yet."""
     is_going: bool = False
     """It was deleted: it lasts as long as the process that uses it now."""
+    deleted_disk: str = ""
+    """What is behind it, if that alone was deleted: it is never attached again, and not replaced while the volume stays."""
     has_disk: bool = True
     """The platform has given it one. One without holds nothing."""
 

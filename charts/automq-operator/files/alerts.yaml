@@ -93,7 +93,7 @@ groups:
         for: 30m
         labels: {severity: critical}
         annotations:
-          summary: The volume claim of a running broker of {{ $labels.resource }} was deleted
+          summary: The volume or volume claim of a broker of {{ $labels.resource }} was deleted
           description: The broker's log goes with its pod. No other broker can take its partitions, so it was not given another volume.
           runbook_url: RUNBOOKS/AutoMQVolumeDeleted.md
   - name: automq-scale-and-disruption

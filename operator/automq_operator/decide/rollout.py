@@ -9,7 +9,7 @@ from automq_operator.decide.values import Deferral, Plan, Policy, Window
 from automq_operator.decide.waits import elapsed
 from automq_operator.decide.windows import is_open, opens_in
 from automq_operator.memory import Memory
-from automq_operator.steps import DrainBroker, Step, StopBroker
+from automq_operator.steps import DeleteObject, DrainBroker, Step, StopBroker
 from automq_operator.world import Instance, InstanceState, Status, World
 
 _SUBJECT = "rollout"
@@ -196,6 +196,10 @@ def _next_steps(world: World, target: Instance, left: int) -> tuple[Step, ...]:
         return (DrainBroker(node_id=target.node_id, reason=reason),)
     if can_move and broker.partitions_open:
         return ()
+    volume = world.volume(target.node_id)
+    if volume is not None and volume.deleted_disk and not broker.partitions_open:
+        # ORDER: the claim first, or the next pod would wait for ever for an attachment. The disk itself is retained.
+        return (DeleteObject(kind="PersistentVolumeClaim", name=volume.name, uid=volume.uid, reason=reason),)
     return (StopBroker(node_id=target.node_id, uid=target.uid, reason=reason),)
 
 

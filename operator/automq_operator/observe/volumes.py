@@ -38,6 +38,8 @@ def volumes_of(
         if not name.startswith(f"{names.CLAIM}-") or not node_id.isdigit():
             continue
         bound = claim.get("spec", {}).get("volumeName", "")
+        is_deleted = "deletionTimestamp" in claim["metadata"]
+        is_disk_deleted = "deletionTimestamp" in by_name.get(bound, {}).get("metadata", {})
         found.append(
             Volume(
                 name=name,
@@ -48,7 +50,8 @@ def volumes_of(
                 uid=claim["metadata"]["uid"],
                 was_left_clean=left_clean.get(name, False),
                 is_growing=is_growing(claim, size),
-                is_going="deletionTimestamp" in claim["metadata"],
+                is_going=is_deleted or is_disk_deleted,
+                deleted_disk=bound if is_disk_deleted and not is_deleted else "",
                 has_disk=bool(bound),
                 trouble=troubles.get(bound, ""),
             )

@@ -162,6 +162,12 @@ def _losing_volumes(world: World) -> dict[str, Told]:
     going = [each for each in world.volumes if each.is_going and world.is_wanted(each.node_id)]
     if not going:
         return {}
+    if disks := ", ".join(f"{each.deleted_disk} (broker {each.node_id})" for each in going if each.deleted_disk):
+        message = (
+            f"the PersistentVolumes {disks} were deleted and cannot be attached again. Brokers that run are emptied and get "
+            "others; for one that is alone or does not run, see the runbook AutoMQVolumeDeleted"
+        )
+        return {"VolumeDeleted": Told("VolumeDeleted", True, "PersistentVolumeDeleted", message)}
     names = ", ".join(each.name for each in going)
     message = (
         f"somebody deleted the volume claims {names}: each goes when its broker ends. Brokers are emptied before that and get "
