@@ -7,13 +7,13 @@ from collections.abc import Callable
 import pytest
 
 from e2e import budgets
-from e2e.brokers import brokers, has_ready, id_of, kill_node, one_of_two, status
+from e2e.brokers import brokers, condition, has_ready, id_of, kill_node, one_of_two, status
 from e2e.cluster import layout, local, waiting
 from e2e.cluster.kubectl import Kubectl
 from e2e.conftest import Figure, Orders
 from e2e.csi.disks import Disks
 from e2e.load import LoadOn
-from e2e.pods import produce, uid_of, volume_of
+from e2e.pods import consume, produce, uid_of, volume_of
 from e2e.test_20_node_kill import ALONE, RARE_UPLOADS, adopted, adopters
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
@@ -69,6 +69,57 @@ def test_an_empty_volume_in_the_place_of_a_lost_one_is_refused_until_the_loss_is
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=180)
     figure("WAL loss accepted -> three brokers are well", time.monotonic() - accepted)
     produce(kubectl, bootstrap, range(1000, 2000))
+
+
+def test_a_broker_whose_persistent_volume_was_deleted_is_emptied_and_gets_another(
+    kubectl: Kubectl, orders: Orders, load: LoadOn
+) -> None:
+    clients = load(orders(brokers={"config": RARE_UPLOADS}))
+    claim = f"wal-{one_of_two(kubectl)}"
+    deleted, disk = kubectl.get("pvc", claim)["spec"]["volumeName"], volume_of(kubectl, claim)
+    kubectl.run("delete", "pv", deleted, "--wait=false")
+    waiting.until(
+        lambda: (
+            not kubectl.find("pv", deleted) and has_ready(kubectl, 3) and condition(kubectl, "VolumeDeleted") != "True"
+        ),
+        "three brokers are well without that volume",
+        seconds=budgets.ROLLED,
+    )
+    assert volume_of(kubectl, claim) != disk
+    clients.judge()
+
+
+def test_the_runbook_brings_back_a_deleted_persistent_volume_whose_broker_has_died(
+    kubectl: Kubectl, orders: Orders, manifest: Callable[..., str]
+) -> None:
+    kubectl.apply(manifest("client"))
+    later = {"start": f"{(time.gmtime().tm_hour + 12) % 24:02}:00", "minutes": 10}
+    bootstrap = orders(brokers={"config": RARE_UPLOADS}, maintenanceWindows=[later])
+    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
+    produce(kubectl, bootstrap, range(1000))
+    pod = one_of_two(kubectl)
+    claim = kubectl.get("pvc", f"wal-{pod}")
+    volume = kubectl.get("pv", name := claim["spec"]["volumeName"])
+    kubectl.run("delete", "pv", name, "--wait=false")
+    kubectl.wait("amq/orders", "condition=VolumeDeleted", seconds=90)
+    kill_node(kubectl, victim := layout.node(brokers(kubectl)[pod]))
+    local.vouch_dead(victim)
+    time.sleep(STUCK_SECONDS)
+    assert not has_ready(kubectl, 3)
+
+    assert volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+    kubectl.patch("amq", "orders", {"spec": {"paused": True}})
+    kubectl.run("delete", "statefulset", pod.rpartition("-")[0], "--cascade=orphan")
+    kubectl.run("delete", "pvc", f"wal-{pod}", "--wait=false")
+    kubectl.run("delete", "pod", pod, *adopters(kubectl), "--ignore-not-found")
+    waiting.until(lambda: not kubectl.find("pv", name), "the volume is gone", seconds=120)
+    del volume["spec"]["claimRef"]
+    for each in (volume, claim):
+        metadata = {"name": each["metadata"]["name"], "labels": each["metadata"].get("labels", {})}
+        kubectl.apply(json.dumps(each | {"metadata": metadata, "status": {}}))
+    kubectl.patch("amq", "orders", {"spec": {"paused": False}})
+    waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=180)
+    assert consume(kubectl, bootstrap) == list(range(1000))
 
 
 def active(kubectl: Kubectl) -> set[int]:

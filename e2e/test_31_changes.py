@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -14,7 +15,7 @@ from e2e.cluster.layout import NODES
 from e2e.conftest import Figure, Orders
 from e2e.load import Load, LoadOn
 from e2e.platform import Platform
-from e2e.pods import uid_of
+from e2e.pods import consume, produce, uid_of
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -71,6 +72,27 @@ def test_a_corrected_address_restarts_every_broker_once(
     after = starts(kubectl)
     time.sleep(QUIET_SECONDS)
     assert (starts(kubectl), condition(kubectl, "Progressing")) == (after, "False")
+
+
+def test_a_listeners_former_port_serves_until_its_rollout_is_over(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, manifest: Callable[..., str], figure: Figure
+) -> None:
+    def ports() -> set[int]:
+        return {each["port"] for each in kubectl.get("service", bootstrap.partition(".")[0])["spec"]["ports"]}
+
+    kubectl.apply(manifest("client"))
+    later = {"start": f"{(time.gmtime().tm_hour + 12) % 24:02}:00", "minutes": 10}
+    bootstrap = orders(listeners=[{"name": "plain"}], maintenanceWindows=[later])
+    moved, before = bootstrap.replace(":9092", ":9192"), starts(kubectl)
+    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
+    kubectl.patch("amq", "orders", {"spec": {"listeners": [{"name": "plain", "port": 9192}]}})
+    waiting.until(lambda: 9192 in ports(), "the Service has the new port", seconds=60)
+    clients = load(moved)
+    produce(kubectl, bootstrap, range(1000))
+    assert starts(kubectl) == before
+    roll(kubectl, clients, {"maintenanceWindows": None}, "port changed", figure)
+    waiting.until(lambda: 9092 not in ports(), "the former port is closed", seconds=60)
+    assert consume(kubectl, moved) == list(range(1000))
 
 
 def test_a_setting_that_brokers_take_at_run_time_restarts_none(
