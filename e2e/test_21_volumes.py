@@ -116,7 +116,7 @@ def test_the_runbook_brings_back_a_deleted_persistent_volume_whose_broker_has_di
     del volume["spec"]["claimRef"]
     for each in (volume, claim):
         metadata = {"name": each["metadata"]["name"], "labels": each["metadata"].get("labels", {})}
-        kubectl.apply(json.dumps(each | {"metadata": metadata, "status": {}}))
+        kubectl.apply(each | {"metadata": metadata, "status": {}})
     kubectl.patch("amq", "orders", {"spec": {"paused": False}})
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=180)
     assert consume(kubectl, bootstrap) == list(range(1000))
