@@ -7,6 +7,7 @@ import pytest
 from automq_broker.engine.last_upload import upload_acknowledged
 from automq_broker.kernel.errors import Fenced
 from automq_broker.kernel.ids import NodeId, Offset
+from automq_broker.metadata.commands import FenceNode
 from automq_broker.objects.keys import wal_claim_key
 from automq_broker.wire import records
 from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Life, World
@@ -136,5 +137,24 @@ def test_a_move_that_waits_for_the_disk_keeps_no_other_partition_out_of_the_buck
         await end(node)
         assert [cluster.control.state.stream_head(each).committed_end for each in (going, staying)] == [0, 1]
         assert not unanswered.done()
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_partition_that_comes_during_the_last_upload_does_not_wait_for_the_failed_log():
+    async def scenario(cluster: Cluster):
+        node, other = await cluster.start(1, config=BEATING), await cluster.start(2)
+        await node.serves(await cluster.make_topic("t", 1, owner=1))
+        await other.serves(coming := await cluster.make_topic("u", 1, owner=2))
+        await node.running.engine.partition("t", 0).append(batch(0))
+        node.device.faults, node.bucket.faults.latency_s = DISKS["EIO"], (5, 5)
+        ending = node.run(end(node))
+        await node.supervisor.wait_failed()
+        await cluster.assign(coming, 1)
+        await ending
+        await node.die()
+        await cluster.control.submit(FenceNode(node_id=node.node_id, broker_epoch=node.running.engine.broker_epoch))
+        await asyncio.sleep(1)
+        assert cluster.owners(coming) == {2}
 
     run_virtual(in_cluster(scenario))

@@ -23,6 +23,7 @@ async def upload_acknowledged(running: Running, failure: BaseException, shutdown
         return
     engine, limit_s = running.engine, min(_LIMIT_S, shutdown_timeout_s / 2)
     engine.ring_keeper.halt()
+    engine.open_partitions.open_no_more()  # what opens here would wait for this log, which has nothing of it
     running.moves.cancel()  # a wave keeps other uploads out while it waits for the device
     try:
         async with asyncio.timeout(limit_s):
