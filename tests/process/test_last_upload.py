@@ -6,10 +6,12 @@ import sys
 from pathlib import Path
 
 import pytest
+from automq_broker.contract.readiness import STOPPING
 from confluent_kafka import Producer
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
+from twins.faulty_s3 import FORBIDDEN, faulty_s3
 
 SETTINGS = {"s3.wal.capacity": str(64 << 20), "s3.wal.upload.interval.ms": "600000"}
 VALUES = [b"%d" % number for number in range(100)]
@@ -57,3 +59,15 @@ def test_acknowledged_records_outlive_a_file_that_takes_no_more_writes(tmp_path:
     assert producer.flush(20) == 0
     wait_until(lambda: not broker.process.is_running, 30, "the broker ends")
     check_nothing_is_lost_with(tmp_path / "data" / "wal", broker)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="changes a limit of another process")
+def test_a_broker_is_not_ready_while_its_last_upload_waits_for_the_bucket(tmp_path: Path) -> None:
+    with faulty_s3() as s3:
+        broker = with_records(BrokerProcess(tmp_path, bucket=s3.uri(), settings=SETTINGS, environment=s3.environment))
+        s3.refuse = FORBIDDEN
+        resource.prlimit(broker.process.pid, resource.RLIMIT_FSIZE, (256 << 10, 256 << 10))  # below one superblock
+        try:
+            wait_until(lambda: broker.readiness().startswith(STOPPING), 20, "it says that it stops")
+        finally:
+            broker.kill()

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import os
 import re
+import select
 import shlex
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -331,3 +333,16 @@ def test_rules_that_would_take_records_away_are_named(given, words):
     found = warnings_of([given], "kafka/", is_versioned=False)
     assert len(found) == len(words)
     assert all(word in line for word, line in zip(words, found, strict=True))
+
+
+def test_the_children_of_a_credential_process_that_hangs_end_with_it(monkeypatch):
+    monkeypatch.setattr(s3_credential_process, "_has_terminal", lambda: False)
+    monkeypatch.setattr(s3_credential_process, "_LIMIT_S", 0.1)
+    reading, writing = os.pipe()
+    run = s3_credential_process._LimitedRun(["sh", "-c", "sleep 10 & echo; wait"], stdout=writing)
+    os.close(writing)
+    with open(reading, "rb") as output:
+        output.readline()
+        with pytest.raises(TimeoutError):
+            run.communicate()
+        assert select.select([output], [], [], 5)[0], "the pipe ends with the last process that holds it"

@@ -2,17 +2,22 @@
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import create_autospec
 
 import pytest
+from automq_broker.assembly.broker import Broker
+from automq_broker.assembly.run import _stop_in_time
 from automq_broker.engine.last_upload import upload_acknowledged
+from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Fenced
 from automq_broker.kernel.ids import NodeId, Offset
 from automq_broker.metadata.commands import FenceNode
 from automq_broker.objects.keys import wal_claim_key
+from automq_broker.ports import WalWriteFailed
 from automq_broker.wire import records
 from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Life, World
 from twins.memory_wal import Platter, WalFaults
-from twins.moves_world import Cluster, in_cluster
+from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 
@@ -158,3 +163,41 @@ def test_a_partition_that_comes_during_the_last_upload_does_not_wait_for_the_fai
         assert cluster.owners(coming) == {2}
 
     run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_records_that_left_the_cache_come_from_the_disk_or_are_told_as_left(is_readable, caplog):
+    async def scenario():
+        async with World().life(config=BEATING) as life:
+            (partition,) = await partitions(life)
+            for _ in range(15):
+                await partition.append(one_batch(bytes(100_000)))
+            life.device.faults = WalFaults(write_fails=1.0, read_fails=0.0 if is_readable else 1.0)
+            assert await end(life) < 1
+            return life.control.state.stream_head(partition.stream_id).committed_end
+
+    assert run_virtual(scenario()) == (15 if is_readable else 0)
+    (said,) = [each for each in caplog.records if "the WAL has failed" in each.message]
+    assert COMPLETE in said.message if is_readable else "cannot be read" in said.reason
+
+
+def test_more_than_one_round_takes_is_uploaded_before_the_end():
+    async def scenario():
+        async with World().life(config=replace(BEATING, upload_batches_max=1)) as life:
+            partition = await with_three_acks(life)
+            life.device.faults = DISKS["EIO"]
+            await end(life)
+            assert life.control.state.stream_head(partition.stream_id).committed_end == 3
+
+    run_virtual(scenario())
+
+
+def test_a_log_that_fails_during_a_stop_is_followed_by_the_last_upload():
+    async def scenario():
+        broker, supervisor, failure = create_autospec(Broker, instance=True), Supervisor(), WalWriteFailed("EIO")
+        broker.stop.side_effect = asyncio.Event().wait
+        asyncio.get_running_loop().call_later(1, supervisor.fail, failure)
+        assert await _stop_in_time(broker, supervisor, 15) is failure
+        broker.cut_off.assert_awaited_once_with(failure)
+
+    run_virtual(scenario())
