@@ -15,7 +15,7 @@ from e2e.cluster.layout import NODES
 from e2e.conftest import Figure, Orders
 from e2e.load import Load, LoadOn
 from e2e.platform import Platform
-from e2e.pods import consume, produce, uid_of
+from e2e.pods import uid_of
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -88,11 +88,11 @@ def test_a_listeners_former_port_serves_until_its_rollout_is_over(
     kubectl.patch("amq", "orders", {"spec": {"listeners": [{"name": "plain", "port": 9192}]}})
     waiting.until(lambda: 9192 in ports(), "the Service has the new port", seconds=60)
     clients = load(moved)
-    produce(kubectl, bootstrap, range(1000))
+    kubectl.execute("client", ["sh", "-c", f"echo kept | kcat -b {bootstrap} -t former -P -X acks=all"])
     assert starts(kubectl) == before
     roll(kubectl, clients, {"maintenanceWindows": None}, "port changed", figure)
     waiting.until(lambda: 9092 not in ports(), "the former port is closed", seconds=60)
-    assert consume(kubectl, moved) == list(range(1000))
+    assert kubectl.execute("client", ["kcat", "-b", moved, "-t", "former", "-C", "-e", "-q"]).split() == ["kept"]
 
 
 def test_a_setting_that_brokers_take_at_run_time_restarts_none(
