@@ -115,9 +115,8 @@ class MeteredBucket:
             yield Sample(metrics.BUCKET_REQUESTS, count, (kind, result))
         for kind, histogram in self._durations.items():
             yield Sample(metrics.BUCKET_DURATION, histogram.distribution(), (kind,))
-        both = (
-            [self] if self.wal_bucket is None else [self, self.wal_bucket]
-        )  # scaling goes by all that the line carries
+        # Scaling goes by all that the network carries.
+        both = [self] if self.wal_bucket is None else [self, self.wal_bucket]
         yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_in for each in both), ("in",))
         yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_out for each in both), ("out",))
         yield Sample(metrics.BUCKET_TROUBLE, int(self.trouble is not None))

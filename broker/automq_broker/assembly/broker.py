@@ -247,7 +247,7 @@ class Broker:
         await self.abandon()
 
     async def cut_off(self, failure: BaseException) -> None:
-        """The process has to end: no client may hear from it any more, whatever else takes its time."""
+        """The process has to end: no client may hear from it any more. Only then are a failed log's records uploaded."""
         self._pages.stopping()
         await self.server.stop(0.0)
         if self._running is not None:
