@@ -19,6 +19,7 @@ from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Life, World
 from twins.memory_wal import Platter, WalFaults
 from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.producing import batch, partitions
+from twins.transactions import transactional
 from twins.virtual_time import run_virtual
 
 BEATING = replace(ENGINE_CONFIG, wal_heartbeat_s=1.0)
@@ -75,6 +76,26 @@ def test_what_was_acknowledged_outlives_a_failed_disk(disk, is_log_lost, caplog)
 
     run_virtual(scenario())
     assert COMPLETE in caplog.text
+
+
+@pytest.mark.parametrize("disk", ["ENOSPC", "silent"])
+def test_a_transaction_goes_on_whose_five_batches_under_way_never_reached_the_disk(disk):
+    async def scenario():
+        world, batches = World(), [transactional(7, 0, sequence, b"v") for sequence in range(8)]
+        async with world.life(config=BEATING) as life:
+            (partition,) = await partitions(life)
+            for each in batches[:3]:
+                await partition.append(each)
+            before, life.device.faults = Platter(world.platter), DISKS[disk]
+            for each in batches[3:]:
+                partition.append(each)
+            await end(life)
+        world.platter = before
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            assert [(await partition.append(each)).base_offset for each in batches[3:]] == [3, 4, 5, 6, 7]
+
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("left", [None, b"", b"something else"], ids=["deleted", "emptied", "overwritten"])

@@ -142,6 +142,33 @@ def test_state_from_checkpoint_and_log_is_the_live_state_at_every_offset(seed: i
                 assert back.producers.snapshot(back.end_offset) == exact.producers.snapshot(exact.end_offset)
 
 
+@pytest.mark.parametrize(("above", "kept"), [(4, [2]), (5, [2]), (6, [])])
+def test_a_checkpoint_has_the_last_batch_of_an_open_transaction_below_five_under_way(
+    above: int, kept: list[int]
+) -> None:
+    """With more above it, some were acknowledged: the log has them, or their loss is to be met as a gap."""
+    play = Play()
+    for _ in range(3 + above):
+        play.send(1)
+    _, producers = checkpoint.decode(play.log.producers.snapshot(Offset(3)))
+    assert [each.last_sequence for each in producers[1].batches()] == kept
+
+
+@pytest.mark.parametrize("has_ended", [False, True], ids=["another epoch", "plain batches"])
+def test_no_checkpoint_takes_an_earlier_batch_for_the_one_before_the_window(has_ended: bool) -> None:
+    play = Play()
+    for _ in range(6):
+        play.send(1)
+    if has_ended:
+        play.end(1, COMMIT)
+    offset = play.log.end_offset
+    plainly = [idempotent(1, sequence) for sequence in range(6, 11)]
+    for header in plainly if has_ended else [idempotent(1, 0, epoch=1, attributes=TRANSACTIONAL)]:
+        play.log.prepare(header, NOW)
+    _, producers = checkpoint.decode(play.log.producers.snapshot(offset))
+    assert not producers[1].window
+
+
 @pytest.mark.parametrize("seed", range(60))
 def test_a_committed_reader_gets_whole_committed_transactions_from_any_offset(seed: int) -> None:
     """And the end that it sees never falls, while batches become durable one after the other."""

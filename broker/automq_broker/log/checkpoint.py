@@ -103,11 +103,16 @@ def _sealed(offset: int, count: int, producers: Buffer, fields: Mapping[int, Buf
 
 
 def _below(offset: Offset, entry: Producer) -> "array[int]":
-    """The part of the producer's window that lies below `offset`."""
+    """The part of the producer's window that lies below `offset`, or else the batch before it.
+
+    All five may be under way, and never reach the log. An open transaction without a batch would go on at sequence 0 only.
+    """
     window = entry.window
     end = len(window)
     while end and window[end - FIELDS + LAST_OFFSET] >= offset:
         end -= FIELDS
+    if not end and (before := entry.before_window) is not None and before[LAST_OFFSET] < offset:
+        return before
     return window if end == len(window) else window[:end]
 
 

@@ -47,13 +47,23 @@ class Producer:
     busy producer has an entry in every partition that it writes to.
     """
 
-    __slots__ = ("active_ms", "coordinator_epoch", "epoch", "last_sequence", "transaction_start", "window")
+    __slots__ = (
+        "active_ms",
+        "before_window",
+        "coordinator_epoch",
+        "epoch",
+        "last_sequence",
+        "transaction_start",
+        "window",
+    )
 
     def __init__(self, epoch: int, active_ms: int) -> None:
         self.epoch = epoch
         self.last_sequence = -1
         self.active_ms = active_ms
         self.window = array("q")
+        self.before_window: array[int] | None = None
+        """While a transaction is open: the batch that left the window last. Only checkpoints use it."""
         self.coordinator_epoch = NO_EPOCH
         """Of the last marker; NO_EPOCH before the first."""
         self.transaction_start = NO_TRANSACTION
@@ -88,6 +98,7 @@ class Producer:
         self.epoch = epoch
         self.last_sequence = -1
         self.window = array("q")
+        self.before_window = None
 
     def batches(self) -> Iterator[BatchSeen]:
         """The window, oldest first."""

@@ -129,6 +129,7 @@ class ProducerStates:
             entry.renew(header.producer_epoch)
         entry.coordinator_epoch = marker.coordinator_epoch
         entry.transaction_start = NO_TRANSACTION
+        entry.before_window = None
         entry.active_ms = now_ms
         self.changes += 1
         self._keep_budget()
@@ -148,6 +149,8 @@ class ProducerStates:
             last_sequence -= SEQUENCE_MAX + 1
         window = entry.window
         if len(window) == WINDOW_FIELDS:
+            if entry.transaction_start != NO_TRANSACTION:
+                entry.before_window = window[:FIELDS]
             del window[:FIELDS]
         window.extend((last_sequence, delta, last_offset, timestamp))
         entry.last_sequence = last_sequence
