@@ -137,3 +137,31 @@ def test_an_unforeseen_error_of_a_write_ends_the_log_instead_of_leaving_it_silen
         assert (await started(store, 2)).recovered[:3] == VALUES
 
     run_virtual(scenario())
+
+
+def test_a_busy_owner_that_finds_no_claim_takes_that_for_a_failed_log():
+    async def scenario():
+        store = MemoryStore()
+        owner = await wrote(store)
+        del store.objects[wal_claim_key(NODE)]
+        for _ in range(20):  # no superblock among them
+            owner.append(b"d")
+            await asyncio.sleep(1)
+        assert isinstance(owner.failure, WalWriteFailed)
+
+    run_virtual(scenario())
+
+
+def test_a_log_that_was_taken_over_has_not_failed():
+    """Its records are the next owner's to upload."""
+
+    async def scenario():
+        store = MemoryStore()
+        owner = await wrote(store)
+        await started(store, 2)
+        owner.write_superblock()
+        await asyncio.sleep(1)
+        assert isinstance(owner.failure, Fenced)
+        assert not isinstance(owner.failure, WalWriteFailed)
+
+    run_virtual(scenario())

@@ -2,7 +2,7 @@
 
 import asyncio
 from dataclasses import replace
-from unittest.mock import create_autospec
+from unittest.mock import AsyncMock, Mock, create_autospec
 
 import pytest
 from automq_broker.assembly.broker import Broker
@@ -222,3 +222,65 @@ def test_a_log_that_fails_during_a_stop_is_followed_by_the_last_upload():
         broker.cut_off.assert_awaited_once_with(failure)
 
     run_virtual(scenario())
+
+
+def test_a_stop_has_ended_before_the_last_upload_follows_it():
+    async def scenario():
+        broker, supervisor = create_autospec(Broker, instance=True), Supervisor()
+        flushed = asyncio.get_running_loop().create_future()
+
+        async def stop():
+            supervisor.fail(WalWriteFailed("EIO"))
+            await flushed
+
+        broker.stop.side_effect = stop
+        broker.cut_off.side_effect = lambda _: seen.append(flushed.cancelled())
+        await _stop_in_time(broker, supervisor, 15)
+
+    seen = []
+    run_virtual(scenario())
+    assert seen == [True]
+
+
+def test_clients_go_first_and_the_upload_has_half_of_the_shutdown_timeout():
+    async def scenario():
+        async with World().life() as life:
+            await with_three_acks(life)
+            life.bucket.faults.outage = True
+            now, broker, dropped_at = asyncio.get_running_loop().time, Mock(_running=life.running), []
+            broker._settings.network.shutdown_timeout_ms = 6000
+            broker.server.stop = AsyncMock(side_effect=lambda _: dropped_at.append(now()))
+            begun = now()
+            await Broker.cut_off(broker, WalWriteFailed("EIO"))
+            assert dropped_at == [begun]
+            assert now() - begun == pytest.approx(3, abs=0.1)
+
+    run_virtual(scenario())
+
+
+def test_a_failed_disk_is_given_no_further_write():
+    async def scenario():
+        async with World().life(config=BEATING) as life:
+            await with_three_acks(life)
+            await asyncio.sleep(0.5)
+            life.device.write = Mock()
+            await upload_acknowledged(life.running, WalWriteFailed("EIO"), 60)
+            await asyncio.sleep(5)
+            life.device.write.assert_not_called()
+
+    run_virtual(scenario())
+
+
+def test_a_takeover_ends_the_last_upload_at_once_and_is_told_as_its_reason(caplog):
+    async def scenario(cluster: Cluster):
+        node, _ = await cluster.start(1, config=BEATING), await cluster.start(2)
+        await node.serves(streams := await cluster.make_topic("t", 1, owner=1))
+        await node.running.engine.partition("t", 0).append(batch(0))
+        node.device.faults = DISKS["EIO"]
+        await node.supervisor.wait_failed()
+        await cluster.take_over(1)
+        assert await end(node) < 1
+        assert cluster.control.state.stream_head(streams[0]).committed_end == 0
+
+    run_virtual(in_cluster(scenario))
+    assert [each.bytes_left for each in caplog.records if "the WAL has failed" in each.message] == [len(batch(0))]

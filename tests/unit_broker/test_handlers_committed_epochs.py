@@ -2,11 +2,13 @@
 
 import asyncio
 import dataclasses
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from automq_broker.groups.values import SyncRequest
+from automq_broker.groups.values import OffsetToCommit, SyncRequest
 from automq_broker.handlers import offsets, offsets_in_transactions
+from automq_broker.handlers.committed_epochs import with_known_epochs
 from automq_broker.handlers.context import RequestContext
 from automq_broker.wire.apis import k08_offset_commit as k08
 from automq_broker.wire.apis import k28_txn_offset_commit as k28
@@ -14,6 +16,8 @@ from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest, OffsetF
 from twins.engine_world import World
 from twins.group_broker import waited
 from twins.group_log import join_request
+from twins.handler_context import context_of
+from twins.moves_world import Cluster, in_cluster
 from twins.virtual_time import run_virtual
 from unit_broker.test_handlers_transacting import NAME, Producer, joined, with_groups
 
@@ -70,3 +74,18 @@ def test_no_member_leaves_an_epoch_that_is_yet_to_come(commit: Any, is_member: b
             assert (row.committed_offset, row.committed_leader_epoch) == (500, kept)
 
     run_virtual(scenario())
+
+
+def test_an_epoch_is_judged_by_its_own_partition_and_the_present_one_is_kept() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        node, other = await cluster.start(1), await cluster.start(2)
+        await node.serves(streams := await cluster.make_topic("t", 2, owner=1))
+        await cluster.assign(streams[1:], 2)
+        await other.serves(streams[1:])
+        state = cluster.control.state
+        epoch = state.stream_head(streams[1]).epoch
+        sent = tuple(OffsetToCommit("t", index, 5, epoch, topic_id=state.topic_ids["t"]) for index in (0, 1))
+        life: Any = SimpleNamespace(running=node.running, control=cluster.control)
+        assert [each.leader_epoch for each in with_known_epochs(sent, 1, context_of(life))] == [-1, epoch]
+
+    run_virtual(in_cluster(scenario))
