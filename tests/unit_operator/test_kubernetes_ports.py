@@ -13,6 +13,13 @@ def routes(world: KubeWorld, service: str) -> dict[int, int | str]:
     return {each["port"]: each["targetPort"] for each in world.api.objects["Service", "shop", service]["spec"]["ports"]}
 
 
+def reached(world: KubeWorld, node_id: int) -> dict[int, str]:
+    """The listeners behind those ports of a broker's own Service that lead anywhere."""
+    ports = world.pod(node_id)["spec"]["containers"][0]["ports"]
+    targets = routes(world, f"orders-public-{node_id}").items()
+    return {port: each["name"] for port, target in targets for each in ports if target in each.values()}
+
+
 def allowed(world: KubeWorld) -> set[int]:
     clients = world.api.objects["NetworkPolicy", "shop", "orders-broker"]["spec"]["ingress"][0]
     return {each["port"] for each in clients["ports"]}
@@ -71,3 +78,15 @@ def test_the_former_port_stays_for_a_pod_that_is_being_made_again() -> None:
     world.api.remove(world.pod(0), is_forced=True)
     world.run(reconciler, 1)
     assert allowed(world) == {9094, 9095}
+
+
+def test_a_node_port_still_leads_to_a_restarted_broker_when_the_change_is_taken_back() -> None:
+    world, reconciler = running(ON_NODES)
+    world.change(listeners=[ON_NODES | {"port": 9095}], brokers={"paused": [0, 1]})
+    world.run(reconciler, 12)
+    world.change(listeners=[ON_NODES], brokers={}, maintenanceWindows=CLOSED)
+    world.run(reconciler, 3)
+    assert [reached(world, node_id) for node_id in (0, 2)] == [{9094: "public"}] * 2
+    world.change(maintenanceWindows=[])
+    world.run(reconciler, 12)
+    assert routes(world, "orders-public-2") == {9094: 9094}

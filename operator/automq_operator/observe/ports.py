@@ -42,14 +42,29 @@ def _former(look: Look, cluster: Cluster) -> list[_Route]:
         if each["kind"] == "Service"
         for port in each["spec"].get("ports") or ()
         if (listener := port.get("name", "").partition("-")[0]) in wanted
-        and port["port"] != wanted[listener]
+        and (port["port"] != wanted[listener] or _is_shared(each, port))
         and port.get("targetPort") in (port["port"], listener)
     }
     if not routes or missing(look.stateful_sets, look.pods):
         return sorted(routes)
+    old = {(listener, port) for listener, port in _served(look) if port != wanted.get(listener)}
+    behind = {listener for listener, _ in old}
+    return sorted(
+        each
+        for each in routes
+        if (each.listener in behind if each.type == "NodePort" else (each.listener, each.port) in old)
+    )
+
+
+def _is_shared(service: Manifest, port: Manifest) -> bool:
+    """A NodePort Service's one entry stands for every number that brokers have, also once its own is wanted again."""
+    return service["spec"].get("type") == "NodePort" and port.get("targetPort") == port.get("name")
+
+
+def _served(look: Look) -> set[tuple[str, int]]:
+    """Names and numbers of the ports that brokers' pods have."""
     boxes = (box for pod in look.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
-    served = {(port.get("name"), port["containerPort"]) for box in boxes for port in box.get("ports") or ()}
-    return sorted(each for each in routes if (each.listener, each.port) in served)
+    return {(port.get("name", ""), port["containerPort"]) for box in boxes for port in box.get("ports") or ()}
 
 
 def _service_ports(spec: Manifest, former: list[_Route]) -> list[Manifest]:
