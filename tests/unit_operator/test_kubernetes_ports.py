@@ -90,3 +90,32 @@ def test_a_node_port_still_leads_to_a_restarted_broker_when_the_change_is_taken_
     world.change(maintenanceWindows=[])
     world.run(reconciler, 12)
     assert routes(world, "orders-public-2") == {9094: 9094}
+
+
+@pytest.mark.parametrize(
+    ("before", "wanted"),
+    [
+        (9096, [{9094: "public"}, {9094: "public", 9095: "public"}]),
+        (9095, [{9094: "public", 9095: "public"}] * 2),
+    ],
+)
+def test_no_port_of_a_load_balancer_leads_to_another_listener(before: int, wanted: list[Object]) -> None:
+    world = KubeWorld.of()
+    world.create(listeners=[BALANCED, {"name": "plain", "port": before}], brokers={"replicas": 2, "paused": [0]})
+    world.run(reconciler := world.operator(), 3)
+    give_addresses(world, "first")
+    world.settle(reconciler)
+    world.change(listeners=[BALANCED | {"port": 9095}, {"name": "plain", "port": 9094}])
+    world.run(reconciler, 12)
+    assert [reached(world, 0), reached(world, 1)] == wanted
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 12)
+    assert routes(world, "orders-public-0") == {9095: 9095}
+
+
+@pytest.mark.parametrize("outside", [BALANCED, ON_NODES])
+def test_a_new_listener_outside_does_not_open_the_one_that_had_its_number(outside: Object) -> None:
+    world, reconciler = running({"name": "plain", "port": 9094}, maintenanceWindows=CLOSED)
+    world.change(listeners=[outside])
+    world.run(reconciler, 3)
+    assert reached(world, 0) == {}

@@ -33,6 +33,23 @@ def with_former_ports(wanted: list[Manifest], look: Look, cluster: Cluster) -> l
     return found
 
 
+def with_own_targets(wanted: list[Manifest], look: Look, cluster: Cluster) -> list[Manifest]:
+    """SAFETY: a number that changes hands would lead from outside to another listener, which may ask for no login."""
+    owners = _served(look) | {(each.name, each.port) for each in cluster.spec.listeners}
+    found = []
+    for each in wanted:
+        is_outer = each["kind"] == "Service" and each["spec"].get("type", "ClusterIP") != "ClusterIP"
+        changed = {"ports": [_to_own(port, owners) for port in each["spec"]["ports"]]} if is_outer else {}
+        found.append(each | {"spec": each["spec"] | changed} if changed else each)
+    return found
+
+
+def _to_own(port: Manifest, owners: set[tuple[str, int]]) -> Manifest:
+    listener = port["name"].partition("-")[0]
+    is_contested = any(number == port["targetPort"] and name != listener for name, number in owners)
+    return port | {"targetPort": listener} if is_contested else port
+
+
 def _former(look: Look, cluster: Cluster) -> list[_Route]:
     """A pod that is missing may come back in its old form."""
     wanted = {each.name: each.port for each in cluster.spec.listeners}
@@ -102,4 +119,4 @@ def listening_as(cluster: Cluster, text: str) -> Cluster:
     return replace(cluster, spec=cluster.spec.model_copy(update={"listeners": listeners}))
 
 
-__all__ = ["listening_as", "with_former_ports"]
+__all__ = ["listening_as", "with_former_ports", "with_own_targets"]
