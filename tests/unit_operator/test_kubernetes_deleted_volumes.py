@@ -52,3 +52,14 @@ def test_the_claim_of_a_dead_broker_stays_while_its_log_is_needed() -> None:
     world.run(reconciler, 20, seconds=10.0)
     assert (claim(world)["spec"]["volumeName"], claim(world)["metadata"].get("deletionTimestamp")) == (deleted, None)
     assert world.condition("VolumeDeleted")["status"] == "True"
+
+
+def test_a_rollout_that_waits_for_another_broker_does_not_keep_the_watermark_from_adding_one() -> None:
+    scaling = {"mode": "Watermark", "maxReplicas": 2, "networkBaselineMbps": 100, "lowWatermark": 0.2}
+    world, reconciler = running(brokers={"replicas": 1}, autoscaling=scaling)
+    deleted = delete_volume(world)
+    world.change(image="automq/broker:next")
+    world.traffic = 12_000_000.0
+    world.run(reconciler, 30, seconds=10.0)
+    assert sorted(world.brokers) == [0, 1]
+    assert claim(world)["spec"]["volumeName"] != deleted

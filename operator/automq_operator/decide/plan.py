@@ -82,8 +82,8 @@ def _why_busy(world: World, failover: Plan) -> str | None:
 def _why_rolling(rollout: Plan) -> str | None:
     if rollout.memory.rolling is not None:
         return f"broker {rollout.memory.rolling} is being rolled"
-    # What waits for a person or a time may wait for long.
-    waits = [each.reason for each in rollout.deferrals if each.gate not in ("window", "paused")]
+    # What waits for a person, a time or another broker may wait for long.
+    waits = [each.reason for each in rollout.deferrals if each.gate not in ("window", "paused", "volume deleted")]
     return waits[0] if waits else None
 
 
