@@ -1,7 +1,7 @@
 """A listener gets another port. Brokers listen on the former one until their restart, which may be days away."""
 
 import pytest
-from automq_operator.kube import Object
+from automq_operator.kube import InvalidError, Object
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, INSIDE, give_addresses, roll, running, told
 
@@ -119,3 +119,24 @@ def test_a_new_listener_outside_does_not_open_the_one_that_had_its_number(outsid
     world.change(listeners=[outside])
     world.run(reconciler, 3)
     assert reached(world, 0) == {}
+
+
+def test_a_former_port_that_a_patch_has_set_closes_too() -> None:
+    """As on 1.34: the patch stays an owner of the entry, so an apply takes away nothing but the name."""
+    world, reconciler = running(INSIDE, maintenanceWindows=CLOSED, brokers={"replicas": 1})
+    world.change(listeners=[INSIDE | {"port": 9095}])
+    world.run(reconciler, 2)
+    ports = world.api.objects["Service", "shop", "orders-bootstrap"]["spec"]["ports"]
+    ports.append({"name": "theirs", "port": 8080, "targetPort": 8080})
+    left = []
+
+    def keep_entry(applied: Object) -> None:
+        if applied["metadata"]["name"] == "orders-bootstrap":
+            left[:] = routes(world, "orders-bootstrap")
+            if 9094 in left:
+                raise InvalidError("spec.ports[1].name: Required value")
+
+    world.api.before_apply = keep_entry
+    world.change(maintenanceWindows=[])
+    world.run(reconciler, 10)
+    assert left == [9095, 8080]

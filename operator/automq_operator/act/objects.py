@@ -11,6 +11,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
 from automq_operator.observe.frame import bases_of
 from automq_operator.observe.internal_secret import unusable_keys
+from automq_operator.observe.ports import is_former
 from automq_operator.observe.secret_rotation import has_previous, requests
 from automq_operator.shapes.drift import marked, outcome
 from automq_operator.shapes.manifests import internal_secret
@@ -89,7 +90,7 @@ async def _store(wanted: Object, context: StepContext) -> Object:
 
 
 def _renumbering(wanted: Object, objects: list[Object]) -> list[Object]:
-    """The patch that gives a Service's ports the wanted numbers; empty if they have them."""
+    """The patch that gives a Service's ports the wanted numbers and closes former ones; empty if there is no need."""
     name = wanted["metadata"]["name"]
     live = next((each for each in objects if (each["kind"], each["metadata"]["name"]) == ("Service", name)), None)
     if live is None:
@@ -97,6 +98,8 @@ def _renumbering(wanted: Object, objects: list[Object]) -> list[Object]:
     numbers = {each["name"]: each["port"] for each in wanted["spec"]["ports"]}
     before = live["spec"].get("ports") or []
     after = [each | {"port": numbers.get(each.get("name"), each["port"])} for each in before]
+    # A patch stays an owner of the entries that it set. Of such a former port an apply would take away the name alone.
+    after = [each for each in after if each.get("name") in numbers or not is_former(each)]
     return [*_same(live), {"op": "add", "path": "/spec/ports", "value": after}] if after != before else []
 
 

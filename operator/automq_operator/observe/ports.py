@@ -100,6 +100,11 @@ def _service_ports(spec: Manifest, former: list[_Route]) -> list[Manifest]:
     return list(ports.values())
 
 
+def is_former(port: Manifest) -> bool:
+    """Whether this port of a Service has the name of a listener's former one."""
+    return str(port.get("name", "")).partition("-")[2] == str(port["port"])
+
+
 def _ingress(rules: list[Manifest], former: list[_Route]) -> list[Manifest]:
     clients, *others = rules
     numbers = {each.port for each in former} - {each["port"] for each in clients["ports"]}
@@ -119,4 +124,4 @@ def listening_as(cluster: Cluster, text: str) -> Cluster:
     return replace(cluster, spec=cluster.spec.model_copy(update={"listeners": listeners}))
 
 
-__all__ = ["listening_as", "with_former_ports", "with_own_targets"]
+__all__ = ["is_former", "listening_as", "with_former_ports", "with_own_targets"]
