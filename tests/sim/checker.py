@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from automq_broker.controller.head import RetryingBucket
 from automq_broker.controller.loading import load_state
 from automq_broker.controller.values import Role
+from automq_broker.engine.append import Appender
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import Bug, Refused
 from automq_broker.metadata import head as heads
@@ -107,6 +108,16 @@ class Checker:
             running.engine.blocks.check()
         except Bug as bug:
             raise Violation(f"I14: {bug}") from bug
+        self._look_at_batches_under_way(running.engine.appender)
+
+    def _look_at_batches_under_way(self, appender: Appender) -> None:
+        """I4. Clients see a mark that came too early only where a crash then takes the batch away, which few seeds play."""
+        for acks in (appender._forming, *(acks for _, acks, _ in appender._groups)):
+            for partition, place, _, _ in acks:
+                if partition is not None and place is not None and partition.log.high_watermark > place[0]:
+                    raise Violation(
+                        f"I4: stream {partition.stream_id} shows offset {place[0]}, which is not durable yet"
+                    )
 
     def _look_at_partition(self, state: State, partition: Partition) -> None:
         try:

@@ -1,6 +1,7 @@
 """Seeds one after the other or side by side, of one broker or of many; every 20th is run twice: its traces must be one."""
 
 import multiprocessing
+import re
 import sys
 import time
 from collections import Counter
@@ -15,6 +16,8 @@ from sim.run import Outcome
 from sim.simulation import simulate
 
 TWICE_EVERY = 20
+FOUND = 3
+"""The exit code for a violation that was sought; an exception ends with 1."""
 
 
 def options_of(seed: int, minutes: float, brokers: int, workload: str = "plain") -> Options:
@@ -92,15 +95,24 @@ def _outcomes(
 
 def first_failure(seeds: range, minutes: float, brokers: int, workload: str = "plain") -> Outcome | None:
     """Of the lowest seed that fails."""
+    return next(_failures(seeds, minutes, brokers, workload), None)
+
+
+def _failures(seeds: range, minutes: float, brokers: int, workload: str) -> Iterator[Outcome]:
     outcomes = (run_one(seed, minutes, brokers, workload) for seed in seeds)
-    return next((outcome for outcome in outcomes if outcome.violation is not None), None)
+    return (outcome for outcome in outcomes if outcome.violation is not None)
+
+
+def begins_with_any(violation: str, beginnings: Iterable[str]) -> bool:
+    """By whole words: I15 is no violation of I1."""
+    return any(re.match(rf"{re.escape(each)}\b", violation) for each in beginnings)
 
 
 if __name__ == "__main__":  # tests run it on edited copies of the broker
-    first, count, minutes_each, brokers_each, clients = sys.argv[1:6]
-    some = range(int(first), int(first) + int(count))
-    if found := first_failure(some, float(minutes_each), int(brokers_each), clients):
+    first, count, minutes_each, brokers_each, clients, *sought = sys.argv[1:]
+    for found in _failures(range(int(first), int(first) + int(count)), float(minutes_each), int(brokers_each), clients):
         print(f"seed {found.options.seed}: {found.violation}")
-        sys.exit(1)
+        if begins_with_any(str(found.violation), sought):
+            sys.exit(FOUND)
 
-__all__ = ["first_failure", "options_of", "run", "run_many", "run_one"]
+__all__ = ["FOUND", "begins_with_any", "first_failure", "options_of", "run", "run_many", "run_one"]

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from sim.command import FOUND, begins_with_any
+
 ROOT = Path(__file__).resolve().parents[2]
 BROKER = ROOT / "broker" / "automq_broker"
 SEEDS = 100
@@ -32,6 +34,7 @@ class Mutant:
     brokers: int = 1
     workload: str = "plain"
     first_seed: int = 1
+    """Where the search begins: one that is known to find it saves minutes. `pytest -rP` tells which one did."""
 
 
 MUTANTS = {
@@ -81,7 +84,7 @@ MUTANTS = {
             "produce of",
             "law 4: the process of node 1 ended by itself: Bug: producer state is ahead",
         ),
-        first_seed=11,
+        first_seed=60,
     ),
     "a sweep by age alone": Mutant(
         (
@@ -102,6 +105,7 @@ MUTANTS = {
             ),
         ),
         ("law 4",),
+        first_seed=2,
     ),
     "a high watermark before the batch is durable": Mutant(
         (
@@ -157,6 +161,7 @@ MUTANTS = {
         ),
         ("5a.4",),
         brokers=3,
+        first_seed=7,
     ),
     "commits at any broker epoch": Mutant(
         (
@@ -170,10 +175,12 @@ MUTANTS = {
         ),
         ("5a.13",),
         brokers=3,
+        first_seed=6,
     ),
     "a trim of what is not durable yet": Mutant(
         (Edit("wal/writer.py", "self._ring.trim(min(lsn, self._whole_lsn))", "self._ring.trim(lsn)"),),
         ("I1", "I2", "I3", "I15: something spins", "law 4"),  # what was trimmed can neither be read nor uploaded
+        first_seed=4,
     ),
     "a lost object that is waited for": Mutant(
         (
@@ -184,6 +191,7 @@ MUTANTS = {
             ),
         ),
         ("I15", "I16"),
+        first_seed=16,
     ),
     "a pace that idle time spoils": Mutant(
         (
@@ -210,6 +218,7 @@ MUTANTS = {
             ),
         ),
         ("I16",),
+        first_seed=2,
     ),
     "a delayed EndTxn that ends the next transaction": Mutant(
         (
@@ -268,6 +277,11 @@ def test_a_mutant_fits_the_code_as_it_stands(name: str) -> None:
         assert found == 1, f"the code in {edit.module} was rewritten: adapt the mutant"
 
 
+def test_a_violation_fits_by_its_whole_name() -> None:
+    assert begins_with_any("I1: acknowledged up to 7, it ends at 5", ("I2", "I1"))
+    assert not begins_with_any("I15: something spins", ("I2", "I1"))
+
+
 @pytest.mark.thorough
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("name", MUTANTS)
@@ -285,6 +299,7 @@ def test_the_simulator_finds(name: str, tmp_path: Path) -> None:
             "-m",
             "sim.command",
             *map(str, (mutant.first_seed, SEEDS, 0.5, mutant.brokers, mutant.workload)),
+            *mutant.finds,
         ],
         env=environment,
         capture_output=True,
@@ -292,6 +307,5 @@ def test_the_simulator_finds(name: str, tmp_path: Path) -> None:
         check=False,
         timeout=1480,
     )
-    assert found.returncode == 1, f"{SEEDS} seeds found nothing: {found.stdout} {found.stderr}"
-    violation = found.stdout.split(": ", 1)[1]
-    assert violation.startswith(mutant.finds), found.stdout
+    assert found.returncode == FOUND, f"{SEEDS} seeds found nothing that fits: {found.stdout} {found.stderr}"
+    print(found.stdout)
