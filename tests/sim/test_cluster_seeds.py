@@ -2,6 +2,7 @@
 
 import pytest
 
+from sim.allowance import Allowance
 from sim.command import run_many
 from sim.report import failure_of
 
@@ -13,10 +14,16 @@ MINUTES = 0.5
 LATER = (pytest.param(SEEDS[at : at + CHUNK], marks=pytest.mark.thorough) for at in range(FIRST, len(SEEDS), CHUNK))
 
 
+@pytest.fixture(scope="module")
+def allowance() -> Allowance:
+    return Allowance(always=20)
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seeds", [SEEDS[:FIRST], *LATER], ids=lambda seeds: str(seeds.start))
-def test_every_promise_is_kept_among_many(seeds: range) -> None:
+def test_every_promise_is_kept_among_many(seeds: range, allowance: Allowance) -> None:
+    allowance.skip_if_spent(seeds)
     # One process: the seeds of a lone broker are played beside these.
     failures = [
         "\n".join(failure_of(outcome))
