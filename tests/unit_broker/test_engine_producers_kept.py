@@ -8,10 +8,13 @@ from automq_broker.engine import start as engine_start
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.store import Store
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset
 from automq_broker.log.checkpoint_set import encode_set
 from automq_broker.objects.keys import producers_key
+from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import Fate, Life, World
+from twins.moves_world import Cluster, in_cluster
 from twins.producing import batch, partitions
 from twins.virtual_time import LoopClock, run_virtual
 
@@ -77,6 +80,29 @@ def test_a_retry_is_known_wherever_a_deletion_of_all_records_is_cut_off(
         assert effect > 4, "an object, its commit, the producers, the new start"
 
     run_virtual(scenario())
+
+
+def test_a_partition_that_moves_before_its_producers_are_read_is_emptied_by_its_next_owner() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        one, two = await cluster.start(1), await cluster.start(2)
+        streams = await cluster.make_topic("t", 1, 1)
+        await one.serves(streams)
+        await one.running.engine.partition("t", 0).append(batch(0))
+        await cluster.assign(streams, 2)
+        await two.serves(streams)
+        two.bucket.faults.outage = True
+        deleting = two.run(two.running.engine.partition("t", 0).trim(Offset(1)))
+        await cluster.assign(streams, 1)
+        await one.serves(streams)
+        two.bucket.faults.outage = False
+        (outcome,) = await asyncio.gather(deleting, return_exceptions=True)
+        partition = one.running.engine.partition("t", 0)
+        await partition.trim(Offset(1))
+        assert (await partition.append(batch(0))).is_duplicate
+        assert isinstance(outcome, ClientFault)
+        assert outcome.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    run_virtual(in_cluster(scenario))
 
 
 def test_a_retry_is_known_also_where_a_thousand_brokers_keep_producers() -> None:

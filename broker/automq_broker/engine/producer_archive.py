@@ -17,12 +17,13 @@ from typing import Generic, TypeVar
 
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
-from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.errors import ClientFault, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.log.checkpoint_set import Valid, decode_set, encode_set
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Clock, Metadata, NotFound, ObjectStat
 from automq_broker.store.damage import Damage
+from automq_broker.wire.codes import ErrorCode
 
 R = TypeVar("R")
 log = logging.getLogger("automq.producers")
@@ -87,12 +88,15 @@ class ProducerArchive:
     async def keep(self, partition: Partition, start_offset: Offset) -> None:
         """ORDER: before the start of the partition moves there. Returns at once unless that takes the last records.
 
-        Raises ClientFault if the state itself is still being read.
+        Raises ClientFault if the state itself is still being read, or the partition is not served here any more.
         """
         head = self._metadata.state.stream_head(partition.stream_id)
         if partition.is_internal or head is None or start_offset < head.committed_end:
             return
         await self._load(partition)
+        if not partition.is_open:
+            # SAFETY: a load ends without the state once the partition has moved, and its next owner still needs that.
+            raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         producers = partition.log.producers
         producers.expire(self._clock.now_ms())
         if len(producers):

@@ -45,7 +45,7 @@ class Trimmer:
 
         ORDER: so is what lies below `stored_end` (at most the high watermark), where that replaces what goes.
         Raises ClientFault OFFSET_OUT_OF_RANGE beyond the high watermark, REQUEST_TIMED_OUT while the bucket withholds what
-        must outlive the records, or no controller answers.
+        must outlive the records, or no controller answers, NOT_LEADER_OR_FOLLOWER if the partition moves meanwhile.
         """
         if start_offset > partition.log.high_watermark:
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
