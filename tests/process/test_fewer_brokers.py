@@ -25,6 +25,25 @@ def test_the_log_of_a_dead_broker_that_is_left_out_is_drained(tmp_path: Path) ->
         up.end_leftovers()
 
 
+def test_a_broker_that_died_without_partitions_and_is_left_out_is_not_missed_for_ever(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path)
+    up.brokers = 2
+    try:
+        up.start()
+        up.wait_told("2 of 2 brokers serve", 60)
+        up.end_leftovers()
+        up.brokers = 1
+        up.start()
+        up.wait_told("retire broker 2", 60)
+        up.wait_told("no partition is open in its name any more", 20)
+        assert up.stop() == 0
+        up.brokers = 2
+        up.start()
+        assert up.stop() == 0
+    finally:
+        up.end_leftovers()
+
+
 def test_a_broker_that_is_left_out_and_still_runs_is_drained_and_stopped(tmp_path: Path) -> None:
     up = UpProcess(tmp_path)
     up.brokers = 2

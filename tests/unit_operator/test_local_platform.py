@@ -5,15 +5,18 @@ import shutil
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from automq_broker.contract.local import UP_LOCK_FILE
 from automq_operator.broker_api import BrokerApi, NoAnswerError
-from automq_operator.decide.values import Plan
+from automq_operator.decide.plan import plan
+from automq_operator.decide.values import FailoverPolicy, Plan, Policy
 from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory, RecoveryKey
 from automq_operator.platforms.local import clock
@@ -23,10 +26,19 @@ from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, spawn
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport
-from automq_operator.steps import CreateAdopter, DeleteAdopter, StartBroker, StopBroker
+from automq_operator.steps import (
+    ConfirmDrained,
+    CreateAdopter,
+    DeleteAdopter,
+    GrantRescue,
+    RetireBroker,
+    StartBroker,
+    StopBroker,
+)
 from automq_operator.world import Broker, Status
 from twins.virtual_time import run_virtual
 
+POLICY = Policy(failover=FailoverPolicy(restart_grace_s=0.0))
 SLEEPER = "import time; print('asleep', flush=True); time.sleep(600)"
 ABOUT_AN_ADOPTER = {"node_id": 2, "broker_epoch": 5, "volume": "v", "granted_epoch": 7, "beside": 1, "attempt": 1}
 
@@ -182,6 +194,50 @@ def test_a_broker_beyond_those_asked_for_is_asked_to_stop_once_since_a_second_si
             for _ in range(2):
                 await platform.act(StopBroker(node_id=2, uid=seen.uid, reason="it is no longer wanted"))
         assert sent == [(left_out.mark.pid, signal.SIGTERM)]
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("brokers", "is_dead", "partitions_open", "planned"),
+    [(1, True, 0, [RetireBroker]), (1, True, 1, [GrantRescue]), (1, False, 0, []), (2, True, 0, [StartBroker])],
+)
+def test_a_fenced_broker_is_retired_only_if_it_is_left_out_and_died_without_partitions(
+    tmp_path: Path, brokers: int, is_dead: bool, partitions_open: int, planned: list[type]
+) -> None:
+    async def body(bench: Bench) -> None:
+        await bench.broker(1)
+        second = await bench.broker(2)
+        if is_dead:
+            await second.kill()
+        bench.layout = lay_out(tmp_path, brokers=brokers, bucket=None, port=None, settings=())
+        pages = Pages()
+        pages.brokers[2] = replace(pages.brokers[2], status=Status.FENCED, partitions_open=partitions_open)
+        _, platform = bench.up(pages)
+        steps = plan(await platform.observe(), clock.now(), POLICY).steps
+        takeovers = [each for each in steps if isinstance(each, RetireBroker | GrantRescue | StartBroker)]
+        assert [type(each) for each in takeovers] == planned
+
+    on_a_bench(tmp_path, body)
+
+
+@pytest.mark.parametrize(("brokers", "is_confirmed", "kept"), [(1, True, []), (1, False, [2]), (2, True, [2])])
+def test_no_later_stop_asks_for_the_log_of_a_broker_that_is_left_out_once_it_is_confirmed_as_drained(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, brokers: int, is_confirmed: bool, kept: list[int]
+) -> None:
+    """No adopter has marked that log clean, and after `automq cluster forget` the metadata do not tell of it."""
+
+    async def body(bench: Bench) -> None:
+        await (await bench.broker(2)).kill()
+        bench.layout = lay_out(tmp_path, brokers=brokers, bucket=None, port=None, settings=())
+        pages = Pages()
+        if is_confirmed:
+            monkeypatch.setattr(pages, "change", AsyncMock())
+        fleet, platform = bench.up(pages)
+        key = RecoveryKey(node_id=2, broker_epoch=2, volume="v")
+        with suppress(StepFailedError):
+            await platform.act(ConfirmDrained(key=key, granted_epoch=3, reason="no partition is open"))
+        assert [list(each.brokers) for each in (fleet, bench.up(pages)[0])] == [kept, kept]
 
     on_a_bench(tmp_path, body)
 

@@ -165,6 +165,13 @@ class Fleet:
         health.is_starting, health.unready_since = True, None
         self._watch(started)
 
+    def forget_left_out(self, node_id: int) -> None:
+        """Nothing depends on its log, though no adopter may have marked that clean: no stop is to ask for it."""
+        process = self.brokers.get(node_id)
+        if node_id in self._layout.left_out and process is not None and not process.is_alive():
+            process.lock.unlink(missing_ok=True)
+            del self.brokers[node_id]
+
     async def create_adopter(self, step: CreateAdopter) -> None:
         """Start `automq adopt` for this takeover; the same attempt is started once.
 

@@ -79,14 +79,16 @@ class LocalPlatform:
         brokers = tuple(map(self._as_it_is, metadata.brokers)) if metadata else ()
         self.known = brokers if metadata else None
         instances = [each for each in instances if self._matters(each, brokers)]
+        slots = tuple(Slot(node_id=node_id) for node_id in self._layout.ports)
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
         return World(
-            slots=tuple(Slot(node_id=node_id) for node_id in self._layout.ports),
+            slots=slots,
+            places=slots,
             is_metadata_known=metadata is not None,
             controller=metadata.cluster.controller.node_id if metadata else None,
             brokers=brokers,
-            instances=tuple(instances),
+            instances=tuple(each for each in instances if not self._has_departed(each, brokers)),
             volumes=tuple(
                 Volume(name=self._layout.volume(node_id), node_id=node_id, holder=holders.get(node_id))
                 for node_id in sorted({*self._layout.ports, *(each.node_id for each in instances)})
@@ -133,6 +135,13 @@ class LocalPlatform:
             return True
         return any(each.node_id == instance.node_id and each.status is not Status.STOPPED for each in brokers)
 
+    def _has_departed(self, instance: Instance, brokers: tuple[Broker, ...]) -> bool:
+        """One beyond --brokers that died without partitions is shown by its volume alone, and so is retired."""
+        if instance.node_id in self._layout.ports or instance.state is not InstanceState.ENDED:
+            return False
+        missed = (each for each in brokers if each.status in (Status.FENCED, Status.RECOVERING))
+        return any(each.node_id == instance.node_id and not each.partitions_open for each in missed)
+
     async def remember(self, memory: Memory) -> None:
         """See loop.Platform; a file, replaced whole.
 
@@ -168,7 +177,7 @@ class LocalPlatform:
 
     async def _carry_out(self, step: Step) -> None:
         match step:
-            case GrantRescue():
+            case GrantRescue() | RetireBroker():
                 await self._grant(step)
             case ReleaseVolume():
                 # The kernel frees the lock of an ended process; there is nothing that could be done by force.
@@ -180,6 +189,7 @@ class LocalPlatform:
             case ConfirmDrained():
                 question = admin.AdoptDoneRequest(node_id=step.key.node_id, broker_epoch=step.granted_epoch)
                 await self._api.change(self._fleet.answering, admin.ADOPT_DONE, admin.Done, question)
+                self._fleet.forget_left_out(step.key.node_id)
             case StartBroker():
                 await self._fleet.start_broker(step.node_id, self._clusters.expected_by(step.node_id))
             case DrainBroker():
@@ -188,14 +198,14 @@ class LocalPlatform:
                 await broker_api.uncordon(self._api, self._fleet.answering, step.node_id, is_named=step.is_named)
             case StopBroker():
                 self._stop(step)
-            case ScaleTo() | SetConfigs() | RaiseFeatures() | RetireBroker():
+            case ScaleTo() | SetConfigs() | RaiseFeatures():
                 raise StepFailedError("a local cluster is as --brokers and --set say")
             case ApplyObject() | DeleteObject() | DeleteVolume() | UntaintHost() | LetGo():
                 raise StepFailedError("a local cluster consists of files that only automq up changes")
             case _:
                 assert_never(step)
 
-    async def _grant(self, step: GrantRescue) -> None:
+    async def _grant(self, step: GrantRescue | RetireBroker) -> None:
         """SAFETY: the process is looked at once more; the controller refuses any epoch but the dead one's."""
         node_id = step.key.node_id
         process = self._fleet.brokers.get(node_id)
