@@ -118,9 +118,13 @@ def describe(
 
 def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     partitions = partitions_of(cluster, admin, name)
-    served = [number for number, leader in partitions.items() if leader >= 0]
-    low = offsets_at(cluster, admin, name, served, "earliest") if served else {}
-    high = offsets_at(cluster, admin, name, served, "latest") if served else {}
+    try:
+        low, high = _ends_of_served(cluster, admin, name, partitions)
+    except Refused:  # a broker that has just frozen is named as the leader until it is fenced
+        before, partitions = partitions, partitions_of(cluster, admin, name)
+        if partitions == before:
+            raise
+        low, high = _ends_of_served(cluster, admin, name, partitions)
     return {
         "topic": name,
         "partitions": [
@@ -137,6 +141,15 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
             each: value for each, (value, is_default) in _configs(cluster, admin, name).items() if not is_default
         },
     }
+
+
+def _ends_of_served(
+    cluster: Cluster, admin: Any, name: str, leaders: Mapping[int, int]
+) -> tuple[dict[int, int], dict[int, int]]:
+    served = [number for number, leader in leaders.items() if leader >= 0]
+    if not served:
+        return {}, {}
+    return offsets_at(cluster, admin, name, served, "earliest"), offsets_at(cluster, admin, name, served, "latest")
 
 
 def _add_cleaner_progress(described: Iterable[dict[str, Any]], urls: Iterable[str], ca_file: Path | None) -> None:

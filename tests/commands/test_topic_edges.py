@@ -1,0 +1,33 @@
+"""`automq topic` where a broker goes away under it."""
+
+from typing import Any
+
+import pytest
+from automq_broker.commands import topic
+from automq_broker.commands.kafka_client import Cluster
+from automq_broker.kernel.errors import Refused
+
+
+def described(monkeypatch: pytest.MonkeyPatch, leaders_later: dict[int, int]) -> list[tuple[int | None, int | None]]:
+    """Leader and end of two partitions; that of the second is named at first, and answers nothing."""
+    looks = iter([{0: 1, 1: 2}, leaders_later])
+
+    def offsets_at(_cluster: Cluster, _admin: Any, _name: str, partitions: list[int], _where: str) -> dict[int, int]:
+        if 1 in partitions:
+            raise Refused("no answer")
+        return dict.fromkeys(partitions, 7)
+
+    monkeypatch.setattr(topic, "partitions_of", lambda *_: next(looks))
+    monkeypatch.setattr(topic, "offsets_at", offsets_at)
+    monkeypatch.setattr(topic, "_configs", lambda *_: {})
+    rows = topic._described(Cluster("", {}), None, "t")["partitions"]
+    return [(each["leader"], each["end_offset"]) for each in rows]
+
+
+def test_describe_shows_a_partition_that_loses_its_leader_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert described(monkeypatch, {0: 1, 1: -1}) == [(1, 7), (None, None)]
+
+
+def test_describe_tells_any_other_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(Refused, match="no answer"):
+        described(monkeypatch, {0: 1, 1: 2})
