@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 15.0
 DEFAULT_BOOTSTRAP = "localhost:9092"
+PARTITIONS_MAX = 2**31 - 1
+"""What the protocol has room for; the client library raises OverflowError beyond it."""
 _FIRST_LOOK_S = 2.0
 """The client library repeats a refused login or handshake until its timeout. So long it may, before that is told."""
 _JAAS = re.compile(r"""(username|password|tokenauth)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
@@ -231,6 +233,7 @@ def _properties(path: Path | None) -> dict[str, str]:
 
 
 __all__ = [
+    "PARTITIONS_MAX",
     "TIMEOUT_S",
     "Cluster",
     "answers",

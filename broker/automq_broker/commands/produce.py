@@ -10,7 +10,16 @@ from typing import IO, Any
 
 import click
 
-from automq_broker.commands.kafka_client import Cluster, answers, cluster_options, explain, is_given, library, pairs
+from automq_broker.commands.kafka_client import (
+    PARTITIONS_MAX,
+    Cluster,
+    answers,
+    cluster_options,
+    explain,
+    is_given,
+    library,
+    pairs,
+)
 from automq_broker.commands.output import Bar, print_json, progress, size_text
 from automq_broker.kernel.errors import Refused
 
@@ -26,7 +35,9 @@ Examples:
 @click.argument("topic")
 @click.option("--file", "path", type=click.Path(path_type=Path), help="Read from here, not from standard input.")
 @click.option("--key-separator", metavar="TEXT", help="What stands before it in a line is the key.")
-@click.option("--partition", type=click.IntRange(0), help="This one; by the key's hash, or any, by default.")
+@click.option(
+    "--partition", type=click.IntRange(0, PARTITIONS_MAX), help="This one; by the key's hash, or any, by default."
+)
 @click.option("--header", "headers", multiple=True, metavar="KEY=VALUE", help="On every record; repeatable.")
 @click.option("--acks", type=click.Choice(["all", "1", "0"]), default="all", show_default=True)
 @click.option(

@@ -7,7 +7,15 @@ from typing import Any
 
 import click
 
-from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers, cluster_options, explain, pairs
+from automq_broker.commands.kafka_client import (
+    PARTITIONS_MAX,
+    TIMEOUT_S,
+    Cluster,
+    answers,
+    cluster_options,
+    explain,
+    pairs,
+)
 from automq_broker.commands.output import print_json, print_table
 from automq_broker.commands.patience import patiently
 from automq_broker.kernel.errors import Refused
@@ -57,7 +65,9 @@ Examples:
 )
 @click.argument("name")
 @click.option(
-    "--partitions", type=click.IntRange(1), help="Number of partitions; the broker's num.partitions by default."
+    "--partitions",
+    type=click.IntRange(1, PARTITIONS_MAX),
+    help="Number of partitions; the broker's num.partitions by default.",
 )
 @click.option("--config", "configs", multiple=True, metavar="KEY=VALUE", help="A topic config; repeatable.")
 @click.option("--if-not-exists", is_flag=True, help="Success if the topic exists already.")
@@ -163,7 +173,9 @@ def _add_cleaner_progress(described: Iterable[dict[str, Any]], urls: Iterable[st
 
 @command.command(epilog="\b\nExamples:\n  automq topic alter orders --partitions 12")
 @click.argument("name")
-@click.option("--partitions", type=click.IntRange(1), required=True, help="The new number; never fewer than now.")
+@click.option(
+    "--partitions", type=click.IntRange(1, PARTITIONS_MAX), required=True, help="The new number; never fewer than now."
+)
 @cluster_options
 def alter(cluster: Cluster, name: str, partitions: int) -> None:
     """Give a topic more partitions."""
