@@ -231,3 +231,26 @@ def test_an_operator_that_has_lost_its_lease_begins_nothing_for_what_kopf_still_
         assert world.api.writes == []
 
     run_virtual(go())
+
+
+@pytest.mark.parametrize("turns", range(4))
+def test_an_operator_that_loses_its_lease_in_the_moment_in_which_a_look_fails_stops_all_the_same(turns: int) -> None:
+    """An API server in trouble brings both, and asyncio.gather then raises the failure in place of the cancellation."""
+
+    class Troubled(KubeTwin):
+        async def list_all(self, kind: kube.Kind, *_: str) -> list[kube.Object]:
+            if kind is kube.SERVICE:
+                raise UnavailableError("connection refused")
+            return await asyncio.sleep(1.0, [])
+
+    async def go() -> None:
+        world = KubeWorld.of(twin=Troubled)
+        world.create()
+        reconcilers = Reconcilers(lambda _, name: world.operator(name))
+        reconcilers.seen("shop", "orders")
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        done, _ = await asyncio.wait({asyncio.create_task(reconcilers.stop())}, timeout=1.0)
+        assert done
+
+    run_virtual(go())

@@ -2,9 +2,11 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from automq_operator.kube import Kind, Object
+
+_CANCEL_AGAIN_S: Final = 0.1
 
 
 class Worker(Protocol):
@@ -78,10 +80,12 @@ class Workers(Generic[W]):
     async def stop(self) -> None:
         """End all tasks for good; what they do is cut off where it is, and the next operator goes on."""
         self._is_stopped = True
-        tasks = [task for _, task in self._kept.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        tasks = {task for _, task in self._kept.values()}
+        # SAFETY: asyncio.gather drops a cancellation that meets a failure, and a worker outlives failures.
+        while tasks:
+            for task in tasks:
+                task.cancel()
+            _, tasks = await asyncio.wait(tasks, timeout=_CANCEL_AGAIN_S)
 
 
 __all__ = ["Worker", "Workers"]
