@@ -167,6 +167,7 @@ class Controllers:
         spec, uid = stateful_set["spec"], stateful_set["metadata"]["uid"]
         current, _ = self.templates.get(uid, (copied(spec["template"]), None))
         self.templates[uid] = (current, copied(spec["template"]))
+        self._adopt(stateful_set)
         pods = {each["metadata"]["name"]: each for each in self.api.of("Pod") if _is_owned(each, uid)}
         start, replicas = spec["ordinals"]["start"], spec["replicas"]
         strategy = spec["updateStrategy"]
@@ -193,6 +194,14 @@ class Controllers:
         revisions = {each["metadata"]["annotations"][names.REVISION] for each in alive}
         if alive and revisions == {spec["template"]["metadata"]["annotations"][names.REVISION]}:
             self.templates[uid] = (copied(spec["template"]), copied(spec["template"]))
+
+    def _adopt(self, stateful_set: Object) -> None:
+        """Pods of its name that have no owner, also those that it then has no place for."""
+        for metadata in (each["metadata"] for each in self.api.of("Pod")):
+            is_free = not metadata.get("ownerReferences") and "deletionTimestamp" not in metadata
+            prefix, _, ordinal = metadata["name"].rpartition("-")
+            if is_free and prefix == stateful_set["metadata"]["name"] and ordinal.isdigit():
+                metadata["ownerReferences"] = [_as_owner(stateful_set)]
 
     def _roll(self, stateful_set: Object, pods: dict[str, Object], wanted: dict[str, int], partition: int) -> None:
         revision = stateful_set["spec"]["template"]["metadata"]["annotations"][names.REVISION]
@@ -225,7 +234,6 @@ class Controllers:
             return
         labels = template["metadata"]["labels"] | {names.POD_INDEX: str(ordinal), names.POD_NAME: name}
         labels["controller-revision-hash"] = template["metadata"]["annotations"][names.REVISION]
-        owner = {"kind": "StatefulSet", "name": metadata["name"], "uid": metadata["uid"], "controller": True}
         self.api.put(
             {
                 "apiVersion": "v1",
@@ -235,7 +243,7 @@ class Controllers:
                     "namespace": space,
                     "labels": labels,
                     "annotations": template["metadata"]["annotations"],
-                    "ownerReferences": [owner],
+                    "ownerReferences": [_as_owner(stateful_set)],
                 },
                 "spec": pod_spec,
                 "status": {"phase": "Pending"},
@@ -556,6 +564,11 @@ def _cores(pod: Object) -> int:
     """Whole ones; for parts of one, none."""
     cores = str(pod["spec"]["containers"][0].get("resources", {}).get("requests", {}).get("cpu", "1"))
     return int(cores) if cores.isdigit() else 0
+
+
+def _as_owner(stateful_set: Object) -> Object:
+    metadata = stateful_set["metadata"]
+    return {"kind": "StatefulSet", "name": metadata["name"], "uid": metadata["uid"], "controller": True}
 
 
 def _is_owned(pod: Object, uid: str) -> bool:

@@ -106,7 +106,7 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
     spec, metadata = spec_of(resource), resource["metadata"]
     first = bases_of(look, spec)
     wanted = zones.wanted_node_ids(wanted_count(spec, memory), spec.zones, first)
-    alive = {_zone(each): int(each["spec"].get("replicas", 0)) for each in look.stateful_sets}
+    alive = _places(look, first)
     found, former = [], []
     for zone, base in first.items():
         count = sum(each == zone for each in wanted.values())
@@ -132,6 +132,18 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
     )
     cluster = _as_it_runs(cluster, look)
     return replace(cluster, cluster_id=told_id(look, cluster))
+
+
+def _places(look: Look, bases: Mapping[str, int]) -> dict[str, int]:
+    """How many each zone has now. Pods tell where its StatefulSet does not, as after `kubectl delete --cascade=orphan`: the
+    next one takes them over and stops those that it has no place for, and without a next one nothing could stop them."""
+    found: dict[str, int] = {}
+    for pod in look.pods:
+        zone, node_id = _zone(pod), node_id_of(pod)
+        is_staying = "deletionTimestamp" not in pod["metadata"]
+        if is_staying and node_id is not None and names.first_node_id(node_id) == bases.get(zone):
+            found[zone] = max(found.get(zone, 0), node_id - bases[zone] + 1)
+    return found | {_zone(each): int(each["spec"].get("replicas", 0)) for each in look.stateful_sets}
 
 
 def _as_it_runs(cluster: Cluster, look: Look) -> Cluster:

@@ -1,0 +1,50 @@
+"""Brokers whose StatefulSet was deleted with --cascade=orphan, or is not seen for its labels, leave as any others do."""
+
+import pytest
+from automq_operator import names
+from automq_operator.observe import pods
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_restarts import Restarts
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_failover import running
+from unit_operator.test_kubernetes_left_out import in_two_zones
+
+
+def orphan_all(world: KubeWorld) -> None:
+    for pod in world.api.of("Pod"):
+        del pod["metadata"]["ownerReferences"]
+    for each in world.api.of("StatefulSet"):
+        world.api.remove(each)
+
+
+def left(world: KubeWorld, reconciler: Reconciler) -> list[int | None]:
+    """Brokers that are there after a while, in which none was stopped with partitions."""
+    restarts = Restarts(world)
+    for _ in range(10):
+        with restarts.watched(set()):
+            world.run(reconciler, 1)
+    assert restarts.broken == []
+    return [pods.node_id_of(each) for each in world.api.of("Pod")]
+
+
+@pytest.mark.parametrize(("paused", "wanted"), [([], [0]), ([1], [0, 1])])
+def test_a_stateful_set_that_is_made_again_stops_no_broker(paused: list[int], wanted: list[int]) -> None:
+    world, reconciler = running(brokers={"replicas": 2})
+    orphan_all(world)
+    world.change(brokers={"replicas": 1, "paused": paused})
+    assert left(world, reconciler) == wanted
+
+
+def test_brokers_of_a_zone_that_was_removed_do_not_stay_for_ever() -> None:
+    world, reconciler = in_two_zones()
+    orphan_all(world)
+    world.change(zones=["a"], brokers={"replicas": 1})
+    assert left(world, reconciler) == [0]
+
+
+@pytest.mark.parametrize("label", ["app.kubernetes.io/managed-by", names.INSTANCE_LABEL])
+def test_a_stateful_set_that_has_lost_a_label_gets_it_back_and_is_scaled_in(label: str) -> None:
+    world, reconciler = running(brokers={"replicas": 2})
+    del world.api.of("StatefulSet")[0]["metadata"]["labels"][label]
+    world.change(brokers={"replicas": 1})
+    assert left(world, reconciler) == [0]
