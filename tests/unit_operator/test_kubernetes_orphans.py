@@ -6,6 +6,7 @@ from automq_operator.observe import pods
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_end import claims, until_gone
 from unit_operator.test_kubernetes_failover import running
 from unit_operator.test_kubernetes_left_out import in_two_zones
 
@@ -48,3 +49,12 @@ def test_a_stateful_set_that_has_lost_a_label_gets_it_back_and_is_scaled_in(labe
     del world.api.of("StatefulSet")[0]["metadata"]["labels"][label]
     world.change(brokers={"replicas": 1})
     assert left(world, reconciler) == [0]
+
+
+@pytest.mark.parametrize(("policy", "kept"), [("Retain", 2), ("Delete", 0)])
+def test_a_cluster_ends_in_order_whose_brokers_no_stateful_set_would_stop(policy: str, kept: int) -> None:
+    world, reconciler = running(brokers={"replicas": 2}, deletionPolicy=policy)
+    orphan_all(world)
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    assert (world.api.of("Pod"), len(claims(world))) == ([], kept)

@@ -43,6 +43,15 @@ def running_sets(look: Look) -> tuple[StaleObject, ...]:
     return tuple(StaleObject(kind="StatefulSet", name=each, why="its brokers are to stop") for each in found)
 
 
+def orphaned_pods(look: Look) -> tuple[StaleObject, ...]:
+    """Brokers whose StatefulSet was deleted with --cascade=orphan. None is made at the end, so nothing else would stop them."""
+    brokers = (each["metadata"] for each in look.pods if node_id_of(each) is not None)
+    found = (each for each in brokers if not each.get("ownerReferences") and "deletionTimestamp" not in each)
+    return tuple(
+        StaleObject(kind="Pod", name=each["name"], why="it has no StatefulSet", uid=each["uid"]) for each in found
+    )
+
+
 def _is_over(pod: Object) -> bool:
     """Whether its kubelet, or a forced deletion, has said the last word on it."""
     metadata = pod["metadata"]
@@ -69,4 +78,4 @@ def disks(look: Look, clean: tuple[str, ...]) -> tuple[Disk, ...]:
     return tuple(sorted(found, key=lambda each: each.node_id))
 
 
-__all__ = ["abandoned_pods", "disks", "held_pods", "is_held", "running_sets"]
+__all__ = ["abandoned_pods", "disks", "held_pods", "is_held", "orphaned_pods", "running_sets"]

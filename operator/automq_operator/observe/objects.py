@@ -4,7 +4,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
-from automq_operator.observe.ending import abandoned_pods, held_pods, running_sets
+from automq_operator.observe.ending import abandoned_pods, held_pods, orphaned_pods, running_sets
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
@@ -70,7 +70,7 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
     without the finalizer that lets it end in order. At the end pods come first and alone: none is stopped that is not held.
     """
     if is_ending(look.resource):
-        return held_pods(look, cluster) or running_sets(look)
+        return held_pods(look, cluster) or (*running_sets(look), *orphaned_pods(look))
     unclaimed = _unclaimed(look, cluster)
     if unclaimed:
         return (StaleObject(kind="AutoMQCluster", name=cluster.name, why=unclaimed),)
