@@ -56,6 +56,20 @@ def test_a_cluster_that_lost_its_finalizer_while_it_ended_can_be_applied_again(
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
 
 
+@pytest.mark.usefixtures("operator")
+def test_a_cluster_ends_in_order_whose_stateful_sets_were_deleted_without_their_pods(
+    kubectl: Kubectl, orders: Orders
+) -> None:
+    orders(deletionPolicy="Delete")
+    operators(kubectl, 0)
+    kubectl.run("delete", "statefulsets", "--all", "--cascade=orphan")
+    kubectl.run("delete", "amq", "orders", "--wait=false")
+    assert len(kubectl.list("pods", SELECTOR)) == 3
+    operators(kubectl, 1)
+    waiting.until(lambda: kubectl.find("amq", "orders") is None, "the cluster has ended", seconds=budgets.CLUSTER_ENDED)
+    assert (kubectl.list("pods", SELECTOR), kubectl.list("pvc")) == ([], [])
+
+
 def end_without_operator(kubectl: Kubectl) -> None:
     """Delete the cluster, and take the operator away before its brokers have ended: their pods stay, held."""
     services.pause_s3()  # so that they cannot end before the operator is away
