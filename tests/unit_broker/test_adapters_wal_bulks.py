@@ -9,7 +9,7 @@ import pytest
 from automq_broker.assembly.wal import _closing
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.objects.keys import parse_wal_bulk_key, wal_bulk_key, wal_claim_key, wal_node_prefix
-from automq_broker.ports import BucketDenied, KeysKept
+from automq_broker.ports import BucketDenied, KeysKept, WalWriteFailed
 from automq_broker.wal.bulks import HEADER_BYTES, decode_header, encode_header
 from twins.bulk_world import NODE, Chooser, Process, TurnBucket, Turns, every_order, settled
 from twins.memory_bucket import Faults, MemoryBucket, MemoryStore
@@ -199,6 +199,7 @@ def test_an_idle_owner_learns_from_its_next_superblock_that_it_was_taken_over():
         owner.write_superblock()
         await asyncio.sleep(1)
         assert isinstance(owner.failure, Fenced)
+        assert not isinstance(owner.failure, WalWriteFailed)  # no last upload: its records are the next owner's
         assert "taken over by another process at broker epoch 2" in str(owner.failure)
 
     run_virtual(scenario())

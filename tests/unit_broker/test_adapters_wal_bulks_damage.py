@@ -150,18 +150,3 @@ def test_a_busy_owner_that_finds_no_claim_takes_that_for_a_failed_log():
         assert isinstance(owner.failure, WalWriteFailed)
 
     run_virtual(scenario())
-
-
-def test_a_log_that_was_taken_over_has_not_failed():
-    """Its records are the next owner's to upload."""
-
-    async def scenario():
-        store = MemoryStore()
-        owner = await wrote(store)
-        await started(store, 2)
-        owner.write_superblock()
-        await asyncio.sleep(1)
-        assert isinstance(owner.failure, Fenced)
-        assert not isinstance(owner.failure, WalWriteFailed)
-
-    run_virtual(scenario())
