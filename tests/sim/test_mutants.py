@@ -73,7 +73,7 @@ MUTANTS = {
             Edit(
                 "log/checkpoint.py",
                 "        window = _below(offset, entry)\n",
-                "        window = entry.window\n",
+                "        window = entry.window[-WINDOW_FIELDS:]\n",
             ),
         ),
         (

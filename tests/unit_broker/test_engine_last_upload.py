@@ -9,7 +9,7 @@ from automq_broker.assembly.broker import Broker
 from automq_broker.assembly.run import _stop_in_time
 from automq_broker.engine.last_upload import upload_acknowledged
 from automq_broker.engine.supervise import Supervisor
-from automq_broker.kernel.errors import Fenced
+from automq_broker.kernel.errors import ClientFault, Fenced
 from automq_broker.kernel.ids import NodeId, Offset
 from automq_broker.metadata.commands import FenceNode
 from automq_broker.objects.keys import wal_claim_key
@@ -19,7 +19,7 @@ from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Life, World
 from twins.memory_wal import Platter, WalFaults
 from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.producing import batch, partitions
-from twins.transactions import transactional
+from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 
 BEATING = replace(ENGINE_CONFIG, wal_heartbeat_s=1.0)
@@ -94,6 +94,51 @@ def test_a_transaction_goes_on_whose_five_batches_under_way_never_reached_the_di
         async with world.life() as life:
             (partition,) = await partitions(life)
             assert [(await partition.append(each)).base_offset for each in batches[3:]] == [3, 4, 5, 6, 7]
+
+    run_virtual(scenario())
+
+
+async def after_a_disk_that_fell_silent(acknowledged: list[bytes], under_way: list[bytes]) -> World:
+    """The last upload has stored the former; the latter never reached the disk."""
+    world = World()
+    async with world.life(config=BEATING) as life:
+        (partition,) = await partitions(life)
+        for each in acknowledged:
+            await partition.append(each)
+        before, life.device.faults = Platter(world.platter), DISKS["silent"]
+        for each in under_way:
+            partition.append(each)
+        await end(life)
+    world.platter = before
+    return world
+
+
+def test_no_retry_passes_the_first_of_five_batches_that_never_reached_the_disk():
+    async def scenario():
+        batches = [batch(sequence) for sequence in range(8)]
+        world = await after_a_disk_that_fell_silent(batches[:3], batches[3:])
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            for _ in range(2):
+                with pytest.raises(ClientFault):
+                    await partition.append(batches[4])
+            assert [(await partition.append(each)).base_offset for each in batches[3:]] == [3, 4, 5, 6, 7]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("marker_epoch", [0, 1])
+@pytest.mark.parametrize("under_way", [0, 5])
+def test_retries_are_known_after_an_abort_that_never_reached_the_disk(marker_epoch, under_way):
+    async def scenario():
+        batches = [transactional(7, 0, sequence, b"v") for sequence in range(3 + under_way)]
+        abort = marker(7, marker_epoch, is_commit=False)
+        world = await after_a_disk_that_fell_silent(batches[:3], [*batches[3:], abort])
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            offsets = [(await partition.append(each)).base_offset for each in batches[-5:]]
+            assert offsets == list(range(len(batches)))[-5:]
+            assert partition.log.end_offset == len(batches)
 
     run_virtual(scenario())
 

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import logging
+import tracemalloc
 import uuid
 from collections.abc import Iterable, Sequence
 from random import Random
@@ -261,3 +262,17 @@ def test_an_adopter_remembers_no_more_than_its_pod_has_room_for() -> None:
     large = dataclasses.replace(ENGINE_CONFIG, producers_max=3_000_000)
     assert _within_its_memory(large).producers_max * PRODUCER_BYTES < 70 << 20
     assert _within_its_memory(SMALL).producers_max == BOUND
+
+
+def test_busy_producers_take_no_more_than_the_budget_counts_for_them() -> None:
+    states, count = ProducerStates(expiration_ms=1, producers_max=20_000), 5000
+    tracemalloc.start()
+    try:
+        for producer in range(10**15, 10**15 + count):
+            for sequence in range(1000, 1008):
+                header = PLAIN._replace(producer_id=producer, base_sequence=sequence)
+                states.update(header, sequence, NOW, NOW + sequence)
+        taken, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert PRODUCER_BYTES * 0.8 < taken / count <= PRODUCER_BYTES

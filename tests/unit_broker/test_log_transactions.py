@@ -142,7 +142,7 @@ def test_state_from_checkpoint_and_log_is_the_live_state_at_every_offset(seed: i
                 assert back.producers.snapshot(back.end_offset) == exact.producers.snapshot(exact.end_offset)
 
 
-@pytest.mark.parametrize(("above", "kept"), [(4, [2]), (5, [2]), (6, [])])
+@pytest.mark.parametrize(("above", "kept"), [(4, [1, 2]), (5, [2]), (6, [])])
 def test_a_checkpoint_has_the_last_batch_of_an_open_transaction_below_five_under_way(
     above: int, kept: list[int]
 ) -> None:
@@ -166,7 +166,7 @@ def test_no_checkpoint_takes_an_earlier_batch_for_the_one_before_the_window(has_
     for header in plainly if has_ended else [idempotent(1, 0, epoch=1, attributes=TRANSACTIONAL)]:
         play.log.prepare(header, NOW)
     _, producers = checkpoint.decode(play.log.producers.snapshot(offset))
-    assert not producers[1].window
+    assert [each.last_sequence for each in producers[1].batches()] == ([5] if has_ended else [])
 
 
 @pytest.mark.parametrize("seed", range(60))

@@ -32,6 +32,7 @@ from automq_broker.log.producer import (
     NO_EPOCH,
     NO_TRANSACTION,
     WINDOW_BATCHES,
+    WINDOW_FIELDS,
     Producer,
 )
 from automq_broker.log.transactions import Aborted
@@ -103,17 +104,12 @@ def _sealed(offset: int, count: int, producers: Buffer, fields: Mapping[int, Buf
 
 
 def _below(offset: Offset, entry: Producer) -> "array[int]":
-    """The part of the producer's window that lies below `offset`, or else the batch before it.
-
-    All five may be under way, and never reach the log. An open transaction without a batch would go on at sequence 0 only.
-    """
+    """The producer's last batches below `offset`, five at most."""
     window = entry.window
     end = len(window)
     while end and window[end - FIELDS + LAST_OFFSET] >= offset:
         end -= FIELDS
-    if not end and (before := entry.before_window) is not None and before[LAST_OFFSET] < offset:
-        return before
-    return window if end == len(window) else window[:end]
+    return window[max(0, end - WINDOW_FIELDS) : end]
 
 
 def decode(data: Buffer) -> tuple[Offset, dict[int, Producer]]:
@@ -204,8 +200,6 @@ def _producers(body: memoryview, count: int, *, batches_min: int) -> tuple[dict[
             raise IndexError(batches)
         entry = Producer(epoch, active_ms)
         entry.window = array("q", BATCHES[batches].unpack_from(body, position))
-        if batches:
-            entry.last_sequence = entry.window[-FIELDS]
         producers[producer_id] = entry
         position += BATCHES[batches].size
     return producers, position

@@ -9,6 +9,8 @@ FIELDS: Final = 4
 LAST_OFFSET: Final = 2
 """Of a batch's fields in the window, the one that holds its last offset."""
 WINDOW_FIELDS: Final = WINDOW_BATCHES * FIELDS
+KEPT_FIELDS: Final = WINDOW_FIELDS + FIELDS
+"""The window and the batch before it: all five may be under way, and a checkpoint below them must tell where they follow."""
 SEQUENCE_MAX: Final = 2_147_483_647
 NO_EPOCH: Final = -1
 EPOCH_MAX: Final = 32767
@@ -42,28 +44,18 @@ class ProducerRow(NamedTuple):
 class Producer:
     """One producer's epoch and its window of batches; `transaction_start` is the first offset of its open transaction.
 
-    COST: 330 to 490 bytes, measured. The window is one array of 64-bit integers (last sequence, offset delta, last
+    COST: 280 to 470 bytes, measured. The window is one array of 64-bit integers (last sequence, offset delta, last
     offset, timestamp per batch, oldest first), since five tuples of five integers would be four times as large, and a
     busy producer has an entry in every partition that it writes to.
     """
 
-    __slots__ = (
-        "active_ms",
-        "before_window",
-        "coordinator_epoch",
-        "epoch",
-        "last_sequence",
-        "transaction_start",
-        "window",
-    )
+    __slots__ = ("active_ms", "coordinator_epoch", "epoch", "transaction_start", "window")
 
     def __init__(self, epoch: int, active_ms: int) -> None:
         self.epoch = epoch
-        self.last_sequence = -1
         self.active_ms = active_ms
         self.window = array("q")
-        self.before_window: array[int] | None = None
-        """While a transaction is open: the batch that left the window last. Only checkpoints use it."""
+        """Up to KEPT_FIELDS."""
         self.coordinator_epoch = NO_EPOCH
         """Of the last marker; NO_EPOCH before the first."""
         self.transaction_start = NO_TRANSACTION
@@ -77,6 +69,11 @@ class Producer:
     def is_open(self) -> bool:
         """It has a transaction open."""
         return self.transaction_start != NO_TRANSACTION
+
+    @property
+    def last_sequence(self) -> int:
+        """Of its newest batch; -1 if none is known."""
+        return self.window[-FIELDS] if self.window else -1
 
     @property
     def last_offset(self) -> int:
@@ -96,13 +93,20 @@ class Producer:
     def renew(self, epoch: int) -> None:
         """Go on at another epoch, whose sequences begin anew."""
         self.epoch = epoch
-        self.last_sequence = -1
         self.window = array("q")
-        self.before_window = None
+
+    def note(self, batch: tuple[int, int, int, int]) -> None:
+        """Its newest batch, in the window's fields."""
+        window = self.window
+        if len(window) < KEPT_FIELDS:
+            self.window = window + array("q", batch)  # COST: `extend` would reserve room that is never used
+        else:
+            del window[:FIELDS]
+            window.extend(batch)
 
     def batches(self) -> Iterator[BatchSeen]:
-        """The window, oldest first."""
-        window = self.window
+        """The last five, oldest first."""
+        window = self.window[-WINDOW_FIELDS:]
         for i in range(0, len(window), FIELDS):
             last_sequence, delta, last_offset, timestamp = window[i : i + FIELDS]
             yield BatchSeen(

@@ -15,12 +15,10 @@ from automq_broker.log import checkpoint
 from automq_broker.log.entries import Entries
 from automq_broker.log.producer import (
     EVICTED_SHARE,
-    FIELDS,
+    KEPT_FIELDS,
     NO_EPOCH,
     NO_TRANSACTION,
     SEQUENCE_MAX,
-    WINDOW_BATCHES,
-    WINDOW_FIELDS,
     BatchSeen,
     Producer,
     ProducerRow,
@@ -123,13 +121,13 @@ class ProducerStates:
                 coordinator_epoch=entry.coordinator_epoch,
                 first_offset=entry.transaction_start,
                 is_commit=marker.is_commit,
+                window=None if marker.is_commit else entry.window,
             )
         )
         if entry.epoch != header.producer_epoch:
             entry.renew(header.producer_epoch)
         entry.coordinator_epoch = marker.coordinator_epoch
         entry.transaction_start = NO_TRANSACTION
-        entry.before_window = None
         entry.active_ms = now_ms
         self.changes += 1
         self._keep_budget()
@@ -147,13 +145,7 @@ class ProducerStates:
         last_sequence = header.base_sequence + delta
         if last_sequence > SEQUENCE_MAX:
             last_sequence -= SEQUENCE_MAX + 1
-        window = entry.window
-        if len(window) == WINDOW_FIELDS:
-            if entry.transaction_start != NO_TRANSACTION:
-                entry.before_window = window[:FIELDS]
-            del window[:FIELDS]
-        window.extend((last_sequence, delta, last_offset, timestamp))
-        entry.last_sequence = last_sequence
+        entry.note((last_sequence, delta, last_offset, timestamp))
         entry.active_ms = now_ms
         if header.attributes & TRANSACTIONAL and entry.transaction_start == NO_TRANSACTION:
             entry.transaction_start = last_offset - delta
@@ -219,6 +211,8 @@ class ProducerStates:
         entry.coordinator_epoch, entry.transaction_start = marker.coordinator_epoch, marker.first_offset
         if now is not None and now.epoch == marker.epoch:
             entry.window = now.window
+        elif marker.window is not None:
+            entry.window = marker.window
         return entry
 
     def restore(self, data: checkpoint.Buffer, replayed_from: Offset) -> None:
@@ -255,9 +249,7 @@ class ProducerStates:
                     self._table[producer_id] = entry
                 continue
             if newer.epoch == entry.epoch and entry.window and (newer.window or not has_pushed_out):
-                joined = entry.window + newer.window
-                newer.window = joined[-WINDOW_FIELDS:]
-                newer.last_sequence = newer.window[-FIELDS]
+                newer.window = (entry.window + newer.window)[-KEPT_FIELDS:]
             if newer.coordinator_epoch == NO_EPOCH:
                 newer.coordinator_epoch = entry.coordinator_epoch
             if is_open:
@@ -275,10 +267,8 @@ class ProducerStates:
             raise Bug(f"{len(self._table)} producers, {self.producers_max} allowed")
         for producer_id, entry in self._table.items():
             batches = list(entry.batches())
-            if not (0 if entry.is_transactional else 1) <= len(batches) <= WINDOW_BATCHES:
-                raise Bug(f"producer {producer_id} has a window of {len(batches)} batches")
-            if (batches[-1].last_sequence if batches else -1) != entry.last_sequence:
-                raise Bug(f"producer {producer_id} ends at two sequences")
+            if not (0 if entry.is_transactional else 1) <= len(entry.window) <= KEPT_FIELDS:
+                raise Bug(f"producer {producer_id} has a window of {len(entry.window)} fields")
             for before, after in pairwise(batches):
                 if after.first_offset <= before.last_offset:
                     raise Bug(f"producer {producer_id} has offsets out of order: {before}, {after}")

@@ -4,6 +4,7 @@ A transaction begins with its first batch here and ends with its marker. Records
 not ended are not stable. Source: Kafka's ProducerStateManager and TransactionIndex.
 """
 
+from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from operator import attrgetter
@@ -35,6 +36,8 @@ class Ended(NamedTuple):
     coordinator_epoch: int
     first_offset: int
     is_commit: bool
+    window: "array[int] | None"
+    """Only of an abort, which may overtake batches that are still retried; a producer commits when all are answered."""
 
 
 class Transactions:
