@@ -142,6 +142,47 @@ def test_state_from_checkpoint_and_log_is_the_live_state_at_every_offset(seed: i
                 assert back.producers.snapshot(back.end_offset) == exact.producers.snapshot(exact.end_offset)
 
 
+def play_ahead_of_the_disk(rng: random.Random) -> tuple[Play, int]:
+    """And how many of its entries are durable. Producers keep to what clients do; a coordinator aborts at any time."""
+    play, durable = Play(), 0
+    for _ in range(rng.randint(10, 60)):
+        if rng.random() < 0.08:
+            durable = rng.randint(durable, len(play.entries))
+        producer = rng.randrange(2)
+        under_way = [each for each in play.entries[durable:] if each.header.producer_id == producer]
+        if any(each.marker for each in under_way):
+            continue
+        if rng.random() < 0.1:
+            play.end(producer, ABORT if under_way else COMMIT, is_bumped=rng.random() < 0.5)
+        elif len(under_way) < 5:
+            play.send(producer, rng.randint(1, 3))
+    return play, durable
+
+
+def answer_to(log: PartitionLog, header: BatchHeader) -> object:
+    try:
+        return log.prepare(header._replace(base_offset=0), NOW)
+    except ClientFault as fault:  # which of the two a gap gets depends on where the log was opened
+        return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER if fault.code == ErrorCode.NOT_LEADER_OR_FOLLOWER else fault.code
+
+
+@pytest.mark.parametrize("seed", [*range(60), 1141])
+def test_after_a_crash_retries_in_any_order_get_the_answers_that_the_whole_log_gives(seed: int) -> None:
+    rng = random.Random(seed)
+    play, durable = play_ahead_of_the_disk(rng)
+    entries, valid = play.entries, rng.choice([durable, rng.randint(0, durable)])
+    start = Offset(entries[valid].header.base_offset) if valid < len(entries) else play.log.end_offset
+    exact, back = new_log(0), new_log(start, is_older=True)
+    for number, (header, how) in enumerate(entries[: rng.choice([durable, rng.randint(durable, len(entries))])]):
+        exact.replay(header, NOW, how)
+        if number >= valid:
+            back.replay(header, NOW, how)
+    back.producers.restore(play.log.producers.snapshot(start, Offset(0)), start)
+    retries = [header for header, how in entries[durable:] if how is None] * 3
+    rng.shuffle(retries)
+    assert [answer_to(back, each) for each in retries] == [answer_to(exact, each) for each in retries]
+
+
 @pytest.mark.parametrize(("above", "kept"), [(4, [1, 2]), (5, [2]), (6, [])])
 def test_a_checkpoint_has_the_last_batch_of_an_open_transaction_below_five_under_way(
     above: int, kept: list[int]

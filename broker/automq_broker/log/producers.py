@@ -121,7 +121,7 @@ class ProducerStates:
                 coordinator_epoch=entry.coordinator_epoch,
                 first_offset=entry.transaction_start,
                 is_commit=marker.is_commit,
-                window=None if marker.is_commit else entry.window,
+                window=entry.window,
             )
         )
         if entry.epoch != header.producer_epoch:
@@ -209,10 +209,8 @@ class ProducerStates:
         now = self._table.get(marker.producer_id)
         entry = Producer(marker.epoch, 0 if now is None else now.active_ms)
         entry.coordinator_epoch, entry.transaction_start = marker.coordinator_epoch, marker.first_offset
-        if now is not None and now.epoch == marker.epoch:
-            entry.window = now.window
-        elif marker.window is not None:
-            entry.window = marker.window
+        # The live one may have more: a checkpoint that is restored after a replay is joined to that alone.
+        entry.window = now.window if now is not None and now.epoch == marker.epoch else marker.window
         return entry
 
     def restore(self, data: checkpoint.Buffer, replayed_from: Offset) -> None:

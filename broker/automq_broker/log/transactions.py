@@ -36,8 +36,8 @@ class Ended(NamedTuple):
     coordinator_epoch: int
     first_offset: int
     is_commit: bool
-    window: "array[int] | None"
-    """Only of an abort, which may overtake batches that are still retried; a producer commits when all are answered."""
+    window: "array[int]"
+    """Kept since a new epoch empties the producer's own, and the marker that brings one may never reach the log."""
 
 
 class Transactions:
