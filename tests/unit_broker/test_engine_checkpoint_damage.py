@@ -233,4 +233,4 @@ def test_the_log_names_what_a_lost_checkpoint_costs_and_where(has_transactions, 
     run_virtual(scenario())
     (line,) = [each for each in caplog.records if each.message.startswith("producer state is lost")]
     assert line.offset == UPLOADS
-    assert ("count as committed" in line.message) == has_transactions
+    assert ("open at this offset are forgotten" in line.message) == has_transactions

@@ -2,23 +2,29 @@
 
 Of late ones the log itself knows (`log.transactions`). Of all others the checkpoints beside the records tell: each knows the
 markers of its range, and how far the log was stable at its end. So a reader of a range needs its checkpoint, and those behind
-it only as long as a transaction was open. No record is read for it.
+it only as long as a transaction was open. No record is read for it, except where a checkpoint may have been passed
+over (`forgotten`).
 """
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
+from automq_broker.engine.cold import ColdReader
+from automq_broker.engine.forgotten import ForgottenTransactions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
-from automq_broker.log.checkpoint import EMPTY_BYTES, decode_aborted
+from automq_broker.log.checkpoint import EMPTY_BYTES, decode, decode_aborted
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
-from automq_broker.ports import Metadata, NotFound
+from automq_broker.objects.views import RangeView
+from automq_broker.ports import Buffer, Metadata, NotFound
 from automq_broker.store.damage import read_intact
 
 _KEPT_MAX = 100_000
@@ -31,8 +37,26 @@ _LOADS_AT_ONCE = 8
 """Checkpoints are asked for early while fewer are on their way, for all readers together: a quiet partition's answer spans
 hundreds of objects, and other reads need the bucket's connections too."""
 
-Told = tuple[Offset, list[Aborted]]
-"""How far the log was stable at a range's end, and what was aborted in it."""
+
+class Told(NamedTuple):
+    """How far the log was stable at a range's end, what was aborted in it, and where each producer's open one began."""
+
+    stable_end: Offset
+    aborted: list[Aborted]
+    firsts: Mapping[int, int]
+
+    @property
+    def size(self) -> int:
+        """What it counts for among those that are remembered."""
+        return 1 + len(self.aborted) + len(self.firsts)
+
+
+def once_each(aborted: Iterable[Aborted]) -> list[Aborted]:
+    """One for each marker, from its earliest record on. SAFETY: librdkafka would take a second one for the next transaction."""
+    by_marker: dict[int, Aborted] = {}
+    for each in aborted:
+        by_marker[each.marker_offset] = min(each, by_marker.get(each.marker_offset, each))
+    return list(by_marker.values())
 
 
 def has_transactions(state: State) -> bool:
@@ -43,7 +67,8 @@ def has_transactions(state: State) -> bool:
 class AbortedTransactions:
     """Of one broker's partitions."""
 
-    def __init__(self, *, store: Store, metadata: Metadata) -> None:
+    def __init__(self, *, store: Store, metadata: Metadata, cold: ColdReader) -> None:
+        self.forgotten = ForgottenTransactions(cold=cold, metadata=metadata)
         self._store = store
         self._metadata = metadata
         self._known: OrderedDict[tuple[ObjectId, int], Told] = OrderedDict()
@@ -57,22 +82,38 @@ class AbortedTransactions:
         """
         transactions = partition.log.producers.transactions
         known_from, late = transactions.aborted_from, transactions.aborted_among(offset, end)
-        return await self.in_bucket(partition.stream_id, offset, end, known_from) + late
+        return once_each(await self.in_bucket(partition.stream_id, offset, end, known_from) + late)
 
     async def in_bucket(self, stream_id: StreamId, offset: Offset, end: Offset, known_from: int) -> list[Aborted]:
-        """Those of them whose markers lie below `known_from`, which is at most the committed end."""
+        """At least those of them whose markers lie below `known_from`, which is at most the committed end.
+
+        SAFETY: of one whose marker lies above, the log may have forgotten the first records.
+        """
         found: list[Aborted] = []
         position = offset
         while position < known_from:
             span = self._span_at(stream_id, position)
-            stable_end, aborted = await self._told(span)
-            found += [
-                each for each in aborted if position <= each.marker_offset < known_from and each.first_offset < end
-            ]
+            stable_end, aborted, _ = await self._told(span)
+            found += [each for each in aborted if position <= each.marker_offset and each.first_offset < end]
             if stable_end >= end:
                 break
+            found += await self.forgotten_at(span, end)
             position = span.end
-        return found
+        return once_each(found)
+
+    async def forgotten_at(self, span: RangeView, end: Offset) -> list[Aborted]:
+        """Aborted ones that began below `end` and were open at the range's end, where the next checkpoint does not tell.
+
+        Raises as `ForgottenTransactions.aborted`.
+        """
+        if span.checkpoint_length <= EMPTY_BYTES or not self.forgotten.is_seam(span):
+            return []
+        firsts = {each: first for each, first in (await self._told(span)).firsts.items() if first < end}
+        if firsts and (following := self.forgotten.following(span)) is not None:
+            told = await self._told(following)
+            carried_on = {*told.firsts.values(), *(each.first_offset for each in told.aborted)}
+            firsts = {each: first for each, first in firsts.items() if first not in carried_on}
+        return await self.forgotten.aborted(span, firsts)
 
     async def decided_end(self, stream_id: StreamId, offset: Offset, end: Offset, known_from: int) -> Offset:
         """How far `in_bucket` can tell without a wait: up to `end`, unless later checkpoints are slow or unreadable.
@@ -87,12 +128,15 @@ class AbortedTransactions:
                 self._load_ahead(stream_id, position, min(end, known_from))
                 async with asyncio.timeout_at(ends_at):
                     decided, position = max(decided, await self.stable_end_at(span)), span.end
+                if decided > offset:
+                    ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
+                if decided < end:
+                    async with asyncio.timeout_at(ends_at):
+                        await self.forgotten_at(span, end)
             except (NotFound, Corrupt, Refused, TimeoutError):
                 if decided == offset:
                     raise
                 return decided
-            if decided > offset:
-                ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
         return end
 
     def _load_ahead(self, stream_id: StreamId, offset: Offset, end: int) -> None:
@@ -112,14 +156,14 @@ class AbortedTransactions:
 
     async def stable_end_at(self, span: RangeRow) -> Offset:
         """The last stable offset of a log that ends with this range."""
-        return (await self._told(span))[0]
+        return (await self._told(span)).stable_end
 
-    async def _told(self, span: RangeRow) -> Told:
+    async def _told(self, span: RangeView) -> Told:
         if span.checkpoint_length <= EMPTY_BYTES:
-            return span.end, []
+            return Told(span.end, [], {})
         return await self._store.until_answered(lambda: self._attempt(span))
 
-    async def _attempt(self, span: RangeRow) -> Told:
+    async def _attempt(self, span: RangeView) -> Told:
         """The GET outlives its fetch: of a bucket that is slower than a fetch waits, none would ever arrive otherwise."""
         key = _key(span)
         if (told := self._known.get(key)) is not None:
@@ -127,17 +171,18 @@ class AbortedTransactions:
             return told
         return await asyncio.shield(self._load_once(span))
 
-    def _load_once(self, span: RangeRow) -> asyncio.Task[Told]:
+    def _load_once(self, span: RangeView) -> asyncio.Task[Told]:
         key = _key(span)
         if key not in self._loading:
             self._loading[key] = asyncio.create_task(self._load(span), name=f"checkpoint {span.object_id}")
             self._loading[key].add_done_callback(lambda _: self._loaded(key))
         return self._loading[key]
 
-    async def _load(self, span: RangeRow) -> Told:
+    async def _load(self, span: RangeView) -> Told:
         start, end = span.checkpoint_position, span.checkpoint_position + span.checkpoint_length
         return await read_intact(
-            lambda: self._store.get_once(keys.data_key(span.object_id), start, end), decode_aborted
+            lambda: self._store.get_once(keys.data_key(span.object_id), start, end),
+            lambda data: _decode(data, span.end),
         )
 
     def _loaded(self, key: tuple[ObjectId, int]) -> None:
@@ -148,14 +193,19 @@ class AbortedTransactions:
     def _keep(self, key: tuple[ObjectId, int], told: Told) -> None:
         if key not in self._known:
             self._known[key] = told
-            self._known_size += 1 + len(told[1])
+            self._known_size += told.size
         while self._known_size > _KEPT_MAX and len(self._known) > 1:
-            _, (_, aborted) = self._known.popitem(last=False)
-            self._known_size -= 1 + len(aborted)
+            self._known_size -= self._known.popitem(last=False)[1].size
 
 
-def _key(span: RangeRow) -> tuple[ObjectId, int]:
+def _decode(data: Buffer, end: Offset) -> Told:
+    stable_end, aborted = decode_aborted(data)
+    producers = decode(data)[1] if stable_end < end else {}
+    return Told(stable_end, aborted, {key: each.transaction_start for key, each in producers.items() if each.is_open})
+
+
+def _key(span: RangeView) -> tuple[ObjectId, int]:
     return span.object_id, span.checkpoint_position
 
 
-__all__ = ["AbortedTransactions", "has_transactions"]
+__all__ = ["AbortedTransactions", "has_transactions", "once_each"]

@@ -48,6 +48,7 @@ class BackgroundParts(Parts):
             store=self.store,
             metadata=self.metadata,
             cold=self.cold,
+            aborted=self.reader.aborted,
             compacted=CompactedTopics(self.metadata, self.topics.config_of),
             ids=self.ids,
             make_room=self.outside.make_room,

@@ -167,7 +167,7 @@ class Parts:
         return Reader(
             cache=self.cache,
             cold=self.cold,
-            aborted=AbortedTransactions(store=self.store, metadata=self.metadata),
+            aborted=AbortedTransactions(store=self.store, metadata=self.metadata, cold=self.cold),
             load_producers=lambda partition: self.producers.load(partition),  # noqa: PLW0108 - it needs what needs this
             writer=self.writer,
             device=self.outside.device,
@@ -233,6 +233,7 @@ class Parts:
             bucket=self.outside.bucket,
             metadata=self.metadata,
             find_archived=lambda partition: self.producer_archive.find(partition),  # noqa: PLW0108 - it needs what needs this
+            on_lost=self.reader.aborted.forgotten.lost,
             is_pressed=lambda partition: (
                 not partition.is_open
                 or partition.stream_id in self.open_partitions.unwanted

@@ -7,7 +7,7 @@ object may be lost while the bucket is well: deleted by hand or by a lifecycle r
 died. Then the partition goes on with what its log still tells. All that is at stake are batches that were stored before
 and whose answer never arrived: a client that still retries one appends it twice. By default clients give up after two
 minutes (librdkafka: five), and a partition that takes nothing, for ever, is worse than that. Where transactions are used, one
-that was open there is forgotten, too: readers of committed records get what it had written. So
+that was open there is forgotten, too: its marker tells readers of committed records how it ended (`forgotten`). So
 - an object that is gone, or damaged where it is stored, is given up at once;
 - one that the store does not hand out is waited for while that delays nothing else: `LIMIT_S`, or `PRESSED_LIMIT_S` where
   the log fills up behind the partition, or its next owner waits for it.
@@ -85,11 +85,13 @@ class ProducerStateReader:
         bucket: Bucket,
         metadata: Metadata,
         find_archived: Callable[[Partition], Awaitable[Buffer | None]],
+        on_lost: Callable[[Partition], None],
         is_pressed: Callable[[Partition], bool],
     ) -> None:
         self._bucket = bucket
         self._metadata = metadata
         self._find_archived = find_archived
+        self._on_lost = on_lost
         self._is_pressed = is_pressed
         self._lane = asyncio.Semaphore(_READS_AT_ONCE)
         self.errors_total = 0
@@ -124,6 +126,7 @@ class ProducerStateReader:
             elif is_lost or trouble.seconds(loop.time()) >= self._limit_s(partition):
                 self._tell(logging.ERROR, f"producer state is lost: {self._at_stake()}", partition, trouble)
                 self.errors_total += 1
+                self._on_lost(partition)
                 break
             if trouble.is_word_due(loop.time()):
                 self._tell(logging.WARNING, "producer state cannot be read yet", partition, trouble)
@@ -173,7 +176,7 @@ class ProducerStateReader:
     def _at_stake(self) -> str:
         retries = "batches of before, if retried, are appended twice"
         if has_transactions(self._metadata.state):
-            return f"{retries}, and records of transactions that were open at this offset count as committed"
+            return f"{retries}, and transactions that were open at this offset are forgotten"
         return retries
 
     def _tell(self, level: int, event: str, partition: Partition, trouble: _Trouble) -> None:

@@ -5,6 +5,7 @@ import logging
 import random
 from collections.abc import Callable, Iterable
 
+from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
@@ -35,6 +36,7 @@ class Compactor:
         store: Store,
         metadata: Metadata,
         cold: ColdReader,
+        aborted: AbortedTransactions,
         compacted: CompactedTopics,
         ids: ObjectIds,
         make_room: Callable[[int], None],
@@ -56,7 +58,7 @@ class Compactor:
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
         self.reads = CompactionReads(
-            store=store, metadata=metadata, cold=cold, compacted=compacted, config=config, rng=rng
+            store=store, metadata=metadata, cold=cold, aborted=aborted, compacted=compacted, config=config, rng=rng
         )
         self.work = CompactionWork(
             store=store,

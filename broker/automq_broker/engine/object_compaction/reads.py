@@ -9,7 +9,7 @@ import random
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from automq_broker.engine.aborted import has_transactions
+from automq_broker.engine.aborted import AbortedTransactions, has_transactions, once_each
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
@@ -91,6 +91,7 @@ class CompactionReads:
         store: Store,
         metadata: Metadata,
         cold: ColdReader,
+        aborted: AbortedTransactions,
         compacted: CompactedTopics,
         config: EngineConfig,
         rng: random.Random,
@@ -99,6 +100,7 @@ class CompactionReads:
         self._rng = rng
         self._metadata = metadata
         self._cold = cold
+        self._aborted = aborted
         self._compacted = compacted
         self._limits = config.compaction
         self._lane = asyncio.Semaphore(config.compaction_concurrency)
@@ -184,7 +186,25 @@ class CompactionReads:
     async def checkpoint(self, pieces: Sequence[RangeView], read: Pieces) -> bytes:
         """What stands behind the last piece is the state behind the whole slice; each tells what was aborted in it."""
         earlier = [(piece, data) for piece in pieces[:-1] if (data := read.checkpoint(piece)) is not None]
-        return await self.joined_checkpoint(pieces[-1], earlier)
+        return await self.joined_checkpoint(pieces[-1], earlier, forgotten=await self._forgotten(pieces))
+
+    async def _forgotten(self, pieces: Sequence[RangeView]) -> list[Aborted]:
+        """SAFETY: the seams between these are lost to readers, and so is that behind them unless a new epoch marks it."""
+        if not has_transactions(self._metadata.state):
+            return []
+        last, found = pieces[-1], []
+        following = self._aborted.forgotten.following(last)
+        for piece in pieces[:-1] if following is None or following.stream_epoch != last.stream_epoch else pieces:
+            with self.blaming(piece.object_id):
+                try:
+                    async with asyncio.timeout(PATIENCE_S):
+                        found += await self._aborted.forgotten_at(piece, piece.end)
+                except TimeoutError:
+                    raise BucketUnavailable("the end of a transaction in it cannot be read now") from None
+                if any(each.marker_offset >= last.end for each in found):
+                    # A checkpoint tells of its own markers only: the log cleaner takes both away together.
+                    raise NotFound("a forgotten transaction in it ends in an object that is not joined with it")
+        return found
 
     async def joined_checkpoint(
         self,
@@ -193,12 +213,14 @@ class CompactionReads:
         *,
         compacted_to: int = 0,
         without: Container[int] = (),
+        forgotten: Iterable[Aborted] = (),
     ) -> bytes:
         """The checkpoint of a range that ends with `last` and holds those before it, whose own are `earlier`.
 
-        `compacted_to`: see `log.checkpoint`; `without` are markers that are not there any more.
+        `compacted_to`: see `log.checkpoint`; `without` are markers that are not there any more; `forgotten` are aborts
+        of which no checkpoint tells.
         """
-        aborted: list[Aborted] = []
+        aborted = list(forgotten)
         for piece, told in earlier:
             with self.blaming(piece.object_id):
                 try:
@@ -213,7 +235,7 @@ class CompactionReads:
                 return data
             data = data or encode(last.end, {})
             aborted += decode_aborted(data)[1]
-            left = [each for each in aborted if each.marker_offset not in without]
+            left = [each for each in once_each(aborted) if each.marker_offset not in without]
             return retold(data, left, max(compacted_to, decode_compacted(data)))
 
     async def _stored_checkpoint(self, object_id: ObjectId, piece: RangeView | SliceIndex) -> bytes:

@@ -1,0 +1,108 @@
+"""Transactions that the checkpoints may have lost track of: the markers in the log tell how they ended.
+
+A process that cannot have a partition's last checkpoint goes on without it (`producer_state`). Its own checkpoints then know
+nothing of what was open there, and look just like those behind a commit. That matters once the lost object is back. It can
+only happen at a seam, where one process went on from another's range, so nowhere else is a record read for it.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping, Sequence
+
+from automq_broker.engine.cold import ColdReader, Piece
+from automq_broker.engine.partition import Partition
+from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
+from automq_broker.log.transactions import Aborted
+from automq_broker.metadata.rows import RangeRow
+from automq_broker.metadata.tables import unpack_object
+from automq_broker.objects.views import RangeView
+from automq_broker.ports import Metadata, NotFound
+from automq_broker.wire import records
+from automq_broker.wire.markers import read_marker
+
+_KEPT_MAX = 20_000
+"""Searches remembered: some 5 MB."""
+_STEP_BYTES = 1
+"""One block: markers mostly come first after an opening."""
+_NOT_ABORTED = Offset(-1)
+
+
+class ForgottenTransactions:
+    """Of one broker's partitions."""
+
+    def __init__(self, *, cold: ColdReader, metadata: Metadata) -> None:
+        self._cold = cold
+        self._metadata = metadata
+        self._lost_at: dict[StreamId, tuple[StreamEpoch, Offset]] = {}
+        self._searched_to: OrderedDict[tuple[StreamId, int], Offset] = OrderedDict()
+        """By first offset. SAFETY: an abort marker is looked at each time, since the log cleaner may take it away."""
+
+    def lost(self, partition: Partition) -> None:
+        """This opening goes on without the state below it."""
+        self._lost_at[partition.stream_id] = partition.stream_epoch, partition.replay_from
+
+    def following(self, span: RangeView) -> RangeRow | None:
+        """The committed range behind this one."""
+        return next(iter(self._metadata.state.ranges_from(span.stream_id, span.end, 1)), None)
+
+    def is_seam(self, span: RangeView) -> bool:
+        """Whether what was open at the range's end may have been forgotten."""
+        state, following = self._metadata.state, self.following(span)
+        if following is None:
+            head = state.stream_head(span.stream_id)
+            return head is not None and self._lost_at.get(span.stream_id) == (head.epoch, span.end)
+        if following.stream_epoch != span.stream_epoch:
+            return True
+        # An adopter goes on at the dead broker's stream epoch.
+        own, other = (state.object_entries.get(each.object_id) for each in (span, following))
+        return own is None or other is None or unpack_object(own).broker_epoch != unpack_object(other).broker_epoch
+
+    async def aborted(self, span: RangeView, firsts: Mapping[int, int]) -> list[Aborted]:
+        """Those that were aborted, of the transactions that were open at the range's end: first offsets by producer.
+
+        Raises as a read from the bucket does, and NotFound while the bucket has no marker for one of them.
+        """
+        stream_id, found = span.stream_id, []
+        places = {each: self._searched_to.get((stream_id, first), span.end) for each, first in firsts.items()}
+        while places := {each: place for each, place in places.items() if place != _NOT_ABORTED}:
+            position = min(places.values())
+            if not self._cold.holds(stream_id, position):
+                raise NotFound(f"the transaction at offset {min(map(firsts.__getitem__, places))} has not ended yet")
+            pieces = await self._cold.read(stream_id, position, _STEP_BYTES, "markers")
+            ends = _ends(pieces, position, list(places))
+            for each, place in list(places.items()):
+                places[each] = ends.get(each, max(place, Offset(pieces[-1].entry.last_offset + 1)))
+                self._remember(stream_id, firsts[each], places[each])
+                if ends.get(each, _NOT_ABORTED) != _NOT_ABORTED:
+                    found.append(Aborted(each, firsts[each], places.pop(each)))
+        return found
+
+    def _remember(self, stream_id: StreamId, first_offset: int, place: Offset) -> None:
+        """So that a search gets on although it takes longer than a fetch waits."""
+        self._searched_to[stream_id, first_offset] = place
+        if len(self._searched_to) > _KEPT_MAX:
+            self._searched_to.popitem(last=False)
+
+
+def _ends(pieces: Sequence[Piece], start: Offset, producers: Sequence[int]) -> dict[int, Offset]:
+    """The first marker of each producer from `start` on: where it is, if it aborts."""
+    ends: dict[int, Offset] = {}
+    for header, batch in _batches(pieces):
+        if header.last_offset < start:
+            continue
+        if not header.records_count:
+            # SAFETY: the marker may have been here, and the next one be another transaction's. The log cleaner works
+            # from the start on, so aborted records before this are gone.
+            return dict.fromkeys(producers, _NOT_ABORTED) | ends
+        if (marker := read_marker(batch)) is not None:
+            ends.setdefault(header.producer_id, _NOT_ABORTED if marker.is_commit else Offset(header.base_offset))
+    return ends
+
+
+def _batches(pieces: Sequence[Piece]) -> Iterator[tuple[records.BatchHeader, memoryview]]:
+    for piece in pieces:
+        block = memoryview(piece.block)
+        for position, header in records.iter_headers(block):
+            yield header, block[position : position + header.size_bytes]
+
+
+__all__ = ["ForgottenTransactions"]

@@ -1,0 +1,215 @@
+"""A partition opens while its newest object is lost, and that returns: what was open in it counts as its marker says."""
+
+import asyncio
+import contextlib
+import dataclasses
+import random
+import uuid
+from collections.abc import Iterator
+
+import pytest
+from automq_broker.engine.engine import Engine
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.read_replica import read_as_replica
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.ids import Offset, StreamId
+from automq_broker.log.partition import Isolation
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
+from automq_broker.metadata.state import State
+from automq_broker.objects.compaction_plan import CompactionConfig, CompactionPlan, object_of, slice_of
+from automq_broker.objects.keys import data_key
+from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.records import Record, encode_batch
+from twins.engine_world import World
+from twins.memory_bucket import MemoryStore
+from twins.moves_world import Cluster, in_cluster, one_batch
+from twins.transactions import NOW, marker, transactional
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import SMALL, opened, put
+from unit_broker.test_engine_transactions import committed, started
+
+CONFIG = dataclasses.replace(SMALL, compaction=CompactionConfig(merge_count_min=2), block_size_bytes=100)
+
+
+@contextlib.contextmanager
+def newest_object_away(store: MemoryStore, state: State, stream_id: StreamId) -> Iterator[None]:
+    key = data_key(state.stream(stream_id).ranges[-1].object_id)
+    stored = store.objects.pop(key)
+    yield
+    store.objects[key] = stored
+
+
+async def stored(engine: Engine, partition: Partition, *batches: bytes) -> None:
+    for batch in batches:
+        try:
+            await partition.append(batch)
+        except ClientFault:  # a new leader has an unknown producer send its first batch again
+            await partition.append(batch)
+    await engine.uploader.upload_round()
+
+
+async def joined(engine: Engine, partition: Partition) -> None:
+    """Object compaction makes one range of all."""
+    ranges = engine.metadata.state.stream(partition.stream_id).ranges
+    inputs, outputs = tuple(each.object_id for each in ranges), (object_of([slice_of(ranges)]),)
+    await engine.compactor.carry_out(CompactionPlan(inputs=inputs, outputs=outputs, reason="test"))
+
+
+async def left_open(world: World) -> None:
+    """Offsets 0 to 3: a committed transaction, and one that is open over two objects."""
+    async with world.life(config=CONFIG) as life:
+        partition, _ = await started(life)
+        first = transactional(1, 0, 0, b"before"), marker(1, 0, is_commit=True), transactional(1, 0, 1, b"a")
+        await stored(life.running.engine, partition, *first)
+        await stored(life.running.engine, partition, transactional(1, 0, 2, b"b"))
+
+
+async def forgotten(world: World, *uploads: list[bytes]) -> None:
+    """A life that lacks the newest object."""
+    async with world.life(config=CONFIG) as life:
+        partition, _ = await started(life)
+        with newest_object_away(world.store, life.control.state, partition.stream_id):
+            for batches in uploads:
+                await stored(life.running.engine, partition, *batches)
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+@pytest.mark.parametrize("between", ["nothing", "a record", "an upload"])
+def test_a_forgotten_transaction_counts_as_its_marker_says_also_after_object_compaction(is_commit, between) -> None:
+    more = [transactional(1, 0, 3, b"c")] * (between != "nothing")
+    end = [marker(1, 1, is_commit=is_commit), transactional(1, 1, 0, b"after"), marker(1, 1, is_commit=True)]
+    wanted = [b"before", *[b"a", b"b", b"c"][: 2 + len(more)] * is_commit, b"after"]
+
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        await forgotten(world, *([more, end] if between == "an upload" else [more + end]))
+        for _ in range(2):
+            async with world.life(config=CONFIG) as life:
+                partition, _ = await started(life)
+                engine, state, how = life.running.engine, life.control.state, Isolation.READ_COMMITTED
+                assert await committed(engine, partition, 0, 1) == wanted
+                own = await engine.reader.read(partition, Offset(0), 1 << 20, isolation=how)
+                copy = await read_as_replica(engine.reader, state, partition.stream_id, Offset(0), 1 << 20, "", how)
+                # Named twice, it would take the producer's next transaction with it in librdkafka.
+                assert own.aborted == copy.aborted == ([] if is_commit else [(1, 2, 4 + len(more))])
+                await joined(engine, partition)
+                assert len(state.stream(partition.stream_id).ranges) == 1
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_later_objects", [False, True])
+def test_readers_stop_before_a_forgotten_transaction_until_its_marker_is_stored(has_later_objects: bool) -> None:
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            with newest_object_away(world.store, life.control.state, partition.stream_id):
+                await engine.producers.load(partition)
+            await partition.append(one_batch(b"plain"))
+            if has_later_objects:
+                await engine.uploader.upload_round()
+                await joined(engine, partition)
+            answer = await engine.reader.read(partition, Offset(0), 1 << 20, isolation=Isolation.READ_COMMITTED)
+            assert answer.size_bytes == len(transactional(1, 0, 0, b"before") + marker(1, 0, is_commit=True))
+            with pytest.raises(ClientFault) as refused:
+                await committed(engine, partition, 2, 1 << 20)
+            assert refused.value.code == ErrorCode.KAFKA_STORAGE_ERROR
+            await stored(engine, partition, marker(1, 1, is_commit=False))
+            assert await committed(engine, partition, 0, 1 << 20) == [b"before", b"plain"]
+            await joined(engine, partition)
+            assert await committed(engine, partition, 0, 1) == [b"before", b"plain"]
+
+    run_virtual(scenario())
+
+
+def test_a_transaction_that_an_adopter_forgot_stays_aborted() -> None:
+    """Its uploads go on at the dead broker's leader epoch."""
+
+    async def scenario(cluster: Cluster) -> None:
+        node = await cluster.start(1)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await node.serves(streams)
+        partition = node.running.engine.partition("t", 0)
+        await stored(node.running.engine, partition, transactional(1, 0, 0, b"aborted"))
+        await partition.append(marker(1, 1, is_commit=False))
+        await partition.append(one_batch(b"plain"))
+        await node.die()
+        survivor, adopter = await cluster.start(2), cluster.node(1)
+        with newest_object_away(cluster.store, cluster.control.state, partition.stream_id):
+            await adopter.run(adopter.adopt(await cluster.take_over(1)))
+        await adopter.die()
+        await survivor.serves(streams)
+        engine = survivor.running.engine
+        assert await committed(engine, engine.partition("t", 0), 0, 1 << 20) == [b"plain"]
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_commit_after_an_ordinary_restart_is_delivered_before_its_marker_is_stored() -> None:
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            await stored(engine, partition, transactional(1, 0, 3, b"c"))
+            await partition.append(marker(1, 1, is_commit=True))
+            assert await committed(engine, partition, 0, 1) == [b"before", b"a", b"b", b"c"]
+
+    run_virtual(scenario())
+
+
+def test_a_forgotten_transaction_is_not_joined_with_later_records_without_its_marker() -> None:
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        large = one_batch(bytes(2000))
+        await forgotten(world, [one_batch(bytes(200))], [large, marker(1, 1, is_commit=False)])
+        small_ones_only = dataclasses.replace(CONFIG.compaction, object_bytes_max=3000)
+        async with world.life(config=dataclasses.replace(CONFIG, compaction=small_ones_only)) as life:
+            partition, _ = await started(life)
+            engine, before = life.running.engine, set(life.control.state.objects)
+            await engine.compactor.compact()
+            assert len(engine.compactor.unreadable(before)) == 1
+            assert await committed(engine, partition, 0, 1) == [b"before", bytes(200), bytes(2000)]
+
+    run_virtual(scenario())
+
+
+def keyed(sequence: int, value: bytes) -> bytes:
+    record = Record(timestamp=NOW, key=value, value=value)
+    return encode_batch([record], producer_id=1, producer_epoch=0, base_sequence=sequence, is_transactional=True)
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+def test_the_log_cleaner_follows_the_marker_and_no_other_one_takes_its_place(is_commit: bool) -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=CONFIG) as life:
+            (partition,) = await opened(life, delete_retention_ms="0", min_cleanable_dirty_ratio="0")
+            await life.control.submit(CreateTopic(name=TRANSACTIONS_TOPIC, topic_id=uuid.UUID(int=1), partitions=1))
+            await stored(life.running.engine, partition, keyed(0, b"first"))
+        async with world.life(config=CONFIG) as life:
+            (partition,) = await opened(life)
+            with newest_object_away(world.store, life.control.state, partition.stream_id):
+                ends = marker(1, 0, is_commit=is_commit), keyed(1, b"second"), marker(1, 0, is_commit=not is_commit)
+                await stored(life.running.engine, partition, *ends)
+        # Each range stays on its own, and so does the seam.
+        apart = dataclasses.replace(CONFIG, compaction=CompactionConfig(own_bytes=100))
+        async with world.life(config=apart) as life:
+            (partition,) = await opened(life)
+            engine = life.running.engine
+            for number in range(3):
+                await put(life, partition, {b"k": random.Random(number).randbytes(2000)})
+                await engine.uploader.upload_round()
+                await asyncio.sleep(1)
+                assert await engine.cleaner.look() == 1
+                assert (await committed(engine, partition, 0, 1 << 20))[:-1] == [b"first" if is_commit else b"second"]
+
+    run_virtual(scenario())
