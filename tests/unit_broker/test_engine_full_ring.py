@@ -99,3 +99,24 @@ def test_a_burst_of_several_rings_does_not_wait_for_the_upload_interval(has_disk
             assert [each.base_offset for each in answers] == list(range(50))
 
     run_virtual(scenario())
+
+
+def test_a_deleted_topic_leaves_the_ring_although_its_id_is_back_in_the_same_commit() -> None:
+    """As when a creation whose answer was lost is repeated at the next controller."""
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            deleted, other = await make_topics(life)
+            engine = life.running.engine
+            await deleted.append(batch(50_000))
+            await asyncio.gather(
+                life.control.submit(DeleteTopic(topic_id=DELETED, now_ms=0)),
+                life.control.submit(CreateTopic(name=deleted.topic, topic_id=DELETED, partitions=1)),
+            )
+            async with asyncio.timeout(30):
+                for _ in range(2 * engine.admission.capacity_bytes // 200_000):
+                    await other.append(batch(200_000))
+                await engine.uploader.upload_all()
+            assert (await engine.partition(deleted.topic, 0).append(batch(10))).base_offset == 0
+
+    run_virtual(scenario())

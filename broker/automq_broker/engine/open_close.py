@@ -71,7 +71,7 @@ class OpenPartitions:
         self._opened_callbacks: list[Callable[[Partition], None]] = []
         self._closed_callbacks: list[Callable[[Partition], None]] = []
         self._dirty: dict[uuid.UUID, None] = {}
-        self._all_dirty = False
+        self._all_dirty = self._has_deleted = False
         self._wake = asyncio.Event()
         self._has_unwanted = asyncio.Event()
         self._has_less_leaving = asyncio.Event()
@@ -163,9 +163,10 @@ class OpenPartitions:
 
     def _stop_serving_deleted(self, records: Sequence[meta_records.Record]) -> None:
         """SAFETY: at once, however long opens take: a new topic may have the name, and would lose what is acknowledged here."""
-        gone = {record.topic_id for record in records if isinstance(record, meta_records.TopicRemoved)}
-        for partition in self._of_topics(gone) if gone else ():
-            self.stop_serving(partition)
+        if any(isinstance(record, meta_records.TopicRemoved) for record in records):
+            self._has_deleted = True
+            for partition in self._deleted():
+                self.stop_serving(partition)
 
     def reloaded(self, _: object) -> None:
         """The metadata was loaded anew: look at everything, and at starts that moved meanwhile."""
@@ -175,7 +176,7 @@ class OpenPartitions:
                 self.stop_serving(self.by_stream[stream_id])
             else:
                 self._advance_start(stream_id, stream.start_offset)
-        self._all_dirty = True
+        self._all_dirty = self._has_deleted = True
         self._wake.set()
 
     async def run(self) -> None:
@@ -186,8 +187,7 @@ class OpenPartitions:
             topic_ids, self._dirty = list(self._dirty), {}
             if self._all_dirty:
                 self._all_dirty = False
-                held = (partition.topic_id for partition in self.by_stream.values())
-                topic_ids = list(dict.fromkeys([*(topic.topic_id for topic in self._metadata.state.topics()), *held]))
+                topic_ids = [topic.topic_id for topic in self._metadata.state.topics()]
             async with self._opening:
                 await self._reconcile(topic_ids)
 
@@ -252,7 +252,6 @@ class OpenPartitions:
 
     async def _reconcile(self, topic_ids: list[uuid.UUID]) -> None:
         missing: list[tuple[TopicRow, int, StreamId]] = []
-        gone: set[uuid.UUID] = set()
         seen = 0
         for topic_id in topic_ids:
             if seen >= _PARTITIONS_PER_BREATH:
@@ -260,7 +259,6 @@ class OpenPartitions:
                 await asyncio.sleep(0)
             topic = self._metadata.state.topic_by_id(topic_id)
             if topic is None:
-                gone.add(topic_id)
                 continue
             settings = self._settings_of(topic)
             seen += len(topic.partitions)
@@ -271,8 +269,9 @@ class OpenPartitions:
                     self._compare_owner(partition, row)
                 elif not self._is_stopping and self._may_open(row):
                     missing.append((topic, row.index, row.stream_id))
-        if gone:
-            for partition in self._of_topics(gone):
+        if self._has_deleted:
+            self._has_deleted = False
+            for partition in self._deleted():
                 self._drop(partition)
             self._on_deleted()
         if missing:
@@ -363,8 +362,10 @@ class OpenPartitions:
             for callback in self._opened_callbacks:
                 callback(partition)
 
-    def _of_topics(self, topic_ids: Collection[uuid.UUID]) -> list[Partition]:
-        return [held for held in self.by_stream.values() if held.topic_id in topic_ids]
+    def _deleted(self) -> list[Partition]:
+        """By stream: a creation that is repeated after a deletion brings the topic's id back, with new streams."""
+        streams = self._metadata.state.streams
+        return [held for held in self.by_stream.values() if held.stream_id not in streams]
 
     def _drop(self, partition: Partition) -> None:
         self.stop_serving(partition)
