@@ -888,3 +888,23 @@ def test_an_overtaken_controller_refuses_nothing_by_its_old_state():
         assert new.node.state.topic("topic-1") is None
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_creation_whose_answer_died_with_the_controller_does_not_undo_a_deletion(seed):
+    async def scenario():
+        world = ClusterWorld(seed)
+        first, second, third = await world.cluster(3)
+        await asyncio.sleep(1)
+        command = topic(1)
+        first.bucket.script = ["applied!"]
+        creating = asyncio.create_task(second.node.submit(command))
+        await asyncio.sleep(0.5)
+        world.kill(first)
+        while third.node.state.topic(command.name) is None:
+            await asyncio.sleep(0.05)
+        await third.node.submit(DeleteTopic(topic_id=command.topic_id, now_ms=0))
+        assert (await creating).topic.topic_id == command.topic_id
+        assert (await world.settle()).topic(command.name) is None
+
+    run_virtual(scenario())

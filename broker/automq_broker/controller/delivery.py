@@ -2,16 +2,19 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
+from uuid import UUID
 
+from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.link import ControllerLink, Outbox
 from automq_broker.controller.same_bucket import SameBucket
 from automq_broker.controller.term import Answered, Term
 from automq_broker.kernel.errors import AutomqError, Retry
 from automq_broker.metadata.command_codec import encode_command
-from automq_broker.metadata.commands import Command
+from automq_broker.metadata.commands import Command, CreateTopic, TopicCreated
+from automq_broker.metadata.records import Record, TopicAdded
 from automq_broker.ports import Clock, NotController, OutcomeUnknown, PeerDenied, PeerUnavailable
 
 _log = logging.getLogger(__name__)
@@ -27,6 +30,7 @@ class Delivery:
         self,
         *,
         own_term: Callable[[], Term | None],
+        copy: MetadataImage,
         outbox: Outbox,
         link: ControllerLink,
         same_bucket: SameBucket,
@@ -35,6 +39,7 @@ class Delivery:
         pause_s_max: float,
     ) -> None:
         self._own_term = own_term
+        self._copy = copy
         self._outbox = outbox
         self._link = link
         self._same_bucket = same_bucket
@@ -42,9 +47,31 @@ class Delivery:
         self._rng = rng
         self._pause_s_max = pause_s_max
         self._warned_at = float("-inf")
+        self._creations: dict[UUID, Answered | None] = {}
+        """Topics that are being asked for, and the answer once the copy has shown one."""
+        copy.subscribe(self._note_created, None)
 
     async def until_answered(self, command: Command[Any], retries_forever: bool) -> tuple[Answered, bool]:
         """The first definite answer, and whether an earlier attempt may have been carried out already."""
+        if not isinstance(command, CreateTopic):
+            return await self._repeated(command, retries_forever, lambda: None)
+        # SAFETY: the topic may be seen and deleted before a repeat arrives, which would bring it back with its id.
+        self._creations[command.topic_id] = None
+        try:
+            return await self._repeated(command, retries_forever, lambda: self._creations.get(command.topic_id))
+        finally:
+            self._creations.pop(command.topic_id, None)
+
+    def _note_created(self, records: Sequence[Record]) -> None:
+        for record in records if self._creations else ():
+            if isinstance(record, TopicAdded) and record.topic_id in self._creations:
+                row = self._copy.state.topic_by_id(record.topic_id)
+                if row is not None:
+                    self._creations[record.topic_id] = Answered(self._copy.seq, TopicCreated(topic=row))
+
+    async def _repeated(
+        self, command: Command[Any], retries_forever: bool, seen: Callable[[], Answered | None]
+    ) -> tuple[Answered, bool]:
         number = self._outbox.next_number()
         is_repeat = False
         pause_s, began = _FIRST_RETRY_S, self._clock.monotonic()
@@ -52,7 +79,7 @@ class Delivery:
             leads = self._own_term() is not None
             try:
                 await self._same_bucket.check(leads=leads)
-                answered = await self._ask(self._own_term(), number, command)
+                answered = seen() or await self._ask(self._own_term(), number, command)
                 if not retries_forever or not isinstance(answered.answer, Retry):
                     return answered, is_repeat
                 number, pause_s = self._outbox.next_number(), answered.answer.delay_s

@@ -106,6 +106,7 @@ class MetadataNode:
         )
         self._delivery = Delivery(
             own_term=self._own_term,
+            copy=self._copy,
             outbox=Outbox(self._link, identity.incarnation, self.config, self._start_task),
             link=self._link,
             same_bucket=SameBucket(self._bucket, self._link, self._hearsay, self.config),
