@@ -23,7 +23,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import World
 from twins.memory_bucket import MemoryStore
-from twins.moves_world import Cluster, in_cluster, one_batch
+from twins.moves_world import Cluster, Node, in_cluster, one_batch
 from twins.transactions import NOW, marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_cleaner import SMALL, opened, put
@@ -49,9 +49,9 @@ async def stored(engine: Engine, partition: Partition, *batches: bytes) -> None:
     await engine.uploader.upload_round()
 
 
-async def joined(engine: Engine, partition: Partition) -> None:
-    """Object compaction makes one range of all."""
-    ranges = engine.metadata.state.stream(partition.stream_id).ranges
+async def joined(engine: Engine, partition: Partition, which: slice = slice(None)) -> None:
+    """Object compaction makes one range of these."""
+    ranges = engine.metadata.state.stream(partition.stream_id).ranges[which]
     inputs, outputs = tuple(each.object_id for each in ranges), (object_of([slice_of(ranges)]),)
     await engine.compactor.carry_out(CompactionPlan(inputs=inputs, outputs=outputs, reason="test"))
 
@@ -147,6 +147,9 @@ def test_a_transaction_that_an_adopter_forgot_stays_aborted() -> None:
         await survivor.serves(streams)
         engine = survivor.running.engine
         assert await committed(engine, engine.partition("t", 0), 0, 1 << 20) == [b"plain"]
+        for each in slice(1, 2), slice(0, 1):  # one writer of both would leave no sign of the takeover
+            await joined(engine, partition, each)
+        assert await committed(engine, engine.partition("t", 0), 0, 1 << 20) == [b"plain"]
 
     run_virtual(in_cluster(scenario))
 
@@ -187,8 +190,15 @@ def keyed(sequence: int, value: bytes) -> bytes:
     return encode_batch([record], producer_id=1, producer_epoch=0, base_sequence=sequence, is_transactional=True)
 
 
-@pytest.mark.parametrize("is_commit", [False, True])
-def test_the_log_cleaner_follows_the_marker_and_no_other_one_takes_its_place(is_commit: bool) -> None:
+@pytest.mark.parametrize(
+    ("ends", "wanted"),
+    [
+        ([marker(1, 0, is_commit=False)], []),
+        ([marker(1, 0, is_commit=False), keyed(1, b"second"), marker(1, 0, is_commit=True)], [b"second"]),
+        ([marker(1, 0, is_commit=True), keyed(1, b"second"), marker(1, 0, is_commit=False)], [b"first"]),
+    ],
+)
+def test_the_log_cleaner_follows_the_marker_and_readers_do_not_miss_it(ends: list[bytes], wanted: list[bytes]) -> None:
     async def scenario() -> None:
         world = World()
         async with world.life(config=CONFIG) as life:
@@ -198,7 +208,6 @@ def test_the_log_cleaner_follows_the_marker_and_no_other_one_takes_its_place(is_
         async with world.life(config=CONFIG) as life:
             (partition,) = await opened(life)
             with newest_object_away(world.store, life.control.state, partition.stream_id):
-                ends = marker(1, 0, is_commit=is_commit), keyed(1, b"second"), marker(1, 0, is_commit=not is_commit)
                 await stored(life.running.engine, partition, *ends)
         # Each range stays on its own, and so does the seam.
         apart = dataclasses.replace(CONFIG, compaction=CompactionConfig(own_bytes=100))
@@ -210,6 +219,29 @@ def test_the_log_cleaner_follows_the_marker_and_no_other_one_takes_its_place(is_
                 await engine.uploader.upload_round()
                 await asyncio.sleep(1)
                 assert await engine.cleaner.look() == 1
-                assert (await committed(engine, partition, 0, 1 << 20))[:-1] == [b"first" if is_commit else b"second"]
+                assert (await committed(engine, partition, 0, 1 << 20))[:-1] == wanted
 
     run_virtual(scenario())
+
+
+def test_a_later_opening_that_has_the_object_again_holds_no_reader_up() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        first, second = await cluster.start(1), await cluster.start(2)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+        streams = await cluster.make_topic("t", 1, owner=1)
+
+        async def moved_to(node: Node) -> Partition:
+            await cluster.assign(streams, node.node_id)
+            await node.serves(streams)
+            return node.running.engine.partition("t", 0)
+
+        await (await moved_to(first)).append(transactional(1, 0, 0, b"kept"))
+        partition, engine = await moved_to(second), second.running.engine
+        with newest_object_away(cluster.store, cluster.control.state, partition.stream_id):
+            await engine.producers.load(partition)
+        await moved_to(first)
+        partition = await moved_to(second)
+        await partition.append(marker(1, 0, is_commit=True))
+        assert await committed(engine, partition, 0, 1 << 20) == [b"kept"]
+
+    run_virtual(in_cluster(scenario))

@@ -443,3 +443,19 @@ def test_a_start_that_advances_while_the_partition_opens_is_kept() -> None:
         assert second.running.engine.partition(TOPIC, 0).log.start_offset == 3
 
     run_virtual(in_cluster(scenario))
+
+
+def test_a_topic_that_is_gone_when_the_metadata_are_loaded_anew_leaves_the_broker() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        node = await cluster.start(1)
+        streams = await cluster.make_topic(TOPIC, 1, owner=1)
+        await node.serves(streams)
+        await produce(node, 0, b"never uploaded")
+        node.link.freeze()  # a reload tells of no records
+        await cluster.control.submit(DeleteTopic(topic_id=cluster.control.state.topic(TOPIC).topic_id, now_ms=0))
+        node.running.engine.open_partitions.reloaded(cluster.control.state)
+        async with asyncio.timeout(5):
+            await node.gave_up(streams)
+        assert not node.running.engine.uploader.waiting_bytes
+
+    run_virtual(in_cluster(scenario))
