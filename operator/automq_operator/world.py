@@ -300,7 +300,7 @@ class World:
     unplaced: tuple[tuple[int, str], ...] = ()
     """Brokers that the platform has no machine for, or does not make, and why, reason first."""
     waits: str = ""
-    """What the platform has not given yet and brokers need, in words."""
+    """What the platform waits for before brokers can start or be reached, in words."""
     held: str = ""
     """Why nothing is to be changed: it is paused, or is no cluster that may be worked on."""
     is_ending: bool = False

@@ -5,10 +5,11 @@ from automq_operator.kube import Object
 from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
 from automq_operator.observe.ending import abandoned_pods, held_pods, orphaned_pods, running_sets
+from automq_operator.observe.exposure import guarded
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
-from automq_operator.observe.ports import listening_as, with_former_ports, with_own_targets
+from automq_operator.observe.ports import listening_as, with_former_ports
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
@@ -23,7 +24,7 @@ def wanted_objects(look: Look, cluster: Cluster) -> list[Manifest]:
     if is_ending(look.resource):
         return []
     found = with_former_ports(manifests(cluster, existing_of(look, cluster)), look, cluster)
-    found = with_own_targets(found, look, cluster) + _older_configurations(look, cluster)
+    found = guarded(found, look, cluster) + _older_configurations(look, cluster)
     if unknown_addresses(cluster):
         return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
     return found

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from typing import NamedTuple
 
-from automq_operator import names
-from automq_operator.observe.complaints import missing
+from automq_operator.observe.exposure import served
 from automq_operator.observe.look import Look
+from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
 
 
@@ -33,25 +33,7 @@ def with_former_ports(wanted: list[Manifest], look: Look, cluster: Cluster) -> l
     return found
 
 
-def with_own_targets(wanted: list[Manifest], look: Look, cluster: Cluster) -> list[Manifest]:
-    """SAFETY: a number that changes hands would lead from outside to another listener, which may ask for no login."""
-    owners = _served(look) | {(each.name, each.port) for each in cluster.spec.listeners}
-    found = []
-    for each in wanted:
-        is_outer = each["kind"] == "Service" and each["spec"].get("type", "ClusterIP") != "ClusterIP"
-        changed = {"ports": [_to_own(port, owners) for port in each["spec"]["ports"]]} if is_outer else {}
-        found.append(each | {"spec": each["spec"] | changed} if changed else each)
-    return found
-
-
-def _to_own(port: Manifest, owners: set[tuple[str, int]]) -> Manifest:
-    listener = port["name"].partition("-")[0]
-    is_contested = any(number == port["targetPort"] and name != listener for name, number in owners)
-    return port | {"targetPort": listener} if is_contested else port
-
-
 def _former(look: Look, cluster: Cluster) -> list[_Route]:
-    """A pod that is missing may come back in its old form."""
     wanted = {each.name: each.port for each in cluster.spec.listeners}
     routes = {
         _Route(each["spec"].get("type", "ClusterIP"), listener, port["port"])
@@ -62,9 +44,7 @@ def _former(look: Look, cluster: Cluster) -> list[_Route]:
         and (port["port"] != wanted[listener] or _is_shared(each, port))
         and port.get("targetPort") in (port["port"], listener)
     }
-    if not routes or missing(look.stateful_sets, look.pods):
-        return sorted(routes)
-    old = {(listener, port) for listener, port in _served(look) if port != wanted.get(listener)}
+    old = {(listener, port) for listener, port in served(look) if port != wanted.get(listener)}
     behind = {listener for listener, _ in old}
     return sorted(
         each
@@ -76,12 +56,6 @@ def _former(look: Look, cluster: Cluster) -> list[_Route]:
 def _is_shared(service: Manifest, port: Manifest) -> bool:
     """A NodePort Service's one entry stands for every number that brokers have, also once its own is wanted again."""
     return service["spec"].get("type") == "NodePort" and port.get("targetPort") == port.get("name")
-
-
-def _served(look: Look) -> set[tuple[str, int]]:
-    """Names and numbers of the ports that brokers' pods have."""
-    boxes = (box for pod in look.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
-    return {(port.get("name", ""), port["containerPort"]) for box in boxes for port in box.get("ports") or ()}
 
 
 def _service_ports(spec: Manifest, former: list[_Route]) -> list[Manifest]:
@@ -114,14 +88,11 @@ def _ingress(rules: list[Manifest], former: list[_Route]) -> list[Manifest]:
 
 def listening_as(cluster: Cluster, text: str) -> Cluster:
     """With the listeners and ports of an older configuration: a broker that is added in that form can advertise no others."""
-    entries = f"\n{text}".partition("\nlisteners=")[2].partition("\n")[0].split(",")
-    ports = {each.partition("://")[0].lower(): each.rpartition(":")[2] for each in entries}
+    ports = config.ports_in(text)
     listeners = [
-        each.model_copy(update={"port": int(ports[each.name])})
-        for each in cluster.spec.listeners
-        if ports.get(each.name, "").isdecimal()
+        each.model_copy(update={"port": ports[each.name]}) for each in cluster.spec.listeners if each.name in ports
     ]
     return replace(cluster, spec=cluster.spec.model_copy(update={"listeners": listeners}))
 
 
-__all__ = ["is_former", "listening_as", "with_former_ports", "with_own_targets"]
+__all__ = ["is_former", "listening_as", "with_former_ports"]

@@ -18,6 +18,7 @@ from automq_operator.observe.attachments import by_volume, troubles, volume_of
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
+from automq_operator.observe.exposure import shut_listeners
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
@@ -65,7 +66,6 @@ def world_of(
         volumes = _logs(cluster, metadata, memory)
         seen.add_unplaced(metadata)
     ends = is_ending(look.resource)
-    missing = unknown_addresses(cluster)
     return World(
         slots=() if ends else _slots(cluster, memory),
         places=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
@@ -89,7 +89,7 @@ def world_of(
         stale=stale,
         held=held(look),
         is_ending=ends,
-        waits=f"addresses of {', '.join(missing)}" if missing and not ends else "",
+        waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
         unseen=_unseen(look, cluster),
@@ -98,6 +98,14 @@ def world_of(
         refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
     )
+
+
+def _awaited(look: Look, cluster: Cluster) -> str:
+    if missing := unknown_addresses(cluster):
+        return f"addresses of {', '.join(missing)}"
+    if shut := shut_listeners(look, cluster):
+        return f"every broker to have the new security settings before {', '.join(shut)} is opened to the outside"
+    return ""
 
 
 def _instances(found: Mapping[int, Instance], old_addresses: frozenset[int]) -> tuple[Instance, ...]:

@@ -22,6 +22,8 @@ _MECHANISMS: Final = {
     "Plain": "PLAIN",
     "OAuth": "OAUTHBEARER",
 }
+_GUARDS: Final = ("ssl.", "sasl.", "automq.sasl.", "authorizer.", "super.users", "allow.everyone.")
+"""How the names of settings begin that say who gets in at any listener, and may do what."""
 _GIB: Final = 1 << 30
 _MIB: Final = 1 << 20
 _DIVISORS: Final = {"s3.wal.cache.size": 4, "s3.block.cache.size": 8}
@@ -149,6 +151,26 @@ def mounted(pod: Manifest) -> list[str]:
     sources = [*volumes, *(each for volume in volumes for each in (volume.get("projected") or {}).get("sources") or ())]
     # People's own volumes are among them, and a StatefulSet is stored with some that no pod could have.
     return [str(name) for each in sources if (name := (each.get("configMap") or {}).get("name"))]
+
+
+def ports_in(text: str) -> dict[str, int]:
+    """Ports of a version's listeners, by their names in the resource."""
+    entries = _settings(text).get("listeners", "").split(",")
+    ports = {each.partition("://")[0].lower(): each.rpartition(":")[2] for each in entries}
+    return {name: int(port) for name, port in ports.items() if port.isdecimal()}
+
+
+def protection(text: str, listener: str) -> set[str]:
+    """What a version says of this listener's encryption, logins and access rules."""
+    given = _settings(text)
+    protocols = given.get("listener.security.protocol.map", "").split(",")
+    guards = (*_GUARDS, f"listener.name.{listener}.")
+    found = {f"{name}={value}" for name, value in given.items() if name.startswith(guards)}
+    return found | {each for each in protocols if each.startswith(f"{listener.upper()}:")}
+
+
+def _settings(text: str) -> dict[str, str]:
+    return {name: value for name, _, value in (line.partition("=") for line in text.split("\n"))}
 
 
 def advertised(cluster: Cluster, listener: Listener, node_id: int) -> tuple[str, int] | None:
@@ -295,6 +317,8 @@ __all__ = [
     "of_nodes",
     "parts_in",
     "parts_of",
+    "ports_in",
+    "protection",
     "protocol",
     "unknown_addresses",
 ]
