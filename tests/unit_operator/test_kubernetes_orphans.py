@@ -58,3 +58,17 @@ def test_a_cluster_ends_in_order_whose_brokers_no_stateful_set_would_stop(policy
     world.api.remove(world.resource)
     until_gone(world, reconciler)
     assert (world.api.of("Pod"), len(claims(world))) == ([], kept)
+
+
+@pytest.mark.parametrize("label", ["app.kubernetes.io/managed-by", names.INSTANCE_LABEL, names.ZONE_LABEL])
+def test_also_one_with_more_places_than_pods_and_than_are_wanted(label: str) -> None:
+    world, reconciler = in_two_zones()
+    world.controllers.cores_max = -1
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 2)
+    assert (world.api.of("StatefulSet")[0]["spec"]["replicas"], world.pod(1)) == (2, None)
+    del world.api.of("StatefulSet")[0]["metadata"]["labels"][label]
+    world.change(brokers={"replicas": 2})
+    assert left(world, reconciler) == [0, 1000]
+    after = world.api.of("StatefulSet")[0]
+    assert (after["spec"]["replicas"], label in after["metadata"]["labels"]) == (1, True)

@@ -70,9 +70,16 @@ async def _check_none_is_stopped(wanted: Object, context: StepContext) -> None:
     """SAFETY: `replicas` follows from a watch. One that is late would take brokers away that nothing has emptied."""
     cluster = context.cluster
     live = await context.api.list_all(kube.STATEFUL_SET, cluster.namespace, f"{names.INSTANCE_LABEL}={cluster.name}")
-    counts = {each["metadata"]["name"]: each["spec"].get("replicas", 0) for each in live}
-    if counts.get(wanted["metadata"]["name"], 0) > wanted["spec"]["replicas"]:
-        raise StepFailedError("it has more brokers than were seen")
+    name = wanted["metadata"]["name"]
+    found = next((each for each in live if each["metadata"]["name"] == name), None)
+    if found is None or found["spec"].get("replicas", 0) <= wanted["spec"]["replicas"]:
+        return
+    labels = found["metadata"]["labels"] | wanted["metadata"]["labels"]
+    if labels != found["metadata"]["labels"]:
+        # Without them it would never be seen, and the apply that brings them back is the one that is refused.
+        change = {"op": "add", "path": "/metadata/labels", "value": labels}
+        await context.api.patch(kube.STATEFUL_SET, cluster.namespace, name, [*_same(found), change])
+    raise StepFailedError("it has more brokers than were seen")
 
 
 async def _store(wanted: Object, context: StepContext) -> Object:
