@@ -72,3 +72,11 @@ def test_also_one_with_more_places_than_pods_and_than_are_wanted(label: str) -> 
     assert left(world, reconciler) == [0, 1000]
     after = world.api.of("StatefulSet")[0]
     assert (after["spec"]["replicas"], label in after["metadata"]["labels"]) == (1, True)
+
+
+def test_a_cluster_ends_whose_stateful_set_has_lost_a_label() -> None:
+    world, reconciler = running(brokers={"replicas": 2}, deletionPolicy="Delete")
+    del world.api.of("StatefulSet")[0]["metadata"]["labels"]["app.kubernetes.io/managed-by"]
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    assert (world.api.of("Pod"), len(claims(world))) == ([], 0)

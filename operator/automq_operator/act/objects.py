@@ -9,6 +9,7 @@ from automq_operator.act.context import StepContext
 from automq_operator.kube import KINDS, ConflictError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
+from automq_operator.observe.ending import sets_to_stop
 from automq_operator.observe.frame import bases_of
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.ports import is_former
@@ -49,7 +50,7 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
         case "PersistentVolume":
             await _keep_volume(_seen(context.look.volumes or [], step), context)
         case "StatefulSet" if context.world.is_ending:
-            same = _uid(_seen(context.look.stateful_sets, step))
+            same = {"op": "test", "path": "/metadata/uid", "value": sets_to_stop(context.look)[step.name]}
             stop = {"op": "add", "path": "/spec/replicas", "value": 0}
             await context.api.patch(kube.STATEFUL_SET, context.cluster.namespace, step.name, [same, stop])
         case _:

@@ -39,8 +39,22 @@ def abandoned_pods(look: Look) -> tuple[StaleObject, ...]:
 
 def running_sets(look: Look) -> tuple[StaleObject, ...]:
     """StatefulSets that still want pods. Nothing else of them counts at the end: admission may refuse or change their form."""
-    found = (each["metadata"]["name"] for each in look.stateful_sets if each["spec"].get("replicas"))
-    return tuple(StaleObject(kind="StatefulSet", name=each, why="its brokers are to stop") for each in found)
+    return tuple(
+        StaleObject(kind="StatefulSet", name=each, why="its brokers are to stop") for each in sets_to_stop(look)
+    )
+
+
+def sets_to_stop(look: Look) -> dict[str, str]:
+    """Their uids by name. Of one that has lost a label only its pods tell, and no apply brings that back at the end."""
+    seen = {each["metadata"]["name"]: each for each in look.stateful_sets}
+    staying = (
+        each for each in look.pods if node_id_of(each) is not None and "deletionTimestamp" not in each["metadata"]
+    )
+    owners = (owner for each in staying for owner in each["metadata"].get("ownerReferences") or ())
+    unseen = {
+        each["name"]: each["uid"] for each in owners if each["kind"] == "StatefulSet" and each["name"] not in seen
+    }
+    return unseen | {name: each["metadata"]["uid"] for name, each in seen.items() if each["spec"].get("replicas")}
 
 
 def orphaned_pods(look: Look) -> tuple[StaleObject, ...]:
@@ -78,4 +92,4 @@ def disks(look: Look, clean: tuple[str, ...]) -> tuple[Disk, ...]:
     return tuple(sorted(found, key=lambda each: each.node_id))
 
 
-__all__ = ["abandoned_pods", "disks", "held_pods", "is_held", "orphaned_pods", "running_sets"]
+__all__ = ["abandoned_pods", "disks", "held_pods", "is_held", "orphaned_pods", "running_sets", "sets_to_stop"]
