@@ -254,3 +254,21 @@ def test_an_operator_that_loses_its_lease_in_the_moment_in_which_a_look_fails_st
         assert done
 
     run_virtual(go())
+
+
+def test_a_lone_broker_whose_pod_is_made_again_before_its_turn_finds_its_settings() -> None:
+    async def scenario(world: KubeWorld, reconciler: Reconciler, _: Watched) -> None:
+        before = world.file_of(world.pod(0))
+        world.resource["spec"]["brokers"]["config"] = {"num.partitions": "3"}
+        world.api.put(world.resource)
+        await world.go(reconciler, 3)
+        world.api.remove(world.pod(0), is_forced=True)
+        await world.go(reconciler, 10)
+        assert (world.file_of(world.pod(0)), world.condition("Ready")["status"]) == (before, "True")
+        world.resource["spec"]["maintenanceWindows"] = []
+        world.api.put(world.resource)
+        await world.go(reconciler, 10)
+        assert len(world.api.of("ConfigMap")) == 1
+
+    closed = [{"days": ["Saturday"], "start": "01:30", "minutes": 60}]
+    watching(scenario, brokers={"replicas": 1}, maintenanceWindows=closed)

@@ -4,6 +4,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe import secret_rotation
 from automq_operator.observe.certificates import stale_certificates
+from automq_operator.observe.complaints import missing
 from automq_operator.observe.ending import abandoned_pods, held_pods, orphaned_pods, running_sets
 from automq_operator.observe.exposure import guarded
 from automq_operator.observe.frame import existing_of, is_ending
@@ -51,8 +52,10 @@ def _older_configurations(look: Look, cluster: Cluster) -> list[Manifest]:
 
 
 def _used(look: Look) -> set[str]:
-    """ConfigMaps that a pod mounts, or that a StatefulSet gives to those that come back."""
+    """ConfigMaps that a pod mounts, or may come back with: its StatefulSet's, and before its turn those that it had."""
+    absent = missing(look.stateful_sets, look.pods)
     specs = [each["spec"] for each in look.pods]
+    specs += [each["spec"] for each in look.departed if each["metadata"]["name"] in absent]
     specs += [each["spec"]["template"]["spec"] for each in look.stateful_sets]
     return {name for spec in specs for name in config.mounted(spec)}
 
