@@ -95,6 +95,28 @@ def test_a_listeners_former_port_serves_until_its_rollout_is_over(
     assert kubectl.execute("client", ["kcat", "-b", moved, "-t", "former", "-C", "-e", "-q"]).split() == ["kept"]
 
 
+def test_a_listener_is_opened_to_the_outside_once_every_broker_asks_for_its_login(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    def behind() -> list[int]:
+        """How many pods each of its Services leads to."""
+        slices = kubectl.list("endpointslices")
+        outer = (each for each in slices if each["metadata"]["name"].startswith("orders-outside-"))
+        return sorted(len(each.get("endpoints") or ()) for each in outer)
+
+    inside = {"name": "outside", "port": 9094}
+    advertised = {"hostTemplate": "b{nodeId}.kafka.invalid"}
+    opened = inside | {"type": "NodePort", "advertised": advertised, "authentication": ["ScramSha512"]}
+    later = {"start": f"{(time.gmtime().tm_hour + 12) % 24:02}:00", "minutes": 10}
+    clients = load(orders(listeners=[{"name": "plain"}, inside], maintenanceWindows=[later]))
+    kubectl.patch("amq", "orders", {"spec": {"listeners": [{"name": "plain"}, opened]}})
+    waiting.until(lambda: len(behind()) == 4, "the Services are there", seconds=60)
+    time.sleep(QUIET_SECONDS)
+    assert behind() == [0, 0, 0, 0]
+    roll(kubectl, clients, {"maintenanceWindows": None}, "listener opened", figure)
+    waiting.until(lambda: behind() == [1, 1, 1, 3], "the Services lead to their brokers", seconds=60)
+
+
 def test_a_setting_that_brokers_take_at_run_time_restarts_none(
     kubectl: Kubectl, orders: Orders, figure: Figure
 ) -> None:
