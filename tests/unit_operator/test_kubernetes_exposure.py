@@ -5,7 +5,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, INSIDE, give_addresses, named, running
-from unit_operator.test_kubernetes_ports import CLOSED, ON_NODES, reached
+from unit_operator.test_kubernetes_ports import CLOSED, ON_NODES, allowed, reached
 
 LOGIN = {"authentication": ["ScramSha512"]}
 TLS = {"tls": True}
@@ -105,3 +105,19 @@ def test_a_number_that_changes_hands_leads_to_no_other_listener_of_a_pod_that_co
     world.api.remove(world.pod(0), is_forced=True)
     world.run(reconciler, 1)
     assert reached(world, 0) == {}
+
+
+def test_a_zone_that_was_removed_keeps_nothing_shut_and_does_not_come_back_unprotected() -> None:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers=TWO, listeners=[INSIDE])
+    world.settle(reconciler := world.operator())
+    world.change(zones=["a"], brokers={"replicas": 1})
+    world.run(reconciler, 10)
+    world.change(listeners=[ON_NODES | LOGIN | {"port": 9095}])
+    world.run(reconciler, 10)
+    assert (behind(world)["orders-public-bootstrap"], allowed(world)) == ([0], {9095})
+    world.change(zones=["a", "b"], brokers=TWO)
+    for _ in range(15):
+        world.run(reconciler, 1)
+        assert not any("PUBLIC:PLAINTEXT" in world.file_of(each) for each in world.api.of("Pod"))
+    assert world.brokers[1000].status == "ACTIVE"

@@ -28,7 +28,8 @@ def manifests(cluster: Cluster, existing: Mapping[str, Existing] | None = None) 
         *(each for each in (certificates.certificate(cluster), certificates.authorities(cluster)) if each),
         *([guards.pod_monitor(cluster)] if cluster.installation.has_pod_monitors else []),
     ]
-    for zone in cluster.zones:
+    # The empty one of a removed zone follows too: else it would keep its old settings, and bring them back with the zone.
+    for zone in (*cluster.zones, *(each for each in cluster.former if each.name in known)):
         kept = known.get(zone.name, Existing())
         found.append(brokers.statefulset(cluster, zone, strategy=kept.strategy, claim_size=kept.claim_size))
     return found
