@@ -80,3 +80,12 @@ def test_a_cluster_ends_whose_stateful_set_has_lost_a_label() -> None:
     world.api.remove(world.resource)
     until_gone(world, reconciler)
     assert (world.api.of("Pod"), len(claims(world))) == ([], 0)
+
+
+def test_an_unwanted_broker_whose_pod_is_going_gets_no_place_to_start_again() -> None:
+    world, reconciler = running(brokers={"replicas": 2})
+    orphan_all(world)
+    world.api.remove(world.pod(1))
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 1)
+    assert world.api.of("StatefulSet")[0]["spec"]["replicas"] == 1
