@@ -1,9 +1,11 @@
 """What `automq consume` and `produce` must not miss: by a file of client properties, or by a topic that changes."""
 
+import signal
 import subprocess
 import sys
 import uuid
 from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,7 +15,7 @@ import pytest
 from automq_broker import cli
 from commands.world import Ended, automq, produce, started
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, NewTopic
 from twins.broker_process import BrokerProcess
 
 VALUES = [str(number) for number in range(10)]
@@ -95,6 +97,34 @@ def test_a_group_misses_nothing_of_a_partition_that_was_added(broker: BrokerProc
     assert run(broker, "topic", "alter", topic, "--partitions", 3).code == 0
     produce(broker, topic, ["new"], partition=2)
     assert printed(broker, topic, 1, "--group", topic) == ["new"]
+
+
+@contextmanager
+def member_of_a_deleted_topic(broker: BrokerProcess, topic: str, partitions: int) -> Iterator[subprocess.Popen[bytes]]:
+    """It has just printed both partitions, and had no time to commit. The topic is made again unless `partitions` is 0."""
+    produce(broker, topic, VALUES, partition=1)
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.list_topics(timeout=20)
+    command = [sys.executable, "-m", "automq_broker", "consume", topic, "--group", topic, "--from-beginning"]
+    with subprocess.Popen([*command, "--bootstrap-server", broker.bootstrap], stdout=subprocess.PIPE) as member:
+        try:
+            assert member.stdout is not None
+            assert all(member.stdout.readline() for _ in VALUES * 2)
+            admin.delete_topics([topic])[topic].result(20)
+            if partitions:
+                admin.create_topics([NewTopic(topic, partitions)])[topic].result(20)
+            yield member
+        finally:
+            member.kill()
+
+
+@pytest.mark.parametrize("partitions", [0, 1])
+def test_a_member_whose_partitions_are_gone_ends_by_its_signal(
+    broker: BrokerProcess, topic: str, partitions: int
+) -> None:
+    with member_of_a_deleted_topic(broker, topic, partitions) as member:
+        member.terminate()
+        assert member.wait(20) == 128 + signal.SIGTERM
 
 
 def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(

@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
+import click
+
 from automq_broker.commands.kafka_client import Cluster, answers, library
 from automq_broker.commands.patience import outwaiting, patiently
 from automq_broker.commands.topic import offsets_at
@@ -20,6 +22,10 @@ MEMBER_SETTINGS: Final = {
 }
 """The library commits what `Membership.note` gave it and nothing else: every second, at a rebalance, and at the end."""
 _FIRST_LOOK_S: Final = 10.0
+_DELETED: Final = (
+    "topic {topic} was deleted while it was read; if it was made again, "
+    "`automq group describe` shows whether the group has offsets of the old one"
+)
 
 
 class Membership:
@@ -71,7 +77,10 @@ class Membership:
             try:
                 self._consumer.commit(asynchronous=False)
             except self._kafka.KafkaException as error:
-                if error.args[0].code() != self._kafka.KafkaError._NO_OFFSET:
+                code = error.args[0].code()
+                if code == self._kafka.KafkaError.UNKNOWN_TOPIC_OR_PART:  # no run can go on in what is gone
+                    click.echo(_DELETED.format(topic=self._topic), err=True)
+                elif code != self._kafka.KafkaError._NO_OFFSET:
                     raise
 
     def _behind_known(self, partitions: Collection[int]) -> int:
