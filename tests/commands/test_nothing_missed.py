@@ -5,7 +5,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,9 +14,10 @@ from typing import Any
 import pytest
 from automq_broker import cli
 from commands.world import Ended, automq, produce, started
-from confluent_kafka import KafkaError, KafkaException, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from twins.broker_process import BrokerProcess
+from twins.child_process import wait_until
 
 VALUES = [str(number) for number in range(10)]
 
@@ -125,6 +126,21 @@ def test_a_member_whose_partitions_are_gone_ends_by_its_signal(
     with member_of_a_deleted_topic(broker, topic, partitions) as member:
         member.terminate()
         assert member.wait(20) == 128 + signal.SIGTERM
+
+
+def test_a_group_misses_nothing_of_a_topic_that_was_made_again_under_its_member(
+    broker: BrokerProcess, topic: str
+) -> None:
+    with (
+        closing(Consumer({"bootstrap.servers": broker.bootstrap, "group.id": topic})) as observer,
+        member_of_a_deleted_topic(broker, topic, 2) as member,
+    ):
+        both = [TopicPartition(topic, number) for number in range(2)]
+        wait_until(lambda: all(each.offset == 0 for each in observer.committed(both, 20)), 20, "the group goes back")
+        member.terminate()
+        member.wait(20)
+    produce(broker, topic, VALUES * 2)
+    assert printed(broker, topic, 20, "--group", topic) == VALUES * 2
 
 
 def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(

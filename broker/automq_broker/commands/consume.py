@@ -218,6 +218,8 @@ class _Reader:
     def _judge(self, message: Any) -> None:
         error = message.error()
         if error.code() == self._kafka.KafkaError._PARTITION_EOF:
+            # Else the group keeps an offset behind the end, as in a topic that was made again, until a record comes.
+            self._pending_next[message.partition()] = message.offset()
             self._print_pending()
             # With read_committed, librdkafka's default, EOF comes at the last stable offset.
             self._stable_ends[message.partition()] = message.offset()

@@ -39,6 +39,7 @@ class Membership:
         self._topic = topic
         self._start = start
         self._own: set[int] = set()
+        self._noted: dict[int, int] = {}
         self.has_joined = False
         self._first_added = 0
         """Partitions from this one on are younger than the group, so none of their records is from before its start."""
@@ -70,6 +71,10 @@ class Membership:
         if own:
             with answers(self._cluster):
                 self._consumer.store_offsets(offsets=own)
+                # By itself the library commits only forwards: the next run would skip what comes up to the old offset.
+                if any(each.offset < self._noted.get(each.partition, 0) for each in own):
+                    self._consumer.commit(offsets=own, asynchronous=True)
+            self._noted |= {each.partition: each.offset for each in own}
 
     def commit(self) -> None:
         """Raises Refused: the library's own commits fail without a word."""
