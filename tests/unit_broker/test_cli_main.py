@@ -97,6 +97,11 @@ def test_kafkas_command_lines_are_answered_with_ours(typed: str, hint: str, caps
     assert hint in capsys.readouterr().err
 
 
+def test_up_tells_its_spelling_of_the_option_that_a_refused_broker_names(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.run(["up", "--accept-wal-loss"]) == cli.USAGE
+    assert "automq up --set N:automq.accept.wal.loss=true" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(
     ("key", "reason"),
     [

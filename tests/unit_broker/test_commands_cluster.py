@@ -253,6 +253,16 @@ def test_a_cluster_that_does_not_answer_is_named(tmp_path: Path, capsys: pytest.
     assert "admin port" not in said
 
 
+def test_a_loss_that_no_broker_can_accept_names_the_other_way(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    command = ["cluster", "accept-wal-loss", "2", "--admin", "http://127.0.0.1:1", "--data", str(tmp_path)]
+    assert run(command) == REFUSED
+    said = capsys.readouterr().err
+    assert "no broker answers: http://127.0.0.1:1" in said
+    assert "automq up --set 2:automq.accept.wal.loss=true" in said
+
+
 def test_a_port_that_hangs_up_on_http_may_be_kafkas(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(30)

@@ -228,4 +228,4 @@ def _read_token(path: Path | None) -> str:
         raise Refused(f"cannot read the token in {path}: {error.strerror}") from error
 
 
-__all__ = ["AdminClient", "connect"]
+__all__ = ["AdminClient", "Unreachable", "connect"]

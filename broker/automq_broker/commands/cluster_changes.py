@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 import click
 from rich.table import Table
 
-from automq_broker.commands.admin_client import AdminClient
+from automq_broker.commands.admin_client import AdminClient, Unreachable
 from automq_broker.commands.cluster_options import DEGRADED, client_options, show, table
 from automq_broker.commands.output import console, size_text
 from automq_broker.contract import admin
@@ -145,7 +145,13 @@ def accept_wal_loss(client: AdminClient, as_json: bool, node: int, yes: bool) ->
     Every record that it acknowledged and that is not in the bucket yet is lost; the offsets are shown before anything
     is done. The volume is refused for ever, even if it is found again; the broker may start on another one.
     """
-    broker = _broker(client, node)
+    try:
+        broker = _broker(client, node)
+    except Unreachable as error:
+        raise Refused(
+            f"{error}. If none can start because every log is lost for good, start once with "
+            f"`automq serve --accept-wal-loss` or `automq up --set {node}:automq.accept.wal.loss=true`"
+        ) from error
     if not yes:
         shown = console(is_error=True)
         volume = f"volume {broker.volume_uuid} ({broker.volume_handle})"

@@ -1,4 +1,4 @@
-"""What to type instead, for command lines that are written as Kafka's own scripts take them."""
+"""What to type instead, for command lines that are written as Kafka's own scripts, or other commands, take them."""
 
 from collections.abc import Sequence
 from difflib import get_close_matches
@@ -35,6 +35,10 @@ def usage_hint(error: click.UsageError) -> str | None:
     if isinstance(error, click.NoSuchOption):
         if (ours := _OPTIONS.get(error.option_name, "")) in options:
             return f"Kafka's {error.option_name} is {ours} here: {path} {ours} {options[ours]}"
+        if error.option_name == "--accept-wal-loss" and "--brokers" in options:  # a refused broker names that of serve
+            return (
+                f"For one run, and each broker N whose log is lost for good: {path} --set N:automq.accept.wal.loss=true"
+            )
         action = error.option_name.removeprefix("--")
         if isinstance(command, click.Group) and action in command.list_commands(error.ctx):
             return f"{action} is a command here: {path} {action}"
