@@ -1,5 +1,6 @@
 """Metadata that were put back to an older state take no log whose acknowledged records they would pass over."""
 
+import asyncio
 import uuid
 
 import pytest
@@ -10,6 +11,7 @@ from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from twins.engine_world import World
 from twins.moves_world import Cluster
+from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_adopt import produce
 from unit_broker.test_engine_wal_bulks import TOPIC, appending, topic
@@ -33,6 +35,28 @@ def test_a_start_on_an_older_head_is_refused_each_time(before, has_disk):
         for _ in range(2):
             async with world.life() as life:
                 with pytest.raises(Refused, match=r"older than the WAL of node 1: .* stream 1 .* rescue"):
+                    await life.start()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_disk", [True, False], ids=["disk", "bulks"])
+def test_a_start_on_a_head_from_before_its_last_upload_names_the_gap_and_the_way_on(has_disk):
+    async def scenario():
+        world = World(has_disk=has_disk)
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            older = world.store.data("meta/head")
+            await partition.append(batch(0))
+            await life.running.engine.uploader.upload_all()
+            await asyncio.sleep(60)
+            await partition.append(batch(1))
+        world.store.plant("meta/head", older)
+        for _ in range(2):
+            async with world.life() as life:
+                with pytest.raises(
+                    Refused, match=r"older than the WAL of node 1: .* t-0 \(stream 1\) at 0\. .* rescue"
+                ):
                     await life.start()
 
     run_virtual(scenario())

@@ -84,6 +84,12 @@ def test_any_epoch_that_was_confirmed_or_granted_since_is_accepted():
     world.check()
 
 
+def test_a_wal_at_an_epoch_that_was_never_granted_is_not_blamed_for_old_metadata():
+    world = MetaWorld(nodes=1)
+    with pytest.raises(Refused, match=r"the metadata are older than the WAL of node 0: .* rescue"):
+        world.register(0, wal_epoch_found=world.epochs[0] + 1)
+
+
 def test_a_wal_that_was_rolled_back_is_refused():
     world = MetaWorld(nodes=1)
     old = world.epochs[0]

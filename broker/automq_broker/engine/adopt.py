@@ -20,7 +20,7 @@ from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.recover import WalContents, claim_wal, read_superblock, read_wal, replay
 from automq_broker.engine.start import committed_ends, flush
 from automq_broker.engine.supervise import Supervisor
-from automq_broker.engine.wal_rollback import check_not_ahead, check_not_behind
+from automq_broker.engine.wal_rollback import check_neither_is_old
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset
 from automq_broker.metadata.commands import ConfirmWal, TakeoverDone
@@ -179,8 +179,7 @@ async def _claim(adopter: Adopter, superblock: Superblock) -> Superblock:
 async def _confirm(adopter: Adopter, contents: WalContents) -> None:
     """From now on no log at an earlier epoch is this node's. Raises NotAdoptable if log or metadata are old."""
     try:
-        check_not_behind(adopter.metadata.state, adopter.node_id, contents.last_ends)
-        check_not_ahead(adopter.metadata.state, adopter.node_id, contents.last_epochs)
+        check_neither_is_old(adopter.metadata.state, adopter.node_id, contents)
     except Refused as old:
         raise NotAdoptable(AdoptOutcome.ROLLED_BACK, f"{AdoptOutcome.ROLLED_BACK}: {old}") from old
     await adopter.metadata.submit(ConfirmWal(node_id=adopter.node_id, broker_epoch=adopter.broker_epoch))

@@ -30,13 +30,14 @@ _BATCHES_PER_MS = 100
 
 @dataclass(frozen=True, slots=True)
 class WalContents:
-    """The outcome of a scan; `ends` says where each stream's recovered log ends.
+    """The outcome of a scan; `starts` and `ends` say where each stream's recovered log begins and ends.
 
     `last_ends` and `last_epochs` are those of all streams in the ring, also of what the bucket has.
     """
 
     scan: recovery.Recovered
     records: RecoveredBatches
+    starts: dict[StreamId, Offset]
     ends: dict[StreamId, Recovered]
     last_ends: dict[StreamId, Offset]
     last_epochs: dict[StreamId, StreamEpoch]
@@ -98,6 +99,7 @@ async def read_wal(
     the device durable first, so that nothing counts that a power cut could still take back. Raises Corrupt on damage.
     """
     kept = RecoveredBatches()
+    starts: dict[StreamId, Offset] = {}
     ends: dict[StreamId, Recovered] = {}
     last_ends: dict[StreamId, Offset] = {}
     last_epochs: dict[StreamId, StreamEpoch] = {}
@@ -113,11 +115,12 @@ async def read_wal(
             header = _header(record)
             marker = read_marker(b"".join(record.segments)) if header.is_control else None
             kept.add(RecoveredBatch(record.lsn, stream_id, header, marker))
+            starts.setdefault(stream_id, Offset(record.header.base_offset))
             ends[stream_id] = Recovered(end)
 
     await device.sync()
     scan = await _drive(recovery.recover(superblock, deliver), device)
-    return WalContents(scan, kept, ends, last_ends, last_epochs)
+    return WalContents(scan, kept, starts, ends, last_ends, last_epochs)
 
 
 def replay(

@@ -19,7 +19,7 @@ from automq_broker.engine.ring_watch import watch_ring
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.engine.wal_heartbeat import watch_device
-from automq_broker.engine.wal_rollback import check_not_ahead, check_not_behind
+from automq_broker.engine.wal_rollback import check_neither_is_old
 from automq_broker.engine.wal_size import fit
 from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamId
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, NodeStopped, RegisterNode
@@ -48,8 +48,7 @@ async def start(
     metadata = EpochFencedMetadata(metadata, identity.node_id, broker_epoch, supervisor.fail)
     committed_end = committed_ends(metadata)
     contents = await read_wal(outside.device, superblock, committed_end)
-    check_not_behind(metadata.state, identity.node_id, contents.last_ends)
-    check_not_ahead(metadata.state, identity.node_id, contents.last_epochs)
+    check_neither_is_old(metadata.state, identity.node_id, contents)
     # ORDER: until this is said, the log at the epoch before is welcome too; it may be the one that this is an old state of.
     await metadata.submit(ConfirmWal(node_id=identity.node_id, broker_epoch=broker_epoch))
     resized = await fit(contents, outside.device, outside.rng, outside.allocate)

@@ -2,16 +2,24 @@
 
 from collections.abc import Mapping
 
+from automq_broker.engine.recover import WalContents
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata.nodes import describe
+from automq_broker.metadata.nodes import describe, older_than_wal
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 
 _NAMED_MAX = 10
 
 
-def check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offset]) -> None:
+def check_neither_is_old(state: State, node_id: NodeId, contents: WalContents) -> None:
+    """Raises Refused, which names the older one. `state` has every commit up to the node's present epoch."""
+    _check_not_behind(state, node_id, contents.last_ends)
+    _check_not_ahead(state, node_id, contents.last_epochs)
+    _check_no_gap(state, node_id, contents.starts)
+
+
+def _check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offset]) -> None:
     """Refuse a log that was put back to an older state under its own identity, where its records give that away.
 
     `ends` are the last ones of the streams that its ring holds; of others nothing is concluded.
@@ -20,7 +28,7 @@ def check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offs
         stream
         for stream in state.open_streams_of(node_id)
         if stream.committed_end
-        > max(_first_of_epoch(stream), ends.get(StreamId(stream.stream_id), stream.committed_end))
+        > max(first_of_epoch(stream), ends.get(StreamId(stream.stream_id), stream.committed_end))
     ]
     if behind:
         raise Refused(
@@ -29,10 +37,10 @@ def check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offs
         )
 
 
-def check_not_ahead(state: State, node_id: NodeId, epochs: Mapping[StreamId, StreamEpoch]) -> None:
+def _check_not_ahead(state: State, node_id: NodeId, epochs: Mapping[StreamId, StreamEpoch]) -> None:
     """Refuse metadata that lack the opening under which the log took records: a replay would pass over those.
 
-    `epochs` are the last ones of the streams that its ring holds. `state` has every commit up to the node's present epoch.
+    `epochs` are the last ones of the streams that its ring holds.
     """
     ahead = [
         stream_id
@@ -41,15 +49,23 @@ def check_not_ahead(state: State, node_id: NodeId, epochs: Mapping[StreamId, Str
     ]
     if ahead:
         named = ", ".join(map(str, ahead[:_NAMED_MAX])) + (", ..." if len(ahead) > _NAMED_MAX else "")
-        raise Refused(
-            f"the metadata are older than the WAL of node {node_id}: it has records of stream {named} that they do not "
-            "know of. Keep the WAL, stop all brokers, and run `automq rescue --replace-head` with the logs of all of them"
-        )
+        raise older_than_wal(node_id, f"it has records of stream {named} that they do not know of")
 
 
-def _first_of_epoch(stream: Stream) -> int:
+def _check_no_gap(state: State, node_id: NodeId, starts: Mapping[StreamId, Offset]) -> None:
+    """Refuse metadata that lack an upload after which the log let those records go."""
+    short = [
+        stream
+        for stream in state.open_streams_of(node_id)
+        if stream.committed_end < starts.get(StreamId(stream.stream_id), 0)
+    ]
+    if short:
+        raise older_than_wal(node_id, f"it goes on after uploads that they lack behind {describe(state, short)}")
+
+
+def first_of_epoch(stream: Stream) -> int:
     """Where the records of its last opening begin."""
     return stream.opens[-1] if stream.opens else stream.start_offset
 
 
-__all__ = ["check_not_ahead", "check_not_behind"]
+__all__ = ["check_neither_is_old", "first_of_epoch"]

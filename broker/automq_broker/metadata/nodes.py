@@ -144,6 +144,14 @@ def _repeated_registration(state: "State", node: NodeRow) -> Decision[Registered
     return Decision((), Registered(broker_epoch=node.broker_epoch))
 
 
+def older_than_wal(node_id: NodeId, proof: str) -> Refused:
+    """For metadata that were put back, with the ways on."""
+    return Refused(
+        f"the metadata are older than the WAL of node {node_id}: {proof}. Keep the WAL, stop all brokers, and run "
+        "`automq rescue --replace-head` with the logs of all of them. Only to go back to a backup on purpose, start on new logs"
+    )
+
+
 def _judge_volume(state: "State", node: NodeRow, volume: Volume, command: RegisterNode) -> bool:
     """Whether the registration gives the recorded WAL up; raises Refused with what the user needs to know."""
     found = command.wal_epoch_found
@@ -154,6 +162,10 @@ def _judge_volume(state: "State", node: NodeRow, volume: Volume, command: Regist
     if volume == node.volume:
         if found == node.confirmed_epoch or found in node.granted_epochs:
             return False
+        if found > node.broker_epoch:
+            raise older_than_wal(
+                node.node_id, f"it is at epoch {found}, and the last one they gave it is {node.broker_epoch}"
+            )
         raise Refused(
             f"WAL volume {volume.uuid} of node {node.node_id} is at epoch {found}, confirmed was "
             f"{node.confirmed_epoch}: it was rolled back, or another process wrote to it"
@@ -375,6 +387,7 @@ __all__ = [
     "fence",
     "forget",
     "lift",
+    "older_than_wal",
     "recovered",
     "register",
     "speaker",

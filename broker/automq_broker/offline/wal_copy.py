@@ -11,7 +11,7 @@ from random import Random
 from automq_broker.controller.head import Confirmed, RetryingBucket
 from automq_broker.controller.loading import load_state
 from automq_broker.controller.values import ControllerConfig
-from automq_broker.engine.wal_rollback import _first_of_epoch
+from automq_broker.engine.wal_rollback import first_of_epoch
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata.nodes import NAMED_STREAMS_MAX, describe
@@ -91,7 +91,7 @@ def check_copy(state: State, node_id: NodeId, history: History) -> Volume:
 
 def _is_behind(stream: Stream, history: History) -> bool:
     """Whether more of this stream was uploaded than the log ever held, by the records of its last opening."""
-    first = _first_of_epoch(stream)
+    first = first_of_epoch(stream)
     end = history.ends.get(StreamId(stream.stream_id))
     if end is None:  # nothing was appended since, or it was long ago, in a lap of the ring that is gone
         return history.is_whole and stream.committed_end > first
