@@ -214,6 +214,7 @@ class Life:
         self.config = config
         self.rng = random.Random(number)
         self.supervisor = Supervisor()
+        self.budgets = Budgets(tail_cache_bytes=1 << 20, block_cache_bytes=1 << 20)
         self.room_made: list[int] = []
         self.send_answers: Callable[[], None] = lambda: None
         self.control: MetadataNode
@@ -256,7 +257,7 @@ class Life:
             metadata=self.control,
             supervisor=self.supervisor,
             config=self.config,
-            budgets=Budgets(tail_cache_bytes=1 << 20, block_cache_bytes=1 << 20),
+            budgets=self.budgets,
             topics=TopicSettings(settings_of=log_settings_of, config_of=config_of),
         )
         self.running.engine.open_partitions.announce_all()

@@ -21,8 +21,9 @@ from automq_broker.objects.compaction_plan import CompactionConfig, CompactionPl
 from automq_broker.objects.keys import data_key
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
-from twins.engine_world import World
+from twins.engine_world import ENGINE_CONFIG, World
 from twins.memory_bucket import MemoryStore
+from twins.memory_wal import Platter
 from twins.moves_world import Cluster, Node, in_cluster, one_batch
 from twins.transactions import NOW, marker, transactional
 from twins.virtual_time import run_virtual
@@ -245,3 +246,28 @@ def test_a_later_opening_that_has_the_object_again_holds_no_reader_up() -> None:
         assert await committed(engine, partition, 0, 1 << 20) == [b"kept"]
 
     run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize("readers", [1, 3])
+def test_a_commit_far_behind_an_ordinary_restart_is_found_at_the_pace_of_a_catch_up(readers: int) -> None:
+    blocks, latency_s = 48, 0.5
+
+    async def scenario() -> None:
+        world = World(platter=Platter(48 << 20))
+        await left_open(world)
+        async with world.life(config=ENGINE_CONFIG) as life:
+            partition, _ = await started(life)
+            large = [transactional(1, 0, 3 + number, bytes(500_000)) for number in range(blocks)]
+            await stored(life.running.engine, partition, *large, marker(1, 0, is_commit=True))
+        async with world.life(config=ENGINE_CONFIG) as life:
+            life.budgets = dataclasses.replace(life.budgets, block_cache_bytes=100 << 20)
+            partition, _ = await started(life)
+            life.bucket.faults.latency_s = latency_s, latency_s
+            read = life.running.engine.reader.read
+            async with asyncio.timeout(blocks / 3 * latency_s):
+                answers = await asyncio.gather(
+                    *(read(partition, Offset(2), 1, str(each), Isolation.READ_COMMITTED) for each in range(readers))
+                )
+            assert all(answer.size_bytes and not answer.aborted for answer in answers)
+
+    run_virtual(scenario())

@@ -5,8 +5,10 @@ nothing of what was open there, and look just like those behind a commit. That m
 only happen at a seam, where one process went on from another's range, so nowhere else is a record read for it.
 """
 
+import asyncio
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
+from weakref import WeakValueDictionary
 
 from automq_broker.engine.cold import ColdReader, Piece
 from automq_broker.engine.partition import Partition
@@ -23,6 +25,7 @@ _KEPT_MAX = 20_000
 """Searches remembered: some 5 MB."""
 _STEP_BYTES = 1
 """One block: markers mostly come first after an opening."""
+_READER = "markers"
 _NOT_ABORTED = Offset(-1)
 
 
@@ -35,6 +38,8 @@ class ForgottenTransactions:
         self._lost_at: dict[StreamId, tuple[StreamEpoch, Offset]] = {}
         self._searched_to: OrderedDict[tuple[StreamId, int], Offset] = OrderedDict()
         """By first offset. SAFETY: an abort marker is looked at each time, since the log cleaner may take it away."""
+        self._turns: WeakValueDictionary[tuple[StreamId, Offset], asyncio.Lock] = WeakValueDictionary()
+        """COST: one search at a seam at a time. Read-ahead would take each step of a second one for a jump."""
 
     def lost(self, partition: Partition) -> None:
         """This opening goes on without the state below it."""
@@ -61,20 +66,34 @@ class ForgottenTransactions:
 
         Raises as a read from the bucket does, and NotFound while the bucket has no marker for one of them.
         """
+        if not firsts:
+            return []
+        async with self._turns.setdefault((span.stream_id, span.end), asyncio.Lock()):
+            return await self._search(span, firsts)
+
+    async def _search(self, span: RangeView, firsts: Mapping[int, int]) -> list[Aborted]:
         stream_id, found = span.stream_id, []
         places = {each: self._searched_to.get((stream_id, first), span.end) for each, first in firsts.items()}
         while places := {each: place for each, place in places.items() if place != _NOT_ABORTED}:
             position = min(places.values())
             if not self._cold.holds(stream_id, position):
                 raise NotFound(f"the transaction at offset {min(map(firsts.__getitem__, places))} has not ended yet")
-            pieces = await self._cold.read(stream_id, position, _STEP_BYTES, "markers")
+            pieces, after = await self._step(stream_id, position)
             ends = _ends(pieces, position, list(places))
             for each, place in list(places.items()):
-                places[each] = ends.get(each, max(place, Offset(pieces[-1].entry.last_offset + 1)))
+                places[each] = ends.get(each, max(place, after))
                 self._remember(stream_id, firsts[each], places[each])
                 if ends.get(each, _NOT_ABORTED) != _NOT_ABORTED:
                     found.append(Aborted(each, firsts[each], places.pop(each)))
+            await asyncio.sleep(0)  # COST: blocks that are at hand would all be gone through in one turn of the loop
         return found
+
+    async def _step(self, stream_id: StreamId, position: Offset) -> tuple[list[Piece], Offset]:
+        """The next block and its end. COST: a commit may lie a whole upload behind the seam, so this reads ahead."""
+        pieces = await self._cold.read(stream_id, position, _STEP_BYTES, _READER)
+        after = Offset(pieces[-1].entry.last_offset + 1)
+        self._cold.served(stream_id, _READER, position, after, sum(len(piece.block) for piece in pieces))
+        return pieces, after
 
     def _remember(self, stream_id: StreamId, first_offset: int, place: Offset) -> None:
         """So that a search gets on although it takes longer than a fetch waits."""
