@@ -271,3 +271,26 @@ def test_a_commit_far_behind_an_ordinary_restart_is_found_at_the_pace_of_a_catch
             assert all(answer.size_bytes and not answer.aborted for answer in answers)
 
     run_virtual(scenario())
+
+
+def test_records_that_are_deleted_during_object_compaction_do_not_make_their_object_count_as_damaged() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=CONFIG) as life:
+            partition, other = await started(life)
+            for number in range(2):
+                await other.append(one_batch(b"kept"))
+                await stored(life.running.engine, partition, transactional(1, 0, number, b"purged"))
+        async with world.life(config=CONFIG) as life:
+            partition, other = await started(life)
+            engine, state = life.running.engine, life.control.state
+            slices = [slice_of(state.stream(each.stream_id).ranges) for each in (partition, other)]
+            plan = CompactionPlan(inputs=tuple(state.objects), outputs=(object_of(slices),), reason="test")
+            await stored(engine, partition, marker(1, 0, is_commit=True))
+            await stored(engine, partition, one_batch(b"plain"))
+            life.bucket.faults.latency_s = 0.1, 0.1
+            await asyncio.gather(engine.compactor.carry_out(plan), engine.trimmer.advance_start(partition, Offset(3)))
+            assert not engine.compactor.unreadable(plan.inputs)
+            assert len(state.stream(other.stream_id).ranges) == 1
+
+    run_virtual(scenario())

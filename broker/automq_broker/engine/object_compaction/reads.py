@@ -15,7 +15,7 @@ from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
-from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.checkpoint import decode_aborted, decode_compacted, encode, retold
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.rows import ObjectRow
@@ -201,6 +201,10 @@ class CompactionReads:
                         found += await self._aborted.forgotten_at(piece, piece.end)
                 except TimeoutError:
                     raise BucketUnavailable("the end of a transaction in it cannot be read now") from None
+                except NotFound as gone:
+                    if self._cold.holds(piece.stream_id, Offset(piece.end - 1)):
+                        raise
+                    raise NotMine(f"records of stream {piece.stream_id} were deleted meanwhile") from gone
                 if any(each.marker_offset >= last.end for each in found):
                     # A checkpoint tells of its own markers only: the log cleaner takes both away together.
                     raise NotFound("a forgotten transaction in it ends in an object that is not joined with it")
