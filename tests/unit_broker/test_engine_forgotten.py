@@ -294,3 +294,19 @@ def test_records_that_are_deleted_during_object_compaction_do_not_make_their_obj
             assert len(state.stream(other.stream_id).ranges) == 1
 
     run_virtual(scenario())
+
+
+def test_an_opening_that_has_its_checkpoint_tells_how_a_transaction_ended_without_the_markers_object() -> None:
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            await stored(engine, partition, marker(1, 0, is_commit=True))
+            with newest_object_away(world.store, life.control.state, partition.stream_id):
+                answer = await engine.reader.read(partition, Offset(2), 1 << 20, isolation=Isolation.READ_COMMITTED)
+            assert answer.size_bytes == len(transactional(1, 0, 1, b"a") + transactional(1, 0, 2, b"b"))
+            assert not answer.aborted
+
+    run_virtual(scenario())

@@ -97,9 +97,14 @@ class AbortedTransactions:
             found += [each for each in aborted if position <= each.marker_offset and each.first_offset < end]
             if stable_end >= end:
                 break
-            found += await self.forgotten_at(span, end)
+            if not self._is_known_behind(span, known_from):
+                found += await self.forgotten_at(span, end)
             position = span.end
         return once_each(found)
+
+    def _is_known_behind(self, span: RangeView, known_from: int) -> bool:
+        """Whether the log itself tells how those end that were open at the range's end."""
+        return span.end >= known_from and not self.forgotten.was_lost_at(span)
 
     async def forgotten_at(self, span: RangeView, end: Offset) -> list[Aborted]:
         """Aborted ones that began below `end` and were open at the range's end, where the next checkpoint does not tell.
@@ -130,7 +135,7 @@ class AbortedTransactions:
                     decided, position = max(decided, await self.stable_end_at(span)), span.end
                 if decided > offset:
                     ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
-                if decided < end:
+                if decided < end and not self._is_known_behind(span, known_from):
                     async with asyncio.timeout_at(ends_at):
                         await self.forgotten_at(span, end)
             except (NotFound, Corrupt, Refused, TimeoutError):

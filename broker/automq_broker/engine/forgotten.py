@@ -45,6 +45,11 @@ class ForgottenTransactions:
         """This opening goes on without the state below it."""
         self._lost_at[partition.stream_id] = partition.stream_epoch, partition.replay_from
 
+    def was_lost_at(self, span: RangeView) -> bool:
+        """Whether an opening of this process went on without this range's checkpoint."""
+        lost = self._lost_at.get(span.stream_id)
+        return lost is not None and lost[1] == span.end
+
     def following(self, span: RangeView) -> RangeRow | None:
         """The committed range behind this one."""
         return next(iter(self._metadata.state.ranges_from(span.stream_id, span.end, 1)), None)
