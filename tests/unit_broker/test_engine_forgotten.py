@@ -310,3 +310,44 @@ def test_an_opening_that_has_its_checkpoint_tells_how_a_transaction_ended_withou
             assert not answer.aborted
 
     run_virtual(scenario())
+
+
+def test_a_search_gets_on_although_it_outlasts_each_fetch_and_the_block_cache() -> None:
+    async def scenario() -> None:
+        world = World(platter=Platter(16 << 20))
+        await left_open(world)
+        async with world.life(config=ENGINE_CONFIG) as life:
+            partition, _ = await started(life)
+            large = [one_batch(bytes(400_000))] * 16
+            await stored(life.running.engine, partition, *large, marker(1, 0, is_commit=True))
+        async with world.life(config=ENGINE_CONFIG) as life:
+            partition, _ = await started(life)
+            life.bucket.faults.latency_s = 0.5, 0.5
+            for _ in range(40):
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(0.7):
+                        await life.running.engine.reader.read(partition, Offset(2), 1, "", Isolation.READ_COMMITTED)
+                    return
+            pytest.fail("each fetch began anew")
+
+    run_virtual(scenario())
+
+
+def test_of_two_forgotten_transactions_each_waits_for_its_own_marker() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            batches = transactional(1, 0, 0, b"one"), one_batch(b"between"), transactional(2, 0, 0, b"two")
+            await stored(life.running.engine, partition, *batches, transactional(3, 0, 0, b"three"))
+        await forgotten(world, [marker(2, 0, is_commit=False), one_batch(bytes(200)), marker(1, 0, is_commit=False)])
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            for offset, producers in (1, [1]), (2, [1, 2]):  # the third has not ended
+                answer = await engine.reader.read(partition, Offset(offset), 1, isolation=Isolation.READ_COMMITTED)
+                assert sorted(each.producer_id for each in answer.aborted) == producers
+            await stored(engine, partition, marker(3, 0, is_commit=True))
+            assert await committed(engine, partition, 0, 1) == [b"between", b"three", bytes(200)]
+
+    run_virtual(scenario())
