@@ -20,7 +20,9 @@ _RUNS = {"plain": ClusterRun, "transactions": TransactionRun, "groups": GroupsRu
 
 def simulate(options: Options, *, show: Callable[[str], None] | None = None, world_of: Any = World) -> Outcome:
     """Run a seed. The same options give the same trace, also in another interpreter."""
-    logging.getLogger().setLevel(logging.CRITICAL + 1)
+    logger = logging.getLogger()
+    level = logger.level
+    logger.setLevel(logging.CRITICAL + 1)
     trace = Trace(show)
     gc.disable()  # a finalizer runs where the allocator pleases, which is no part of the seed
     try:
@@ -36,6 +38,7 @@ def simulate(options: Options, *, show: Callable[[str], None] | None = None, wor
         )
     finally:
         gc.enable()
+        logger.setLevel(level)
 
 
 async def _outcome(options: Options, trace: Trace, world_of: Any) -> Outcome:
