@@ -15,15 +15,16 @@ from automq_operator.platforms.kubernetes.reconcilers import Reconcilers
 from twins.kube_api import KubeTwin
 from twins.kube_world import KubeWorld
 from twins.virtual_time import run_virtual
+from unit_operator.test_kubernetes_ports import CLOSED
 
 Scenario = Callable[[KubeWorld, Reconciler, Watched], Coroutine[Any, Any, None]]
 
 
-def watching(scenario: Scenario, **spec: object) -> KubeWorld:
+def watching(scenario: Scenario, given: KubeWorld | None = None, /, **spec: object) -> KubeWorld:
     """A cluster that has settled, under an operator that watches."""
 
     async def go() -> KubeWorld:
-        world = KubeWorld.of()
+        world = given or KubeWorld.of()
         world.create(**spec)
         views = Watched(world.api, lambda: world.api.now, (), lambda *_: None)
         reconciler = world.operator(views=views)
@@ -270,5 +271,27 @@ def test_a_lone_broker_whose_pod_is_made_again_before_its_turn_finds_its_setting
         await world.go(reconciler, 10)
         assert len(world.api.of("ConfigMap")) == 1
 
-    closed = [{"days": ["Saturday"], "start": "01:30", "minutes": 60}]
-    watching(scenario, brokers={"replicas": 1}, maintenanceWindows=closed)
+    watching(scenario, brokers={"replicas": 1}, maintenanceWindows=CLOSED)
+
+
+def test_also_where_its_successor_comes_in_the_middle_of_a_look() -> None:
+    class Quick(KubeTwin):
+        """Events are listed while a pod is missing, and that takes as long as its StatefulSet needs to make it."""
+
+        async def list_all(self, kind: kube.Kind, namespace: str = "", selector: str = "", fields: str = "") -> Any:
+            if kind is kube.EVENT and not world.api.of("Pod"):
+                world.controllers.step()
+                await self.announce()
+            return await super().list_all(kind, namespace, selector, fields)
+
+    async def scenario(_: KubeWorld, reconciler: Reconciler, __: Watched) -> None:
+        before = world.file_of(world.pod(0))
+        world.resource["spec"]["brokers"]["config"] = {"num.partitions": "3"}
+        world.api.put(world.resource)
+        await world.go(reconciler, 3)
+        world.api.remove(world.pod(0), is_forced=True)
+        await world.go(reconciler, 1)
+        assert world.file_of(world.pod(0)) == before
+
+    world = KubeWorld.of(twin=Quick)
+    watching(scenario, world, brokers={"replicas": 1}, maintenanceWindows=CLOSED)

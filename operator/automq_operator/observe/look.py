@@ -231,6 +231,8 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
     of = partial(shared.views.of, namespace=namespace, name=name)
     objects = await asyncio.gather(*map(of, kinds), _add_ons(shared, namespace, name))
     stateful_sets, pods, claims = await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CLAIM)
+    # ORDER: before any call to the API server. A successor that came meanwhile would leave its pod in neither list.
+    departed = await shared.views.departed(kube.POD, namespace, name)
     complaints = await shared.complaints(namespace) if may_explain(stateful_sets, pods) else {}
     return Look(
         resource=resource,
@@ -238,7 +240,7 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
         stateful_sets=stateful_sets,
         pods=[explained(each, claims, complaints) for each in pods],
         complaints=complaints,
-        departed=await shared.views.departed(kube.POD, namespace, name),
+        departed=departed,
         claims=claims,
         objects=[each for found in objects for each in found],
         taken=await _taken(shared, resource),
