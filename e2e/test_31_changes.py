@@ -39,6 +39,30 @@ def test_another_setting_is_rolled_out_one_broker_at_a_time(
     roll(kubectl, clients, {"brokers": {"config": {"num.partitions": "3"}}}, "setting changed", figure)
 
 
+def test_brokers_whose_pods_have_lost_labels_are_rolled(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    clients = load(orders())
+    first, second, _ = brokers(kubectl)
+    kubectl.run("label", "pod", first, "app.kubernetes.io/managed-by-")
+    kubectl.run("label", "pod", second, "app.kubernetes.io/managed-by=Helm", "--overwrite")
+    roll(kubectl, clients, {"brokers": {"config": {"num.partitions": "3"}}}, "labels lost", figure)
+
+
+def test_a_pod_that_its_stateful_set_has_let_go_comes_back_by_the_command_in_the_condition(
+    kubectl: Kubectl, orders: Orders
+) -> None:
+    orders()
+    pod = max(brokers(kubectl))
+    before = uid_of(kubectl, pod)
+    kubectl.run("label", "pod", pod, "app.kubernetes.io/name-")
+    waiting.until(lambda: "lost a label" in str(status(kubectl)["conditions"]), "the cause is told", seconds=90)
+    told = next(each["message"] for each in status(kubectl)["conditions"] if each["type"] == "Ready")
+    kubectl.run(*told.partition(f"kubectl -n {kubectl.namespace} ")[2].partition(" (")[0].split())
+    waiting.until(lambda: has_ready(kubectl, 3), "it serves again", seconds=90)
+    assert uid_of(kubectl, pod) == before
+
+
 def test_no_broker_is_rolled_to_settings_that_a_quota_refuses(kubectl: Kubectl, orders: Orders) -> None:
     orders()
     before = starts(kubectl)

@@ -37,7 +37,9 @@ CLUSTER_MISMATCH: Final = "ClusterIdMismatch"
 """Condition of the resource: the bucket does not hold the cluster that its status names."""
 ANOTHER_CLUSTER: Final = "AnotherCluster"
 """Its reason while brokers serve another one."""
+NAME_LABEL: Final = "app.kubernetes.io/name"
 INSTANCE_LABEL: Final = "app.kubernetes.io/instance"
+MANAGER_LABEL: Final = "app.kubernetes.io/managed-by"
 ZONE_LABEL: Final = f"{PREFIX}/zone"
 NODE_LABEL: Final = f"{PREFIX}/node-id"
 SHUT: Final = f"{PREFIX}/shut-until-restarted"
@@ -106,8 +108,8 @@ _NAME_MAX: Final = 50
 def selector(cluster: str) -> dict[str, str]:
     """Labels of the brokers' pods of all zones, and of nothing else."""
     return {
-        "app.kubernetes.io/name": "automq",
-        "app.kubernetes.io/instance": cluster,
+        NAME_LABEL: "automq",
+        INSTANCE_LABEL: cluster,
         "app.kubernetes.io/component": CONTAINER,
     }
 
@@ -120,9 +122,9 @@ def adopter_selector(cluster: str) -> dict[str, str]:
 def labels(cluster: str) -> dict[str, str]:
     """Labels of everything that belongs to a cluster."""
     return {
-        "app.kubernetes.io/name": "automq",
-        "app.kubernetes.io/instance": cluster,
-        "app.kubernetes.io/managed-by": FIELD_MANAGER,
+        NAME_LABEL: "automq",
+        INSTANCE_LABEL: cluster,
+        MANAGER_LABEL: FIELD_MANAGER,
     }
 
 

@@ -126,7 +126,8 @@ class KubeTwin:
                     raise UnavailableError("the connection broke")
                 now = {_key(each): each for each in self._matching(kind, namespace, selector)}
                 for key in [each for each in known if each not in now]:
-                    yield Change.DELETED, copied(self.dropped[key])
+                    # One that the selector matches no more is told as gone, as it was before.
+                    yield Change.DELETED, copied(known[key] if key in self.objects else self.dropped[key])
                 for key, obj in now.items():
                     if obj != known.get(key):
                         yield Change.MODIFIED if key in known else Change.ADDED, copied(obj)

@@ -196,11 +196,13 @@ class Controllers:
             self.templates[uid] = (copied(spec["template"]), copied(spec["template"]))
 
     def _adopt(self, stateful_set: Object) -> None:
-        """Pods of its name that have no owner, also those that it then has no place for."""
+        """Pods of its name and labels that have no owner, also those that it then has no place for."""
+        chosen = stateful_set["spec"]["selector"]["matchLabels"].items()
         for metadata in (each["metadata"] for each in self.api.of("Pod")):
             is_free = not metadata.get("ownerReferences") and "deletionTimestamp" not in metadata
             prefix, _, ordinal = metadata["name"].rpartition("-")
-            if is_free and prefix == stateful_set["metadata"]["name"] and ordinal.isdigit():
+            is_named = prefix == stateful_set["metadata"]["name"] and ordinal.isdigit()
+            if is_free and is_named and chosen <= metadata.get("labels", {}).items():
                 metadata["ownerReferences"] = [_as_owner(stateful_set)]
 
     def _roll(self, stateful_set: Object, pods: dict[str, Object], wanted: dict[str, int], partition: int) -> None:

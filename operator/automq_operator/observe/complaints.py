@@ -150,9 +150,17 @@ def refused(
     for name, stateful_set in missing(stateful_sets, pods).items():
         if waited.get(name, 0.0) >= ABSENT_S and "deletionTimestamp" not in stateful_set["metadata"]:
             failed = told.get(("StatefulSet", stateful_set["metadata"]["name"], "FailedCreate"))
-            why = failed.note.rpartition("failed error: ")[2] if failed else f"its StatefulSet makes no pod {name}"
+            said = failed.note.rpartition("failed error: ")[2] if failed else ""
+            why = said if said and "already exists" not in said else _why_not_made(name, stateful_set)
             found.append((int(name.rpartition("-")[2]), f"FailedCreate: {why}"))
     return found
+
+
+def _why_not_made(pod: str, stateful_set: Object) -> str:
+    """A StatefulSet lets go of a pod that its selector matches no more, and cannot make another of that name."""
+    chosen = names.selector_text(stateful_set["spec"]["selector"]["matchLabels"]).replace(",", " ")
+    command = f"kubectl -n {stateful_set['metadata']['namespace']} label --overwrite pod {pod} {chosen}"
+    return f"its StatefulSet makes no pod {pod}; if there is one, it has lost a label: {command}"
 
 
 __all__ = ["ABSENT_S", "Complaints", "explained", "may_explain", "missing", "newest", "refused", "unprovided"]

@@ -26,6 +26,7 @@ from automq_operator.kube import (
     Object,
     UnavailableError,
 )
+from automq_operator.observe.belonging import is_foreign, mark
 
 BROKEN_MAX_S: Final = 10.0
 _RETRY_S: Final = 1.0
@@ -129,7 +130,8 @@ class Feed:
     def _cluster(self, obj: Object) -> Key:
         metadata = obj["metadata"]
         label = names.CLUSTER_LABEL if self._kind in CLAIMS else names.INSTANCE_LABEL
-        return str(metadata.get("namespace", "")), str((metadata.get("labels") or {}).get(label, ""))
+        name = "" if is_foreign(self._kind, obj) else (metadata.get("labels") or {}).get(label, "")
+        return str(metadata.get("namespace", "")), str(name)
 
     async def check(self) -> None:
         """Raises UnavailableError if what is known may not be the present, ForbiddenError if the operator may not see it."""
@@ -209,7 +211,7 @@ class Watched:
         feeds = self._feeds.get(kind)
         if feeds is None:
             scopes = (self._namespaces or ("",)) if kind.is_namespaced else ("",)
-            selector = "" if kind in _UNLABELLED else f"app.kubernetes.io/managed-by={names.FIELD_MANAGER}"
+            selector = "" if kind in _UNLABELLED else names.selector_text(mark(kind))
             feeds = [Feed(self._api, kind, scope, selector, self._clock, self._told) for scope in scopes]
             self._feeds[kind] = feeds
             for each in feeds:

@@ -10,6 +10,7 @@ from typing import Protocol, TypeVar
 from automq_operator import kube, names
 from automq_operator.kube import ForbiddenError, Kind, KubeApi, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.observe.autoscalers import target_of
+from automq_operator.observe.belonging import is_foreign, mark
 from automq_operator.observe.complaints import Complaints, explained, may_explain, newest
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.stores import Place, buckets_of, used_places, wanted_places
@@ -121,8 +122,9 @@ class Polled:
 
     async def of(self, kind: Kind, namespace: str, name: str) -> list[Object]:
         """See Views."""
-        labels = {names.CLUSTER_LABEL: name} if kind in kube.CLAIMS else names.labels(name)
-        return await self._api.list_all(kind, namespace, names.selector_text(labels))
+        labels = {names.CLUSTER_LABEL: name} if kind in kube.CLAIMS else mark(kind) | {names.INSTANCE_LABEL: name}
+        found = await self._api.list_all(kind, namespace, names.selector_text(labels))
+        return [each for each in found if not is_foreign(kind, each)]
 
     async def departed(self, kind: Kind, namespace: str, name: str) -> list[Object]:
         """See Views: a single look sees nothing go."""
