@@ -3,6 +3,7 @@
 import pytest
 from automq_operator import names
 from automq_operator.kube import Object
+from twins.kube_api import copied
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, INSIDE, give_addresses, named, running
 from unit_operator.test_kubernetes_ports import CLOSED, ON_NODES, allowed, reached
@@ -121,3 +122,19 @@ def test_a_zone_that_was_removed_keeps_nothing_shut_and_does_not_come_back_unpro
         world.run(reconciler, 1)
         assert not any("PUBLIC:PLAINTEXT" in world.file_of(each) for each in world.api.of("Pod"))
     assert world.brokers[1000].status == "ACTIVE"
+
+
+def test_a_copy_of_an_old_pod_keeps_it_shut_and_is_named() -> None:
+    """As `kubectl debug --copy-to --keep-labels` makes it: the bootstrap Service selects it, and no rollout restarts it."""
+    world, reconciler = running(INSIDE, brokers=TWO)
+    pod = copied(world.pod(0))
+    kept = {each: pod["metadata"][each] for each in ("namespace", "labels", "annotations")}
+    del pod["spec"]["nodeName"]
+    world.api.put(pod | {"metadata": {"name": "orders-debug"} | kept, "status": {"phase": "Pending"}})
+    world.change(listeners=[ON_NODES | LOGIN])
+    world.run(reconciler, 20)
+    assert behind(world) == {}
+    assert world.condition("Progressing")["message"].endswith("delete pod orders-debug, which no rollout restarts")
+    world.api.remove(world.api.objects["Pod", "shop", "orders-debug"])
+    world.run(reconciler, 3)
+    assert behind(world) == BOTH

@@ -57,6 +57,14 @@ def _is_protected(listener: str, look: Look, cluster: Cluster) -> bool:
     return all(config.protection(text, listener) == asked for text in having)
 
 
+def old_copies(look: Look, cluster: Cluster) -> list[str]:
+    """Pods that people made from a broker's, with an older version: that stays as long as they do."""
+    older = {name for name, text in _versions(look).items() if text != config.common(cluster)}
+    others = (each for each in look.pods if node_id_of(each) is None)
+    copies = (each for each in others if names.RECOVERY not in each["metadata"].get("annotations", {}))
+    return [each["metadata"]["name"] for each in copies if older.intersection(config.mounted(each["spec"]))]
+
+
 def served(look: Look) -> set[tuple[str, int]]:
     """Names and numbers of the ports that brokers have, or may come back with."""
     boxes = (box for pod in look.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
@@ -82,4 +90,4 @@ def _listener(port: Manifest) -> str:
     return str(port.get("name", "")).partition("-")[0]
 
 
-__all__ = ["guarded", "served", "shut_listeners"]
+__all__ = ["guarded", "old_copies", "served", "shut_listeners"]

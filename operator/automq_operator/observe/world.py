@@ -18,7 +18,7 @@ from automq_operator.observe.attachments import by_volume, troubles, volume_of
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
-from automq_operator.observe.exposure import shut_listeners
+from automq_operator.observe.exposure import old_copies, shut_listeners
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
@@ -104,7 +104,8 @@ def _awaited(look: Look, cluster: Cluster) -> str:
     if missing := unknown_addresses(cluster):
         return f"addresses of {', '.join(missing)}"
     if shut := shut_listeners(look, cluster):
-        return f"every broker to have the new security settings before {', '.join(shut)} is opened to the outside"
+        told = f"every broker to have the new security settings before {', '.join(shut)} is opened to the outside"
+        return told + "".join(f"; delete pod {each}, which no rollout restarts" for each in old_copies(look, cluster))
     return ""
 
 
