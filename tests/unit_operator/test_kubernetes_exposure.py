@@ -11,6 +11,7 @@ from unit_operator.test_kubernetes_ports import CLOSED, ON_NODES, allowed, reach
 LOGIN = {"authentication": ["ScramSha512"]}
 TLS = {"tls": True}
 SECURITY = {"tls": {"certificateSecret": "ours"}}
+OAUTH = {"issuer": "https://id.example.com", "jwksUrl": "https://id.example.com/keys", "audiences": ["any"]}
 TWO = {"replicas": 2}
 BOTH = {"orders-public-bootstrap": [0, 1], "orders-public-0": [0], "orders-public-1": [1]}
 
@@ -138,3 +139,17 @@ def test_a_copy_of_an_old_pod_keeps_it_shut_and_is_named() -> None:
     world.api.remove(world.api.objects["Pod", "shop", "orders-debug"])
     world.run(reconciler, 3)
     assert behind(world) == BOTH
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [{"authorization": {"superUsers": []}}, {"oauth": OAUTH | {"audiences": ["orders"]}}],
+    ids=["super users", "tokens"],
+)
+def test_it_stays_shut_while_brokers_trust_whom_the_resource_trusts_no_more(changed: Object) -> None:
+    login = TLS | {"authentication": ["OAuth"]}
+    security = SECURITY | {"authorization": {"superUsers": ["former"]}, "oauth": OAUTH}
+    world, reconciler = running(INSIDE | login, brokers=TWO, security=security, maintenanceWindows=CLOSED)
+    world.change(listeners=[ON_NODES | login], security=security | changed)
+    world.run(reconciler, 2)
+    assert behind(world) == {}

@@ -89,3 +89,32 @@ def test_an_unwanted_broker_whose_pod_is_going_gets_no_place_to_start_again() ->
     world.change(brokers={"replicas": 1})
     world.run(reconciler, 1)
     assert world.api.of("StatefulSet")[0]["spec"]["replicas"] == 1
+
+
+def test_labels_of_others_stay_when_a_stateful_set_gets_its_own_back() -> None:
+    world, reconciler = running(brokers={"replicas": 1})
+    world.controllers.cores_max = -1
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 2)
+    world.api.of("StatefulSet")[0]["metadata"]["labels"] |= {names.MANAGER_LABEL: "Helm", "team": "shop"}
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 2)
+    assert world.api.of("StatefulSet")[0]["metadata"]["labels"] == names.labels("orders") | {"team": "shop"}
+
+
+def test_a_stateful_set_that_is_not_seen_is_stopped_once_however_long_its_pods_take() -> None:
+    world, reconciler = running(brokers={"replicas": 1})
+    del world.api.of("StatefulSet")[0]["metadata"]["labels"][names.MANAGER_LABEL]
+    world.controllers.freeze_node(world.pod(0)["spec"]["nodeName"])
+    world.api.remove(world.resource)
+    world.run(reconciler, 5)
+    assert world.api.writes.count(("patch", "StatefulSet", "orders-broker")) == 1
+
+
+def test_the_empty_stateful_set_of_a_removed_zone_is_not_made_again() -> None:
+    world, reconciler = in_two_zones()
+    world.change(zones=["a"], brokers={"replicas": 1})
+    assert left(world, reconciler) == [0]
+    world.api.remove(world.api.objects["StatefulSet", "shop", "orders-broker-b"])
+    world.run(reconciler, 3)
+    assert [each["metadata"]["name"] for each in world.api.of("StatefulSet")] == ["orders-broker-a"]

@@ -295,3 +295,14 @@ def test_also_where_its_successor_comes_in_the_middle_of_a_look() -> None:
 
     world = KubeWorld.of(twin=Quick)
     watching(scenario, world, brokers={"replicas": 1}, maintenanceWindows=CLOSED)
+
+
+def test_settings_go_with_their_last_pod_where_none_is_to_follow_it() -> None:
+    async def scenario(world: KubeWorld, reconciler: Reconciler, _: Watched) -> None:
+        world.resource["spec"]["brokers"]["config"] = {"num.partitions": "3"}
+        world.resource["spec"]["zones"] = ["b"]
+        world.api.put(world.resource)
+        await world.go(reconciler, 15)
+        assert (world.pod(0), len(world.api.of("ConfigMap"))) == (None, 1)
+
+    watching(scenario, KubeWorld.of(zones=("a", "b")), zones=["a"], brokers={"replicas": 1}, maintenanceWindows=CLOSED)
