@@ -62,7 +62,7 @@ class SeenLogs:
                 node_id=log.report.newest.node_id,
                 stream_id=each.stream_id,
                 stream_epoch=each.stream_epoch,
-                first_offset=each.first_offset,
+                first_offset=each.gapless_from,
                 end_offset=each.end_offset,
             )
             for log in self.logs

@@ -30,7 +30,7 @@ _BATCHES_PER_MS = 100
 
 @dataclass(frozen=True, slots=True)
 class WalContents:
-    """The outcome of a scan; `starts` and `ends` say where each stream's recovered log begins and ends.
+    """The outcome of a scan; `ends` say where each stream's recovered log ends, `starts` from where on it has no gap.
 
     `last_ends` and `last_epochs` are those of all streams in the ring, also of what the bucket has.
     """
@@ -115,7 +115,8 @@ async def read_wal(
             header = _header(record)
             marker = read_marker(b"".join(record.segments)) if header.is_control else None
             kept.add(RecoveredBatch(record.lsn, stream_id, header, marker))
-            starts.setdefault(stream_id, Offset(record.header.base_offset))
+            if stream_id not in ends or ends[stream_id].end_offset < record.header.base_offset:
+                starts[stream_id] = Offset(record.header.base_offset)
             ends[stream_id] = Recovered(end)
 
     await device.sync()

@@ -12,7 +12,7 @@ from automq_broker.objects.rebuild import LeftOut, RescuedRange
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalTail:
-    """What the WAL of one node holds of a stream."""
+    """What the WAL of one node holds of a stream behind its last gap: a start replays across none."""
 
     node_id: NodeId
     stream_id: StreamId

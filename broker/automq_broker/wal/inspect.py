@@ -31,6 +31,8 @@ class StreamTail:
     size_bytes: int
     first_lsn: Lsn
     gaps: int
+    gapless_from: Offset
+    """Behind the last gap. A partition that moved away and came back leaves one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,17 +98,19 @@ def inspect(see: Deliver | None = None) -> Generator[ReadAt, memoryview, WalRepo
 class _Growing:
     """A StreamTail that still grows."""
 
-    __slots__ = ("end_offset", "first", "gaps", "records", "size_bytes", "stream_epoch")
+    __slots__ = ("end_offset", "first", "gapless_from", "gaps", "records", "size_bytes", "stream_epoch")
 
     def __init__(self, first: RecoveredRecord) -> None:
         self.first = first
-        self.end_offset = first.header.base_offset
+        self.end_offset = self.gapless_from = first.header.base_offset
         self.stream_epoch = first.header.stream_epoch
         self.records = self.size_bytes = self.gaps = 0
 
     def add(self, record: RecoveredRecord) -> None:
         about = record.header
-        self.gaps += about.base_offset != self.end_offset
+        if about.base_offset != self.end_offset:
+            self.gaps += 1
+            self.gapless_from = about.base_offset
         self.end_offset = Offset(about.base_offset + about.count)
         self.stream_epoch = about.stream_epoch
         self.records += 1
@@ -123,6 +127,7 @@ class _Growing:
             size_bytes=self.size_bytes,
             first_lsn=self.first.lsn,
             gaps=self.gaps,
+            gapless_from=self.gapless_from,
         )
 
 

@@ -1,0 +1,73 @@
+"""Records are missing in the middle of a partition: after a rescue it is served, and what is left keeps its meaning."""
+
+import asyncio
+import uuid
+from collections.abc import Sequence
+from random import Random
+
+import pytest
+from automq_broker.commands.rescue_logs import SeenLogs, _Log
+from automq_broker.engine.recover import _drive
+from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.ids import NodeId
+from automq_broker.offline.rebuild import carry_out
+from automq_broker.offline.rebuild_plan import RescuePlan
+from automq_broker.offline.rebuild_planner import plan_rescue
+from automq_broker.offline.survey import survey
+from automq_broker.ports import WalDevice
+from automq_broker.wal.inspect import inspect
+from twins.memory_bucket import MemoryBucket, MemoryStore
+from twins.moves_world import Cluster, one_batch
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_transactions import committed
+
+
+async def rescued(store: MemoryStore, devices: Sequence[WalDevice] = ()) -> RescuePlan:
+    """As `automq rescue --replace-head` with these logs."""
+    bucket = MemoryBucket(store)
+    logs = SeenLogs([_Log(where="", report=await _drive(inspect(), each)) for each in devices])
+    seen = await survey(bucket, Random(1), use_metadata=True, cluster_id=None, advance=lambda *_: None)
+    plan = plan_rescue(
+        seen,
+        cluster_id=seen.cluster_id,
+        wal_tails=logs.tails(seen.cluster_id),
+        node_id=NodeId(1),
+        partitions_of={},
+        new_ids=iter(uuid.uuid4, None),
+        now_ms=1,
+    )
+    await carry_out(bucket, plan, seen.head, rng=Random(1), now_ms=1)
+    return plan
+
+
+def test_a_log_whose_partition_was_away_since_the_backup_is_refused_by_name_and_serves_after_the_rescue() -> None:
+    """The ring still has the records of before the move, and none of those that the other broker took."""
+
+    async def scenario() -> None:
+        cluster = Cluster()
+        async with cluster.running():
+            first, second = await cluster.start(1), await cluster.start(2)
+            streams = await cluster.make_topic("t", 2, owner=1)
+            await first.serves(streams)
+            backup = dict(cluster.store.objects)
+            await first.running.engine.partition("t", 1).append(one_batch(b"keeps the ring from being trimmed"))
+            for node in first, second, first:
+                await cluster.assign(streams[:1], node.node_id)
+                await node.serves(streams[:1])
+                await node.running.engine.partition("t", 0).append(one_batch(b"at %d" % node.node_id))
+            await asyncio.gather(first.die(), second.die())
+        await cluster.control.stop()
+        cluster.store.objects = backup
+        async with cluster.running():
+            node = cluster.node(1)
+            with pytest.raises(Refused, match="older than the WAL of node 1"):
+                await node.run(node.start())
+            await node.die()
+        await cluster.control.stop()
+        plan = await rescued(cluster.store, [cluster.node(each).device for each in (1, 2)])
+        async with cluster.running():
+            engine = (await cluster.start(1)).running.engine
+            assert await committed(engine, engine.partition("t", 0), 2, 1 << 20) == [b"at 1"]
+        assert plan.losses == ("t-0 offsets 0..1",)
+
+    run_virtual(scenario())
