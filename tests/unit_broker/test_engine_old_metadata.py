@@ -101,3 +101,33 @@ def test_an_adopter_on_an_older_head_refuses_and_leaves_the_records_in_the_log(h
                 await adopter.die()
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_disks", [True, False], ids=["disk", "bulks"])
+@pytest.mark.parametrize("former_starts", [0, 1, 2])
+def test_the_new_owner_of_a_moved_partition_refuses_an_older_head_whoever_starts_first(has_disks, former_starts):
+    """Each start of the former owner takes a leader epoch, among them the one that the new owner's records have."""
+
+    async def scenario():
+        cluster = Cluster(has_disks=has_disks)
+        async with cluster.running():
+            first, second = await cluster.start(1), await cluster.start(2)
+            streams = await cluster.make_topic("t", 1, owner=1)
+            await first.serves(streams)
+            older = cluster.store.data("meta/head")
+            await cluster.assign(streams, 2)
+            await second.serves(streams)
+            await produce(second, 0, [], 3)
+            await asyncio.gather(first.die(), second.die())
+        await cluster.control.stop()
+        cluster.store.plant("meta/head", older)
+        async with cluster.running():
+            for _ in range(former_starts):
+                await (await cluster.start(1)).die()
+            for _ in range(2):
+                second = cluster.node(2)
+                with pytest.raises(Refused, match=r"older than the WAL of node 2: .* stream 1 .* rescue"):
+                    await second.run(second.start())
+                await second.die()
+
+    run_virtual(scenario())

@@ -71,3 +71,27 @@ def test_a_log_whose_partition_was_away_since_the_backup_is_refused_by_name_and_
         assert plan.losses == ("t-0 offsets 0..1",)
 
     run_virtual(scenario())
+
+
+def test_a_log_that_the_rescue_did_not_see_holds_up_no_start() -> None:
+    """The rescue has warned that its records may be dropped."""
+
+    async def scenario() -> None:
+        cluster = Cluster()
+        async with cluster.running():
+            first, second = await cluster.start(1), await cluster.start(2)
+            streams = await cluster.make_topic("t", 1, owner=1)
+            await first.serves(streams)
+            older = cluster.store.data("meta/head")
+            await cluster.assign(streams, 2)
+            await second.serves(streams)
+            await second.running.engine.partition("t", 0).append(one_batch(b"dropped"))
+            await asyncio.gather(first.die(), second.die())
+        await cluster.control.stop()
+        cluster.store.plant("meta/head", older)
+        await rescued(cluster.store)
+        async with cluster.running():
+            await (await cluster.start(1)).serves(streams)
+            assert (await cluster.start(2)).running.recovered_batches == 0
+
+    run_virtual(scenario())

@@ -6,6 +6,7 @@ from automq_broker.engine.recover import WalContents
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.nodes import describe, older_than_wal
+from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 
@@ -15,7 +16,7 @@ _NAMED_MAX = 10
 def check_neither_is_old(state: State, node_id: NodeId, contents: WalContents) -> None:
     """Raises Refused, which names the older one. `state` has every commit up to the node's present epoch."""
     _check_not_behind(state, node_id, contents.last_ends)
-    _check_not_ahead(state, node_id, contents.last_epochs)
+    _check_not_ahead(state, node_id, contents)
     _check_no_gap(state, node_id, contents.starts)
 
 
@@ -37,19 +38,29 @@ def _check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Off
         )
 
 
-def _check_not_ahead(state: State, node_id: NodeId, epochs: Mapping[StreamId, StreamEpoch]) -> None:
-    """Refuse metadata that lack the opening under which the log took records: a replay would pass over those.
-
-    `epochs` are the last ones of the streams that its ring holds.
-    """
+def _check_not_ahead(state: State, node_id: NodeId, contents: WalContents) -> None:
+    """Refuse metadata that lack the opening under which the log took records: a replay would pass over those."""
     ahead = [
         stream_id
-        for stream_id, epoch in sorted(epochs.items())
-        if stream_id >= state.next_stream_id or (stream_id in state.streams and epoch > state.streams[stream_id].epoch)
+        for stream_id, epoch in sorted(contents.last_epochs.items())
+        if _lacks_opening(state, node_id, stream_id, epoch, contents.last_ends[stream_id])
     ]
     if ahead:
         named = ", ".join(map(str, ahead[:_NAMED_MAX])) + (", ..." if len(ahead) > _NAMED_MAX else "")
         raise older_than_wal(node_id, f"it has records of stream {named} that they do not know of")
+
+
+def _lacks_opening(state: State, node_id: NodeId, stream_id: StreamId, epoch: StreamEpoch, end: Offset) -> bool:
+    """`epoch` and `end` are those of the stream's last record in the ring."""
+    stream = state.streams.get(stream_id)
+    if stream is None:
+        return stream_id >= state.next_stream_id
+    if epoch > stream.epoch:
+        return True
+    # SAFETY: a former owner that started first has taken the same epoch again. But no node gives up a stream before all of it
+    # is uploaded; only a rescue takes it away, and that leaps in epochs.
+    is_rescued = stream.epoch - epoch > EPOCH_MARGIN // 2
+    return end > stream.committed_end and not (stream.is_open and stream.owner == node_id) and not is_rescued
 
 
 def _check_no_gap(state: State, node_id: NodeId, starts: Mapping[StreamId, Offset]) -> None:

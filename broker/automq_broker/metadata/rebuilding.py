@@ -13,6 +13,9 @@ from automq_broker.metadata.state import TABLES, State
 from automq_broker.metadata.tables import ObjectEntry, Stream, Topic, pack_object
 from automq_broker.metadata.topics import collision_key
 
+EPOCH_MARGIN: Final = 1000
+"""How far a rescued stream's next epoch lies above what is known: clients ignore metadata whose epochs fall."""
+
 
 def build_state(
     cluster_id: str,
@@ -109,4 +112,4 @@ _REBUILT: Final = frozenset({
     "blocks", "config_rows", "partition_counts",
 })  # fmt: skip
 
-__all__ = ["build_state"]
+__all__ = ["EPOCH_MARGIN", "build_state"]

@@ -14,13 +14,11 @@ from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.head import new_cluster_id
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.rows import NEVER_OPENED, StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
 from automq_broker.offline.survey import Survey
-
-EPOCH_MARGIN = 1000
-"""How far a rescued stream's next epoch lies above what is known: clients ignore metadata whose epochs fall."""
 
 ID_MARGIN = 1_000_000
 """The same for ids of objects, streams and producers that left no trace but may still be in use."""
@@ -365,4 +363,4 @@ def _opens(
     return (*history, (epoch, end))
 
 
-__all__ = ["EPOCH_MARGIN", "ID_MARGIN", "PARTITIONS_SETTINGS", "plan_rescue"]
+__all__ = ["ID_MARGIN", "PARTITIONS_SETTINGS", "plan_rescue"]
