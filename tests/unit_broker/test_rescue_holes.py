@@ -10,16 +10,20 @@ from automq_broker.commands.rescue_logs import SeenLogs, _Log
 from automq_broker.engine.recover import _drive
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
+from automq_broker.objects.keys import data_key
 from automq_broker.offline.rebuild import carry_out
 from automq_broker.offline.rebuild_plan import RescuePlan
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import survey
 from automq_broker.ports import WalDevice
 from automq_broker.wal.inspect import inspect
+from twins.engine_world import World
 from twins.memory_bucket import MemoryBucket, MemoryStore
 from twins.moves_world import Cluster, one_batch
+from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
-from unit_broker.test_engine_transactions import committed
+from unit_broker.test_engine_forgotten import CONFIG, joined, stored
+from unit_broker.test_engine_transactions import committed, started
 
 
 async def rescued(store: MemoryStore, devices: Sequence[WalDevice] = ()) -> RescuePlan:
@@ -93,5 +97,32 @@ def test_a_log_that_the_rescue_did_not_see_holds_up_no_start() -> None:
         async with cluster.running():
             await (await cluster.start(1)).serves(streams)
             assert (await cluster.start(2)).running.recovered_batches == 0
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+@pytest.mark.parametrize("lost", [(1,), (1, 3), (2, 3)])
+def test_a_transaction_across_lost_objects_counts_as_its_marker_says(is_commit: bool, lost: tuple[int, ...]) -> None:
+    values = [b"%d" % number for number in range(5)]
+    wanted = [each for number, each in enumerate(values) if is_commit and number not in lost] + [b"plain"]
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            for number, value in enumerate(values):
+                ends = [marker(1, 0, is_commit=is_commit), one_batch(b"plain")] * (value == values[-1])
+                await stored(life.running.engine, partition, transactional(1, 0, number, value), *ends)
+            ranges = life.control.state.stream(partition.stream_id).ranges
+        for number in lost:
+            del world.store.objects[data_key(ranges[number].object_id)]
+        await rescued(world.store)
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            for which in slice(0, 2), slice(None), slice(None):
+                assert await committed(engine, partition, 0, 1) == wanted
+                await joined(engine, partition, which)
 
     run_virtual(scenario())

@@ -7,12 +7,15 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from itertools import count
 from random import Random
 
 from automq_broker.controller.head import Confirmed, Overtaken, RetryingBucket
 from automq_broker.controller.values import ControllerConfig
-from automq_broker.kernel.errors import Bug, Refused
+from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
+from automq_broker.log import checkpoint
+from automq_broker.log.producer import NO_EPOCH, Producer
 from automq_broker.metadata import features, producer_floors, producer_ids
 from automq_broker.metadata import head as heads
 from automq_broker.metadata.head import ActiveController, Head
@@ -42,8 +45,9 @@ from automq_broker.objects.objects import (
 )
 from automq_broker.objects.rebuild import RescuedRange
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan
-from automq_broker.offline.survey import SeenHead, highest_producer_id, last_commit
-from automq_broker.ports import Bucket, NotFound
+from automq_broker.offline.survey import READS_AT_ONCE, SeenHead, highest_producer_id, last_commit
+from automq_broker.ports import Bucket, Buffer, NotFound
+from automq_broker.store.damage import read_intact
 from automq_broker.wire.batches import empty_batch
 
 _CLOCKS_APART_MS = 3_600_000
@@ -89,7 +93,7 @@ async def carry_out(
     Returns once that is certain; repeating it after a crash is safe. Raises Refused when another process put a head
     meanwhile, Bug when the state breaks an invariant: then nothing but garbage was stored.
     """
-    filled = _fill(plan, now_ms)
+    filled = await _fill(bucket, plan, now_ms)
     state = await build(bucket, plan, filled, now_ms)
     retrying = RetryingBucket(bucket, rng, ControllerConfig())
     for each in filled:
@@ -176,17 +180,48 @@ async def _head_now(bucket: Bucket) -> tuple[bytes, str]:
         return b"", ""
 
 
-def _fill(plan: RescuePlan, now_ms: int) -> list[_Filled]:
-    places = plan.places()
+async def _fill(bucket: Bucket, plan: RescuePlan, now_ms: int) -> list[_Filled]:
+    places, gate = plan.places(), asyncio.Semaphore(READS_AT_ONCE)
+
+    async def filled(filler: Filler, object_id: int) -> _Filled:
+        async with gate:
+            told = await _checkpoint_of(bucket, filler, plan.streams[filler.stream_id])
+        return _filler_object(plan, places[filler.stream_id], filler, told, ObjectId(object_id), now_ms)
+
     fillers = [filler for stream in plan.streams.values() for filler in stream.fillers]
-    return [
-        _filler_object(plan, places[filler.stream_id], filler, ObjectId(plan.next_object_id + place), now_ms)
-        for place, filler in enumerate(fillers)
-    ]
+    return await asyncio.gather(*map(filled, fillers, count(plan.next_object_id)))
+
+
+async def _checkpoint_of(bucket: Bucket, filler: Filler, stream: PlannedStream) -> bytes:
+    """What was open at the filler's end, as far as the range behind it knows.
+
+    SAFETY: without it the log counts as stable there, and readers of earlier records never hear of a later abort.
+    """
+    following = next((piece for piece in stream.ranges if piece.start == filler.end), None)
+    if following is None or not following.checkpoint_length:
+        return b""
+    key, start = data_key(following.object_id), following.checkpoint_position
+    try:
+        return await read_intact(
+            lambda: bucket.get(key, start, start + following.checkpoint_length),
+            lambda data: _open_at(filler.end, data),
+        )
+    except (Corrupt, Refused):  # `automq verify` names it; the rest of the cluster must not wait for that
+        return b""
+
+
+def _open_at(offset: Offset, later: Buffer) -> bytes:
+    """A checkpoint of the transactions that began below `offset`, and are open or aborted in the `later` one."""
+    producers = {key: each for key, each in checkpoint.decode(later)[1].items() if each.is_open}
+    for aborted in checkpoint.decode_aborted(later)[1]:
+        if aborted.first_offset < offset:
+            producers[aborted.producer_id] = Producer(NO_EPOCH, 0)
+            producers[aborted.producer_id].transaction_start = aborted.first_offset
+    return checkpoint.encode(offset, producers)
 
 
 def _filler_object(
-    plan: RescuePlan, place: tuple[PlannedTopic, int], filler: Filler, object_id: ObjectId, now_ms: int
+    plan: RescuePlan, place: tuple[PlannedTopic, int], filler: Filler, told: bytes, object_id: ObjectId, now_ms: int
 ) -> _Filled:
     topic, partition = place
     stream = plan.streams[filler.stream_id]
@@ -205,6 +240,7 @@ def _filler_object(
         partition=partition,
         stream_epoch=filler.epoch,
         batches=_empty_batches(filler),
+        checkpoint=told,
     )
     encoded = encode_object(header, [piece])
     row = ObjectRow(
@@ -271,6 +307,8 @@ def _filler_row(filled: _Filled) -> RangeRow:
         records=0,
         max_timestamp=one.max_timestamp,
         object_id=filled.row.object_id,
+        checkpoint_position=one.checkpoint_position,
+        checkpoint_length=one.checkpoint_length,
     )
 
 
