@@ -90,6 +90,17 @@ def test_a_wal_at_an_epoch_that_was_never_granted_is_not_blamed_for_old_metadata
         world.register(0, wal_epoch_found=world.epochs[0] + 1)
 
 
+@pytest.mark.parametrize("has_open_streams", [False, True])
+def test_a_volume_that_is_newer_than_the_metadata_is_not_taken_for_the_wrong_one(has_open_streams):
+    """It has replaced the recorded one since. Else the advice is to look for that, or to accept a loss."""
+    world = MetaWorld(nodes=1)
+    if has_open_streams:
+        world.topic("orders")
+        world.open(1)
+    with pytest.raises(Refused, match=r"the metadata are older than the WAL of node 0: .* rescue"):
+        world.register(0, volume_uuid=UUID(int=77), volume_handle="new", wal_epoch_found=world.state.last_epoch + 2)
+
+
 def test_a_wal_that_was_rolled_back_is_refused():
     world = MetaWorld(nodes=1)
     old = world.epochs[0]

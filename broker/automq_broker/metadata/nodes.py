@@ -170,6 +170,8 @@ def _judge_volume(state: "State", node: NodeRow, volume: Volume, command: Regist
             f"WAL volume {volume.uuid} of node {node.node_id} is at epoch {found}, confirmed was "
             f"{node.confirmed_epoch}: it was rolled back, or another process wrote to it"
         )
+    if found > state.last_epoch:
+        raise older_than_wal(node.node_id, f"it is at epoch {found}, and the last one they gave is {state.last_epoch}")
     left = state.open_streams_of(node.node_id)
     if not left:
         return False
