@@ -11,6 +11,7 @@ import pytest
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.read_replica import read_as_replica
+from automq_broker.handlers import write_txn_markers
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log.partition import Isolation
@@ -19,9 +20,11 @@ from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.state import State
 from automq_broker.objects.compaction_plan import CompactionConfig, CompactionPlan, object_of, slice_of
 from automq_broker.objects.keys import data_key
+from automq_broker.wire.apis import k27_write_txn_markers as ending
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, World
+from twins.handler_context import context_of
 from twins.memory_bucket import MemoryStore
 from twins.memory_wal import Platter
 from twins.moves_world import Cluster, Node, in_cluster, one_batch
@@ -123,6 +126,27 @@ def test_readers_stop_before_a_forgotten_transaction_until_its_marker_is_stored(
             await stored(engine, partition, marker(1, 1, is_commit=False))
             assert await committed(engine, partition, 0, 1 << 20) == [b"before", b"plain"]
             await joined(engine, partition)
+            assert await committed(engine, partition, 0, 1) == [b"before", b"plain"]
+
+    run_virtual(scenario())
+
+
+def test_a_forgotten_transaction_whose_marker_is_lost_too_names_the_producer_to_abort() -> None:
+    """DescribeProducers does not know it, and no coordinator sends the marker again."""
+
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        await forgotten(world, [one_batch(b"plain")])
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            engine = life.running.engine
+            with pytest.raises(ClientFault, match="the transaction of producer 1 at offset 2 has not ended yet"):
+                await committed(engine, partition, 0, 1)
+            topics = [ending.WritableTxnMarkerTopic(name="t", partition_indexes=[0])]
+            abort = ending.WritableTxnMarker(producer_id=1, producer_epoch=0, coordinator_epoch=0, topics=topics)
+            await write_txn_markers.handle(ending.WriteTxnMarkersRequest(markers=[abort]), context_of(life))
+            await engine.uploader.upload_round()
             assert await committed(engine, partition, 0, 1) == [b"before", b"plain"]
 
     run_virtual(scenario())

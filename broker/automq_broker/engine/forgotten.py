@@ -82,7 +82,8 @@ class ForgottenTransactions:
         while places := {each: place for each, place in places.items() if place != _NOT_ABORTED}:
             position = min(places.values())
             if not self._cold.holds(stream_id, position):
-                raise NotFound(f"the transaction at offset {min(map(firsts.__getitem__, places))} has not ended yet")
+                oldest = min(places, key=firsts.__getitem__)  # nothing else can tell a person whose it is
+                raise NotFound(f"the transaction of producer {oldest} at offset {firsts[oldest]} has not ended yet")
             pieces, after = await self._step(stream_id, position)
             ends = _ends(pieces, position, list(places))
             for each, place in list(places.items()):
