@@ -91,3 +91,18 @@ def test_a_lost_log_holds_its_partitions_until_the_loss_is_accepted_and_then_cos
     assert named == dict.fromkeys(lost, 0)
     produce(cluster.bootstrap, range(PARTITIONS), b"goes on")
     assert end_offsets(cluster.bootstrap) == [1 if number in lost else 2 for number in range(PARTITIONS)]
+
+
+def test_a_stop_right_after_a_loss_was_accepted_misses_no_log(cluster: UpProcess) -> None:
+    """`automq up` is frozen meanwhile, so that its last look at the brokers is from before."""
+    produce(cluster.bootstrap, range(PARTITIONS), b"only in the log")
+    lose_the_log(cluster)
+    cluster.wait_told(f"fence broker {VICTIM}", 60)
+    assert cluster.process is not None
+    os.kill(cluster.process.pid, signal.SIGSTOP)
+    accepted = automq_cluster(cluster, "accept-wal-loss", str(VICTIM), "--yes")
+    os.kill(cluster.process.pid, signal.SIGTERM)
+    os.kill(cluster.process.pid, signal.SIGCONT)
+    assert accepted.returncode == 0, accepted.stderr
+    wait_until(lambda: not cluster.process.is_running, 60, "it has stopped")
+    assert cluster.stop() == 0, cluster.log()

@@ -236,7 +236,7 @@ async def _run(layout: Layout) -> int:
         stopping.cancel()
         reconciling.cancel()
         await asyncio.gather(reconciling, return_exceptions=True)
-    unflushed = await Stop(layout, fleet, platform.known, forced).run(api)
+    unflushed = await Stop(layout, fleet, await platform.look_last(), forced).run(api)
     _tell_unflushed(unflushed, layout.data)
     return 1 if unflushed else 0
 

@@ -101,6 +101,11 @@ class LocalPlatform:
             memory=self._memory,
         )
 
+    async def look_last(self) -> tuple[Broker, ...] | None:
+        """`known`, asked again before a stop: a loss that was accepted a moment ago leaves no log to be missed."""
+        metadata = await self._api.metadata(self._fleet.answering)
+        return tuple(map(self._as_it_is, metadata.brokers)) if metadata else self.known
+
     def _waits(self) -> str:
         """What only a person can bring about."""
         if self._place.is_lost():
