@@ -69,6 +69,14 @@ async def left_open(world: World) -> None:
         await stored(life.running.engine, partition, transactional(1, 0, 2, b"b"))
 
 
+async def committed_behind(world: World, batches: list[bytes]) -> None:
+    """The transaction that was left open commits after an ordinary restart, behind these."""
+    await left_open(world)
+    async with world.life(config=ENGINE_CONFIG) as life:
+        partition, _ = await started(life)
+        await stored(life.running.engine, partition, *batches, marker(1, 0, is_commit=True))
+
+
 async def forgotten(world: World, *uploads: list[bytes]) -> None:
     """A life that lacks the newest object."""
     async with world.life(config=CONFIG) as life:
@@ -278,11 +286,7 @@ def test_a_commit_far_behind_an_ordinary_restart_is_found_at_the_pace_of_a_catch
 
     async def scenario() -> None:
         world = World(platter=Platter(48 << 20))
-        await left_open(world)
-        async with world.life(config=ENGINE_CONFIG) as life:
-            partition, _ = await started(life)
-            large = [transactional(1, 0, 3 + number, bytes(500_000)) for number in range(blocks)]
-            await stored(life.running.engine, partition, *large, marker(1, 0, is_commit=True))
+        await committed_behind(world, [transactional(1, 0, 3 + number, bytes(500_000)) for number in range(blocks)])
         async with world.life(config=ENGINE_CONFIG) as life:
             life.budgets = dataclasses.replace(life.budgets, block_cache_bytes=100 << 20)
             partition, _ = await started(life)
@@ -339,11 +343,7 @@ def test_an_opening_that_has_its_checkpoint_tells_how_a_transaction_ended_withou
 def test_a_search_gets_on_although_it_outlasts_each_fetch_and_the_block_cache() -> None:
     async def scenario() -> None:
         world = World(platter=Platter(16 << 20))
-        await left_open(world)
-        async with world.life(config=ENGINE_CONFIG) as life:
-            partition, _ = await started(life)
-            large = [one_batch(bytes(400_000))] * 16
-            await stored(life.running.engine, partition, *large, marker(1, 0, is_commit=True))
+        await committed_behind(world, [one_batch(bytes(400_000))] * 16)
         async with world.life(config=ENGINE_CONFIG) as life:
             partition, _ = await started(life)
             life.bucket.faults.latency_s = 0.5, 0.5

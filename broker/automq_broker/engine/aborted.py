@@ -17,14 +17,14 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
-from automq_broker.log.checkpoint import EMPTY_BYTES, decode, decode_aborted
+from automq_broker.log.checkpoint import EMPTY_BYTES, decode_transactions
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
 from automq_broker.objects.views import RangeView
-from automq_broker.ports import Buffer, Metadata, NotFound
+from automq_broker.ports import Metadata, NotFound
 from automq_broker.store.damage import read_intact
 
 _KEPT_MAX = 100_000
@@ -187,7 +187,7 @@ class AbortedTransactions:
         start, end = span.checkpoint_position, span.checkpoint_position + span.checkpoint_length
         return await read_intact(
             lambda: self._store.get_once(keys.data_key(span.object_id), start, end),
-            lambda data: _decode(data, span.end),
+            lambda data: Told(*decode_transactions(data)),
         )
 
     def _loaded(self, key: tuple[ObjectId, int]) -> None:
@@ -201,12 +201,6 @@ class AbortedTransactions:
             self._known_size += told.size
         while self._known_size > _KEPT_MAX and len(self._known) > 1:
             self._known_size -= self._known.popitem(last=False)[1].size
-
-
-def _decode(data: Buffer, end: Offset) -> Told:
-    stable_end, aborted = decode_aborted(data)
-    producers = decode(data)[1] if stable_end < end else {}
-    return Told(stable_end, aborted, {key: each.transaction_start for key, each in producers.items() if each.is_open})
 
 
 def _key(span: RangeView) -> tuple[ObjectId, int]:

@@ -125,10 +125,16 @@ def decode(data: Buffer) -> tuple[Offset, dict[int, Producer]]:
 
 def decode_aborted(data: Buffer) -> tuple[Offset, list[Aborted]]:
     """The transactions that were aborted in a range, and how far the log was stable at its end. Raises as `decode`."""
+    stable_end, aborted, _ = decode_transactions(data)
+    return stable_end, aborted
+
+
+def decode_transactions(data: Buffer) -> tuple[Offset, list[Aborted], dict[int, int]]:
+    """As `decode_aborted`, and where each producer's open transaction began."""
     read = _read(data)
-    starts = (entry.transaction_start for entry in read.producers.values())
-    stable_end = min((start for start in starts if start != NO_TRANSACTION), default=read.offset)
-    return Offset(stable_end), [Aborted(*row) for row in ABORTED_ROW.iter_unpack(read.fields.get(ABORTED, b""))]
+    firsts = {key: each.transaction_start for key, each in read.producers.items() if each.is_open}
+    aborted = [Aborted(*row) for row in ABORTED_ROW.iter_unpack(read.fields.get(ABORTED, b""))]
+    return Offset(min(firsts.values(), default=read.offset)), aborted, firsts
 
 
 def decode_compacted(data: Buffer) -> Offset:
@@ -205,4 +211,4 @@ def _producers(body: memoryview, count: int, *, batches_min: int) -> tuple[dict[
     return producers, position
 
 
-__all__ = ["EMPTY_BYTES", "decode", "decode_aborted", "decode_compacted", "encode", "retold"]
+__all__ = ["EMPTY_BYTES", "decode", "decode_aborted", "decode_compacted", "decode_transactions", "encode", "retold"]
