@@ -8,9 +8,9 @@ from automq_broker.contract.adopt import AdoptOutcome
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.adopt import NotAdoptable
 from automq_broker.kernel.errors import Refused
-from automq_broker.metadata.commands import CreateTopic, DeleteTopic
+from automq_broker.metadata.commands import AdvanceStart, CreateTopic, DeleteTopic
 from twins.engine_world import World
-from twins.moves_world import Cluster
+from twins.moves_world import Cluster, one_batch
 from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_adopt import produce
@@ -129,5 +129,66 @@ def test_the_new_owner_of_a_moved_partition_refuses_an_older_head_whoever_starts
                 with pytest.raises(Refused, match=r"older than the WAL of node 2: .* stream 1 .* rescue"):
                     await second.run(second.start())
                 await second.die()
+
+    run_virtual(scenario())
+
+
+async def forked(cluster, others: int, *, restarts: int = 0, own=(2, 2)):
+    """Node 2's log has batches of `own` records that an old head lacks; node 1 has uploaded `others` in their place."""
+    async with cluster.running():
+        first, second = await cluster.start(1), await cluster.start(2)
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await first.serves(streams)
+        older = cluster.store.data("meta/head")
+        await cluster.assign(streams, 2)
+        await second.serves(streams)
+        for producer, count in enumerate(own):
+            await second.running.engine.partition("t", 0).append(batch(0, producer=producer, count=count))
+        await asyncio.gather(first.die(), second.die())
+    await cluster.control.stop()
+    cluster.store.plant("meta/head", older)
+    async with cluster.running():
+        for life in range(1 + restarts):
+            first = await cluster.start(1)
+            await produce(first, 0, [], 0 if life else others)
+            await first.running.engine.uploader.upload_all()
+            await first.die()
+    await cluster.control.stop()
+
+
+@pytest.mark.parametrize("has_disks", [True, False], ids=["disk", "bulks"])
+@pytest.mark.parametrize(("others", "restarts"), [(3, 0), (4, 0), (5, 0), (3, 1), (5, 1)])
+def test_the_new_owner_goes_on_refusing_when_the_former_one_has_filled_its_offsets(has_disks, others, restarts):
+    async def scenario():
+        cluster = Cluster(has_disks=has_disks)
+        await forked(cluster, others, restarts=restarts)
+        async with cluster.running():
+            second = cluster.node(2)
+            with pytest.raises(Refused, match=r"WAL of node 2.*stream 1.* rescue --replace-head"):
+                await second.run(second.start())
+            await second.die()
+
+    run_virtual(scenario())
+
+
+def test_records_of_a_partition_that_went_on_elsewhere_and_was_trimmed_hold_up_no_start():
+    """The metadata forget where the epochs below a stream's start ended."""
+
+    async def scenario():
+        cluster = Cluster()
+        async with cluster.running():
+            first, *others = [await cluster.start(node_id) for node_id in (1, 2, 3)]
+            streams = await cluster.make_topic("t", 2, owner=1)
+            await first.serves(streams)
+            await first.running.engine.partition("t", 1).append(one_batch(b"keeps the ring from being trimmed"))
+            for node in first, *others:
+                await cluster.assign(streams[:1], node.node_id)
+                await node.serves(streams[:1])
+                await node.running.engine.partition("t", 0).append(one_batch(b"at %d" % node.node_id))
+            for start in range(3):
+                await cluster.control.submit(AdvanceStart(stream_id=streams[0], start_offset=start, now_ms=0))
+                await first.die()
+                first = await cluster.start(1)
+                assert first.running.recovered_batches == 1
 
     run_virtual(scenario())

@@ -6,7 +6,7 @@ from automq_broker.engine.recover import WalContents
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.nodes import describe, older_than_wal
-from automq_broker.metadata.rebuilding import EPOCH_MARGIN
+from automq_broker.metadata.openings import Tail, judge_tail
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 
@@ -16,7 +16,7 @@ _NAMED_MAX = 10
 def check_neither_is_old(state: State, node_id: NodeId, contents: WalContents) -> None:
     """Raises Refused, which names the older one. `state` has every commit up to the node's present epoch."""
     _check_not_behind(state, node_id, contents.last_ends)
-    _check_not_ahead(state, node_id, contents)
+    _check_tails(state, node_id, contents)
     _check_no_gap(state, node_id, contents.starts)
 
 
@@ -38,29 +38,29 @@ def _check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Off
         )
 
 
-def _check_not_ahead(state: State, node_id: NodeId, contents: WalContents) -> None:
+def _check_tails(state: State, node_id: NodeId, contents: WalContents) -> None:
     """Refuse metadata that lack the opening under which the log took records: a replay would pass over those."""
-    ahead = [
-        stream_id
+    tails = {
+        stream_id: _judge(state, node_id, stream_id, epoch, contents.last_ends[stream_id])
         for stream_id, epoch in sorted(contents.last_epochs.items())
-        if _lacks_opening(state, node_id, stream_id, epoch, contents.last_ends[stream_id])
-    ]
-    if ahead:
+    }
+    if ahead := [stream_id for stream_id, tail in tails.items() if tail is Tail.UNKNOWN]:
         named = ", ".join(map(str, ahead[:_NAMED_MAX])) + (", ..." if len(ahead) > _NAMED_MAX else "")
         raise older_than_wal(node_id, f"it has records of stream {named} that they do not know of")
+    if short := [state.streams[stream_id] for stream_id, tail in tails.items() if tail is Tail.SHORT]:
+        raise Refused(
+            f"the WAL of node {node_id} ends a leader epoch earlier than the metadata do: {describe(state, short)}. "
+            "If the WAL was rolled back, bring its newer state back. If the metadata were, keep the WAL, stop all "
+            "brokers, and run `automq rescue --replace-head` with the logs of all of them"
+        )
 
 
-def _lacks_opening(state: State, node_id: NodeId, stream_id: StreamId, epoch: StreamEpoch, end: Offset) -> bool:
-    """`epoch` and `end` are those of the stream's last record in the ring."""
+def _judge(state: State, node_id: NodeId, stream_id: StreamId, epoch: StreamEpoch, end: Offset) -> Tail:
     stream = state.streams.get(stream_id)
-    if stream is None:
-        return stream_id >= state.next_stream_id
-    if epoch > stream.epoch:
-        return True
-    # SAFETY: a former owner that started first has taken the same epoch again. But no node gives up a stream before all of it
-    # is uploaded; only a rescue takes it away, and that leaps in epochs.
-    is_rescued = stream.epoch - epoch > EPOCH_MARGIN // 2
-    return end > stream.committed_end and not (stream.is_open and stream.owner == node_id) and not is_rescued
+    if stream is not None:
+        return judge_tail(stream, node_id, epoch, end)
+    is_deleted = stream_id < state.next_stream_id
+    return Tail.AGREED if is_deleted else Tail.UNKNOWN
 
 
 def _check_no_gap(state: State, node_id: NodeId, starts: Mapping[StreamId, Offset]) -> None:
