@@ -133,8 +133,8 @@ def test_the_new_owner_of_a_moved_partition_refuses_an_older_head_whoever_starts
     run_virtual(scenario())
 
 
-async def forked(cluster, others: int, *, restarts: int = 0, own=(2, 2)):
-    """Node 2's log has batches of `own` records that an old head lacks; node 1 has uploaded `others` in their place."""
+async def forked(cluster, others: int, *, restarts: int = 0, uploads: bool = True):
+    """Node 2's log has two batches of two records that an old head lacks; node 1 has taken `others` in their place."""
     async with cluster.running():
         first, second = await cluster.start(1), await cluster.start(2)
         streams = await cluster.make_topic("t", 1, owner=1)
@@ -142,8 +142,8 @@ async def forked(cluster, others: int, *, restarts: int = 0, own=(2, 2)):
         older = cluster.store.data("meta/head")
         await cluster.assign(streams, 2)
         await second.serves(streams)
-        for producer, count in enumerate(own):
-            await second.running.engine.partition("t", 0).append(batch(0, producer=producer, count=count))
+        for producer in range(2):
+            await second.running.engine.partition("t", 0).append(batch(0, producer=producer, count=2))
         await asyncio.gather(first.die(), second.die())
     await cluster.control.stop()
     cluster.store.plant("meta/head", older)
@@ -151,7 +151,8 @@ async def forked(cluster, others: int, *, restarts: int = 0, own=(2, 2)):
         for life in range(1 + restarts):
             first = await cluster.start(1)
             await produce(first, 0, [], 0 if life else others)
-            await first.running.engine.uploader.upload_all()
+            if uploads:
+                await first.running.engine.uploader.upload_all()
             await first.die()
     await cluster.control.stop()
 

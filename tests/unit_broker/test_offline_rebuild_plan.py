@@ -99,7 +99,9 @@ def test_a_plan_from_older_metadata_says_how_to_start_without_their_retention() 
 
 def tail(first: int, end: int) -> WalTail:
     """What the log of node 0 holds of the stream of `one_object`."""
-    return WalTail(node_id=0, stream_id=3, stream_epoch=2, first_offset=first, end_offset=end)
+    return WalTail(
+        node_id=0, stream_id=3, stream_epoch=2, first_offset=first, end_offset=end, batch_starts=range(first, end)
+    )
 
 
 @pytest.mark.parametrize(("held", "owner"), [(tail(5, 9), 0), (tail(0, 5), 1)])

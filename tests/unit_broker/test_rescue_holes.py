@@ -11,10 +11,8 @@ from automq_broker.engine.recover import _drive
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.objects.keys import data_key
-from automq_broker.objects.rebuild import rebuild
-from automq_broker.offline.forks import is_forked
 from automq_broker.offline.rebuild import carry_out
-from automq_broker.offline.rebuild_plan import RescuePlan, WalTail
+from automq_broker.offline.rebuild_plan import RescuePlan
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import Survey, survey
 from automq_broker.ports import WalDevice
@@ -25,7 +23,6 @@ from twins.moves_world import Cluster, one_batch
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_forgotten import CONFIG, joined, stored
-from unit_broker.test_engine_old_metadata import forked
 from unit_broker.test_engine_transactions import committed, started
 
 
@@ -131,74 +128,5 @@ def test_a_transaction_across_lost_objects_counts_as_its_marker_says(is_commit: 
             for which in slice(0, 2), slice(None), slice(None):
                 assert await committed(engine, partition, 0, 1) == wanted
                 await joined(engine, partition, which)
-
-    run_virtual(scenario())
-
-
-@pytest.mark.parametrize("others", [1, 2, 4, 5])
-def test_records_whose_offsets_were_given_again_are_named_and_hold_up_no_start(others) -> None:
-    """With 1 the bucket ends in the middle of a batch of the log."""
-
-    async def scenario() -> None:
-        cluster = Cluster()
-        await forked(cluster, others)
-        plan = await rescued(cluster.store, [cluster.node(2).device])
-        assert any("t-0 offsets 0..3 in the WAL of node 2" in loss for loss in plan.losses)
-        async with cluster.running():
-            nodes = {node_id: await cluster.start(node_id) for node_id in (2, 1)}
-            owner = nodes[plan.streams[1].owner]
-            await owner.serves([1])
-            appended = await owner.running.engine.partition("t", 0).append(one_batch(b"new"))
-            assert appended.base_offset == max(others, 4)
-
-    run_virtual(scenario())
-
-
-def test_a_log_that_old_metadata_do_not_know_is_kept_behind_its_own_uploads() -> None:
-    async def scenario() -> None:
-        cluster = Cluster()
-        async with cluster.running():
-            first, second = await cluster.start(1), await cluster.start(2)
-            streams = await cluster.make_topic("t", 2, owner=1)
-            await first.serves(streams)
-            older = cluster.store.data("meta/head")
-            await cluster.assign(streams, 2)
-            await second.serves(streams)
-            engine = second.running.engine
-            await engine.partition("t", 1).append(one_batch(b"keeps the ring from being trimmed"))
-            await engine.partition("t", 0).append(one_batch(b"uploaded"))
-            await cluster.assign(streams[:1], 1)
-            await first.serves(streams[:1])
-            await cluster.assign(streams[:1], 2)
-            await second.serves(streams[:1])
-            await engine.partition("t", 0).append(one_batch(b"in the log"))
-            await asyncio.gather(first.die(), second.die())
-        await cluster.control.stop()
-        cluster.store.plant("meta/head", older)
-        assert (await rescued(cluster.store, [cluster.node(2).device])).losses == ()
-        async with cluster.running():
-            assert await (await cluster.start(2)).read_back("t", 0) == [b"uploaded", b"in the log"]
-
-    run_virtual(scenario())
-
-
-def test_a_log_is_no_fork_because_another_node_has_rewritten_its_uploads() -> None:
-    """As its next owner's compaction does."""
-
-    async def scenario() -> None:
-        cluster = Cluster()
-        async with cluster.running():
-            first, second = await cluster.start(1), await cluster.start(2)
-            streams = await cluster.make_topic("t", 1, owner=1)
-            await first.serves(streams)
-            await first.running.engine.partition("t", 0).append(one_batch(b"v"))
-            await cluster.assign(streams, 2)
-            await second.serves(streams)
-            stream = cluster.control.state.streams[streams[0]]
-            (piece,) = rebuild((await surveyed(cluster.store)).objects).streams[0].ranges
-            tail = WalTail(
-                node_id=1, stream_id=streams[0], stream_epoch=piece.stream_epoch, first_offset=0, end_offset=1
-            )
-            assert not is_forked(tail, stream, [piece], {piece.object_id: 2})
 
     run_virtual(scenario())

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from automq_broker.commands.offline import bucket_at, run_offline
 from automq_broker.commands.wal_place import BUCKET, brokers_of_up, wal_place
 from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.ids import Offset
 from automq_broker.settings import Settings
 
 if TYPE_CHECKING:
@@ -62,8 +63,9 @@ class SeenLogs:
                 node_id=log.report.newest.node_id,
                 stream_id=each.stream_id,
                 stream_epoch=each.stream_epoch,
-                first_offset=each.gapless_from,
+                first_offset=Offset(each.batch_starts[0]),
                 end_offset=each.end_offset,
+                batch_starts=each.batch_starts,
             )
             for log in self.logs
             if log.cluster_id == cluster_id

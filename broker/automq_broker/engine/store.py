@@ -97,7 +97,10 @@ class Store:
                     break
             else:
                 return
-        raise Corrupt(f"object {key} exists with other bytes ({stat.size} instead of {encoded.size})")
+        raise Corrupt(
+            f"object {key} exists with other bytes ({stat.size} instead of {encoded.size}). If an older meta/head or a "
+            "backup was put over this bucket: keep every WAL, stop all brokers, and run `automq rescue --replace-head`"
+        )
 
 
 __all__ = ["Store"]

@@ -1,27 +1,95 @@
-"""Logs whose offsets were given a second time, by brokers that ran on old metadata. A rescue can keep only one of the two."""
+"""Which log a rescued stream goes on from, and what has to give way where offsets were given twice.
 
-from collections.abc import Mapping, Sequence
+That happens when brokers serve from old metadata. A rescue can keep only one history: the bucket's, and behind it one log's.
+"""
 
-from automq_broker.kernel.ids import NodeId, ObjectId
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
 from automq_broker.metadata.openings import Tail, judge_tail
+from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
-from automq_broker.objects.rebuild import RescuedRange
+from automq_broker.objects.rebuild import Rescued, RescuedRange, RescuedStream
 from automq_broker.offline.rebuild_plan import WalTail
 
 
-def is_forked(
-    tail: WalTail, stream: Stream, ranges: Sequence[RescuedRange], writers: Mapping[ObjectId, NodeId]
-) -> bool:
-    """Whether the bucket has another node's records at offsets of `tail`.
+def choose_tails(
+    tails: Iterable[WalTail], rescued: Rescued, older: State | None
+) -> tuple[dict[StreamId, WalTail], list[str]]:
+    """One tail for each stream, cut to what a start can replay; and the records that give way, by name."""
+    by_stream: dict[StreamId, list[WalTail]] = defaultdict(list)
+    for tail in tails:
+        by_stream[tail.stream_id].append(tail)
+    found = {stream.stream_id: stream for stream in rescued.streams}
+    writers = {index.header.object_id: index.header.node_id for index in rescued.objects}
+    chosen, losses = {}, []
+    for stream_id, rivals in by_stream.items():
+        ranges = found[stream_id].ranges if stream_id in found else ()
+        chosen[stream_id], lost = _choose(rivals, older.streams.get(stream_id) if older else None, ranges, writers)
+        losses += [
+            f"{_name(stream_id, found.get(stream_id), older)} offsets {offsets[0]}..{offsets[-1]} in the WAL of node "
+            f"{node_id}: other records were given such offsets too"
+            for node_id, offsets in lost
+            if offsets
+        ]
+    return chosen, losses
 
-    Neither sign is enough alone: other nodes compact what a node uploaded, and old metadata need not have been served from.
+
+def _choose(
+    tails: Sequence[WalTail], stream: Stream | None, ranges: Sequence[RescuedRange], writers: Mapping[ObjectId, NodeId]
+) -> tuple[WalTail, list[tuple[NodeId, range]]]:
+    """Within one history, former owners hold only what lies before the last owner's records."""
+    end = ranges[-1].end if ranges else 0
+    *former, last = sorted(tails, key=lambda tail: (tail.end_offset > end, tail.stream_epoch))
+    lost = [(tail.node_id, displaced(tail, stream, ranges, writers)) for tail in (*former, last)]
+    if in_place := lost[-1][1]:
+        last = replace(last, first_offset=Offset(in_place.stop))
+    for tail in former:
+        lost.append((tail.node_id, range(max(tail.first_offset, last.batch_starts[0], end), tail.end_offset)))
+    return last, lost
+
+
+def _name(stream_id: StreamId, found: RescuedStream | None, older: State | None) -> str:
+    if found is not None:
+        return f"{found.topic}-{found.partition}"
+    if older is not None and (stream := older.streams.get(stream_id)) is not None:
+        return f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}"
+    return f"stream {stream_id}"
+
+
+def displaced(
+    tail: WalTail, stream: Stream | None, ranges: Sequence[RescuedRange], writers: Mapping[ObjectId, NodeId]
+) -> range:
+    """The offsets of `tail` that have to give way to `ranges`; empty if both are of one history.
+
+    `stream` is what surviving metadata know.
     """
-    if judge_tail(stream, tail.node_id, tail.stream_epoch, tail.end_offset) is Tail.AGREED:
-        return False
-    return any(
-        piece.start < tail.end_offset and tail.first_offset < piece.end and writers[piece.object_id] != tail.node_id
-        for piece in ranges
-    )
+    beside = [piece for piece in ranges if piece.start < tail.end_offset and tail.first_offset < piece.end]
+    if not beside:
+        return range(0)
+    resumes = _next_batch(tail, ranges[-1].end)
+    foreign = [piece for piece in beside if stream and _is_foreign(piece, writers[piece.object_id], tail, stream)]
+    if not foreign and resumes <= ranges[-1].end:
+        return range(0)
+    return range(max((foreign or beside)[0].start, tail.first_offset), resumes)
 
 
-__all__ = ["is_forked"]
+def _next_batch(tail: WalTail, offset: Offset) -> int:
+    """Where a replay can go on from `offset`: it cuts no batch."""
+    place = bisect_left(tail.batch_starts, offset)
+    return tail.batch_starts[place] if place < len(tail.batch_starts) else tail.end_offset
+
+
+def _is_foreign(piece: RescuedRange, writer: NodeId, tail: WalTail, stream: Stream) -> bool:
+    """Another writer alone is no sign: nodes compact what others have committed."""
+    is_committed = piece.end <= stream.committed_end
+    if writer != tail.node_id:
+        return not is_committed or judge_tail(stream, tail.node_id, tail.stream_epoch, tail.end_offset) != Tail.AGREED
+    is_superseded = piece.stream_epoch < stream.epoch and not is_committed
+    return is_superseded and judge_tail(stream, writer, piece.stream_epoch, piece.end) is Tail.UNKNOWN
+
+
+__all__ = ["choose_tails", "displaced"]

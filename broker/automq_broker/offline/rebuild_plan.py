@@ -1,6 +1,6 @@
 """What a rescue is going to write, and every loss by name: `rebuild_planner` makes it, `rebuild` carries it out."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -19,6 +19,7 @@ class WalTail:
     stream_epoch: StreamEpoch
     first_offset: Offset
     end_offset: Offset
+    batch_starts: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

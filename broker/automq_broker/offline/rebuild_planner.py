@@ -7,7 +7,6 @@ records reached no object yet; one that nothing names becomes a topic of its own
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
 from itertools import pairwise
 from uuid import UUID
 
@@ -18,7 +17,7 @@ from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_
 from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.rows import NEVER_OPENED, StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
-from automq_broker.offline.forks import is_forked
+from automq_broker.offline.forks import choose_tails
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
 from automq_broker.offline.survey import Survey
 
@@ -82,11 +81,8 @@ class _Planner:
         self._seen = {piece.stream_id for _, index, _ in survey.objects for piece in index.slices}
         self._topics: dict[UUID, PlannedTopic] = {}
         self._left_out = [*survey.unreadable, *self._rescued.left_out]
-        self._losses: list[str] = []
+        self._tails, self._losses = choose_tails(wal_tails, self._rescued, self._older)
         self._notes: list[str] = []
-        self._writers = {index.header.object_id: index.header.node_id for index in self._rescued.objects}
-        oldest_first = sorted(wal_tails, key=lambda tail: tail.stream_epoch)  # a former owner may still have some
-        self._tails = {tail.stream_id: self._usable(tail) for tail in oldest_first}
         older_next = self._older.next_stream_id if self._older else 0
         self._known_end = max([older_next, self._rescued.next_stream_id, 1, *(each + 1 for each in self._tails)])
         self._fresh_stream_id = self._known_end + ID_MARGIN
@@ -130,18 +126,6 @@ class _Planner:
             next_object_id=self._next_object_id() + ID_MARGIN,
             has_new_levels=has_new_levels,
         )
-
-    def _usable(self, tail: WalTail) -> WalTail:
-        """Nothing of a log that forked: its later batches need not begin where the bucket's records end."""
-        found = self._found.get(tail.stream_id)
-        stream = self._older.streams.get(tail.stream_id) if self._older else None
-        if found is None or stream is None or not is_forked(tail, stream, found.ranges, self._writers):
-            return tail
-        self._losses.append(
-            f"{found.topic}-{found.partition} offsets {tail.first_offset}..{tail.end_offset - 1} in the WAL of node "
-            f"{tail.node_id}: the bucket has other records at such offsets, and those stay"
-        )
-        return replace(tail, first_offset=tail.end_offset)
 
     def _last_epoch(self) -> int:
         older = self._older.last_epoch if self._older else 0

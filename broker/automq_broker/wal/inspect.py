@@ -1,6 +1,7 @@
 """What `automq wal inspect` shows, as plain values: both superblocks, what the ring holds, and whether it is whole."""
 
-from collections.abc import Generator
+from array import array
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 
 from automq_broker.kernel.errors import Refused
@@ -31,8 +32,8 @@ class StreamTail:
     size_bytes: int
     first_lsn: Lsn
     gaps: int
-    gapless_from: Offset
-    """Behind the last gap. A partition that moved away and came back leaves one."""
+    batch_starts: Sequence[int]
+    """Of the batches behind the last gap. A partition that moved away and came back leaves one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,11 +99,12 @@ def inspect(see: Deliver | None = None) -> Generator[ReadAt, memoryview, WalRepo
 class _Growing:
     """A StreamTail that still grows."""
 
-    __slots__ = ("end_offset", "first", "gapless_from", "gaps", "records", "size_bytes", "stream_epoch")
+    __slots__ = ("batch_starts", "end_offset", "first", "gaps", "records", "size_bytes", "stream_epoch")
 
     def __init__(self, first: RecoveredRecord) -> None:
         self.first = first
-        self.end_offset = self.gapless_from = first.header.base_offset
+        self.end_offset = first.header.base_offset
+        self.batch_starts = array("q")
         self.stream_epoch = first.header.stream_epoch
         self.records = self.size_bytes = self.gaps = 0
 
@@ -110,7 +112,8 @@ class _Growing:
         about = record.header
         if about.base_offset != self.end_offset:
             self.gaps += 1
-            self.gapless_from = about.base_offset
+            del self.batch_starts[:]
+        self.batch_starts.append(about.base_offset)
         self.end_offset = Offset(about.base_offset + about.count)
         self.stream_epoch = about.stream_epoch
         self.records += 1
@@ -127,7 +130,7 @@ class _Growing:
             size_bytes=self.size_bytes,
             first_lsn=self.first.lsn,
             gaps=self.gaps,
-            gapless_from=self.gapless_from,
+            batch_starts=self.batch_starts,
         )
 
 
