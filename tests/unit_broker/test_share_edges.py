@@ -4,11 +4,14 @@ import asyncio
 import gc
 import weakref
 from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any
 from uuid import UUID
 
 import pytest
 from automq_broker.assembly.config import topic_settings
+from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.objects.layout import FORMAT_VERSION, TRAILER_END, TRAILER_VERSION
@@ -19,10 +22,10 @@ from crc32c import crc32c
 from twins import engine_world
 from twins.engine_world import World
 from twins.group_broker import story
-from twins.share_requests import ACCEPT, RELEASE, ShareRequests
+from twins.share_requests import ACCEPT, RELEASE, ShareRequests, acquired
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
-from unit_broker.test_share_groups import TOPIC_ID, queue
+from unit_broker.test_share_groups import TOPIC_ID, Queue, queue
 from unit_broker.test_topic_settings import BROKER
 
 
@@ -257,3 +260,54 @@ async def test_a_withheld_object_costs_the_other_partitions_of_a_queue_little() 
             while await next_records() != [(0, 0, 1)]:
                 await q.put(1, 1, partition=1)  # the other one never runs dry
                 await asyncio.sleep(1)
+
+
+@asynccontextmanager
+async def queue_with_a_lost_object(**configs: object) -> AsyncIterator[tuple[Queue, Callable[[], None]]]:
+    """Partition 0 has two objects of one record each; the function brings the first one back."""
+    world = World()
+    async with queue(world) as q:
+        await q.put(1)
+        await q.engine.uploader.upload_all()
+        keys = world.store.keys("data/")
+        await q.put(1)
+        await q.engine.uploader.upload_all()
+    async with queue(world, **configs) as q:
+        lost = {key: world.store.objects.pop(key) for key in keys}
+        q.engine.outside.bucket.faults.latency_s = (0.02, 0.02)
+        yield q, lambda: world.store.objects.update(lost)
+
+
+@story
+async def test_a_lost_object_costs_the_other_partitions_of_a_queue_little() -> None:
+    async with queue_with_a_lost_object() as (q, restore):
+        await q.put(*[1] * 50, partition=1)
+        async with asyncio.timeout(2):
+            while acquired(await q.ask(q.one.fetch(partitions=(0, 1), max_records=1))) != [(49, 49, 1)]:
+                pass
+        assert await q.code(q.one.fetch()) == E.KAFKA_STORAGE_ERROR
+        restore()
+        await asyncio.sleep(5)
+        assert await q.got(q.one.fetch()) == [(0, 1, 1)]
+
+
+@pytest.mark.parametrize("reset", ["earliest", "by_duration:PT1H"])
+def test_workers_that_ask_again_at_once_do_not_flood_the_bucket_for_a_lost_object(reset: str) -> None:
+    async def scenario() -> None:
+        async with queue_with_a_lost_object(auto_offset_reset=reset) as (q, _):
+            loop, requests = asyncio.get_running_loop(), q.engine.outside.bucket.requests
+            before, end, told = requests["get"], loop.time() + 10, set()
+            while loop.time() < end:
+                told.add(await q.code(q.one.fetch(max_wait_ms=500)))
+            assert E.KAFKA_STORAGE_ERROR in told
+            assert requests["get"] - before < 150
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_queue_goes_on_at_once_when_the_records_of_a_lost_object_are_deleted() -> None:
+    async with queue_with_a_lost_object() as (q, _):
+        assert await q.code(q.one.fetch(max_wait_ms=5000)) == E.KAFKA_STORAGE_ERROR
+        await q.engine.partition("t", 0).trim(Offset(1))
+        assert await q.got(q.one.fetch()) == [(1, 1, 1)]

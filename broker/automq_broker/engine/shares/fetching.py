@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.read import ReadAnswer
-from automq_broker.engine.shares.leader import ShareLeader, Surroundings
+from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
@@ -25,6 +25,8 @@ _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
 _YIELDS_S: Final = 30.0
 """The store may withhold one object for ever, and each answer with records of other partitions would wait for it first."""
+_UNREADABLE_S: Final = 5.0
+"""Consumers ask again at once. Each answer would wait for several GETs of a lost object, and add an error to the log."""
 
 
 class AnswerMemory(Protocol):
@@ -95,7 +97,13 @@ class ShareFetch:
         if leader.fault or not leader.partition.is_open:
             self.found[leader.key] = ClientFault(leader.fault or ErrorCode.NOT_LEADER_OR_FOLLOWER)
             return False
-        return attachment.stored.done() and self._next_offset(leader) is not None
+        if not attachment.stored.done() or (offset := self._next_offset(leader)) is None:
+            return False
+        last = leader.unreadable
+        if last is not None and last.offset == offset and self._loop.time() < last.until:
+            self.refused[leader.key] = last.fault
+            return False
+        return True
 
     def _next_offset(self, leader: ShareLeader) -> Offset | None:
         """Where to read; None if there is nothing to acquire."""
@@ -130,7 +138,8 @@ class ShareFetch:
             read = await self._read(leader, offset)
         except ClientFault as fault:
             if fault.code != ErrorCode.OFFSET_OUT_OF_RANGE:  # retention was faster: the next look archives them
-                self.found[leader.key] = fault
+                self.found[leader.key] = told = ClientFault(fault.code, fault.message)  # without the read's frames
+                leader.unreadable = Unreadable(offset, told, self._loop.time() + _UNREADABLE_S)
             return
         if read is not None:
             self._acquire(leader, offset, read)

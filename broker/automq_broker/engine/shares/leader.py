@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.timestamps import TimeLookup
@@ -44,6 +44,14 @@ class Surroundings:
         return int(self.clock.monotonic() * 1000)
 
 
+class Unreadable(NamedTuple):
+    """What a read from `offset` met. Until the loop's time is `until`, fetches are told the same without a read."""
+
+    offset: int
+    fault: ClientFault
+    until: float
+
+
 class ShareLeader:
     """`state` is None until it is loaded, and after the end; `fault` then says why it ended."""
 
@@ -57,6 +65,7 @@ class ShareLeader:
         """The size of the last records that were delivered: tells how much a fetch has to read."""
         self.yields_until = 0.0
         """Loop time. The bucket did not hand out its records in time: until then other partitions are served first."""
+        self.unreadable: Unreadable | None = None
         self._around = around
         self._loop = asyncio.get_running_loop()
         self._members: dict[str, Callable[[], None]] = {}
@@ -168,7 +177,11 @@ class ShareLeader:
         if age_ms == 0:
             return latest
         since_ms = max(0, self._around.clock.now_ms() - age_ms)
-        found = await self._around.timestamps.first_at_or_after(partition, since_ms)
+        try:
+            found = await self._around.timestamps.first_at_or_after(partition, since_ms)
+        except ClientFault:
+            await asyncio.sleep(_PAUSE_MAX_S)  # consumers ask again at once, and the next leader would search again
+            raise
         return latest if found is None else found.offset
 
     async def _keep_stored(self, opened: ShareState) -> None:
@@ -223,4 +236,4 @@ class ShareLeader:
             wake()
 
 
-__all__ = ["ShareLeader", "Stored", "Surroundings"]
+__all__ = ["ShareLeader", "Stored", "Surroundings", "Unreadable"]
