@@ -311,3 +311,26 @@ async def test_a_queue_goes_on_at_once_when_the_records_of_a_lost_object_are_del
         assert await q.code(q.one.fetch(max_wait_ms=5000)) == E.KAFKA_STORAGE_ERROR
         await q.engine.partition("t", 0).trim(Offset(1))
         assert await q.got(q.one.fetch()) == [(1, 1, 1)]
+
+
+@pytest.mark.parametrize("news", ["produced", "released"])
+def test_a_fetch_that_waits_for_a_withheld_object_again_gives_way_to_other_records(news: str) -> None:
+    async def scenario() -> None:
+        world = World()
+        async with queue(world) as q:
+            await q.put(1)
+            await q.engine.uploader.upload_all()
+        async with queue(world) as q:
+            await q.put(1, partition=1)
+            assert await q.got(q.other.fetch(partitions=[1], max_wait_ms=5000)) == [(0, 0, 1)]
+            q.engine.outside.bucket.faults.withheld = frozenset(world.store.keys("data/"))
+            assert await q.got(q.one.fetch(partitions=(0, 1))) == []
+            waiting = asyncio.ensure_future(q.got(q.one.fetch(partitions=(0, 1))))
+            await asyncio.sleep(0.1)
+            await (q.put(1, partition=1) if news == "produced" else q.ask(q.other.close()))
+            assert await asyncio.wait_for(waiting, 0.1) == [(1, 1, 1) if news == "produced" else (0, 0, 2)]
+            q.engine.outside.bucket.faults.withheld = frozenset()
+            await asyncio.sleep(10)
+            assert await q.got(q.one.fetch(partitions=(0, 1))) == [(0, 0, 1)]
+
+    run_virtual(scenario())

@@ -5,7 +5,7 @@ has records it waits for nothing more, since their locks run.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from automq_broker.engine.engine import Engine
@@ -70,15 +70,14 @@ class ShareFetch:
             self.acquisition.bytes_left = min(self.acquisition.bytes_left, self._memory.room())
             is_late = self._loop.time() >= deadline
             ready = [each.leader for each in attachments if self._is_ready(each)]
-            ready.sort(key=lambda leader: leader.yields_until > self._loop.time())
             awaited = min(min_bytes, self.acquisition.bytes_left)  # no more than the answer may hold
             is_enough = is_late or awaited <= 1 or self._has_bytes(ready, awaited)
-            for leader in ready if is_enough else ():
-                await self._serve(leader)
+            if is_enough:
+                await self._serve_ready(ready, attachments)
             if self.found or is_late or self._is_bucket_late:
                 return
             if ready and is_enough:
-                await asyncio.sleep(0)  # all of it was archived, or another member was faster
+                await asyncio.sleep(0)  # all of it was archived, another member was faster, or there is news
             else:
                 partitions = [each.leader.partition for each in attachments]
                 self._session.waiting = self._engine.waiters.wait(partitions, 1, deadline)
@@ -130,6 +129,27 @@ class ShareFetch:
             if missing <= 0 or end < leader.partition.log.readable_end(self._isolation):
                 return True
         return False
+
+    async def _serve_ready(self, ready: Sequence[ShareLeader], attachments: Sequence[Attachment]) -> None:
+        """Those that yield come last, and are waited for only until another partition may have records."""
+        now = self._loop.time()
+        yielding = dict.fromkeys(leader for leader in ready if leader.yields_until > now)
+        await self._serve_each([leader for leader in ready if leader not in yielding])
+        if not yielding or self.acquisition.has_any or not self._is_wanted:
+            await self._serve_each(yielding)  # from memory alone
+            return
+        others = [each.leader.partition for each in attachments if each.leader not in yielding]
+        # Later than the reads end by themselves, which prolongs the yielding.
+        news = self._session.waiting = self._engine.waiters.wait(others, 1, self._loop.time() + 2 * _READS_S)
+        async with asyncio.TaskGroup() as group:
+            serving = group.create_task(self._serve_each(yielding))
+            await asyncio.wait([serving, news], return_when=asyncio.FIRST_COMPLETED)
+            serving.cancel()
+            news.cancel()
+
+    async def _serve_each(self, leaders: Iterable[ShareLeader]) -> None:
+        for leader in leaders:
+            await self._serve(leader)
 
     async def _serve(self, leader: ShareLeader) -> None:
         if not self._is_wanted or (offset := self._next_offset(leader)) is None:
