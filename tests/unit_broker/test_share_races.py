@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,7 +13,7 @@ from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.shares.values import Action, ShareState, StateAnswer, StateCall, TopicIdPartition
 from automq_broker.wire.apis.k42_delete_groups import DeleteGroupsRequest
 from automq_broker.wire.codes import ErrorCode as E
-from twins.engine_world import World
+from twins.engine_world import ENGINE_CONFIG, World
 from twins.group_broker import story
 from twins.moves_world import Cluster, in_cluster
 from twins.share_broker import ShareBroker
@@ -183,6 +184,34 @@ def test_first_fetches_that_cross_between_two_brokers_do_not_wait_for_each_other
         assert [each.error for each in answers] == [E.NOT_COORDINATOR] * 2, "these twins have loaded no groups"
 
     run_virtual(in_cluster(scenario))
+
+
+def test_many_share_partitions_wait_for_few_writes_of_another_brokers_log() -> None:
+    """Each worker acknowledges in its own turn of the loop, and a log in the bucket is written every 250 ms."""
+
+    async def scenario(cluster: Cluster) -> None:
+        connection = asyncio.Semaphore(16)
+
+        async def ask(node_id: int, request: Any) -> Any:
+            async with connection:
+                return await brokers[node_id].shares.calls.answer(request)
+
+        async def call_after(wait_s: float) -> StateAnswer:
+            await asyncio.sleep(wait_s)
+            return await brokers[1].shares.calls.call(StateCall(Action.WRITE, "g", opened))
+
+        others = SimpleNamespace(ask=ask, answer=lambda *_: None)
+        config = replace(ENGINE_CONFIG, group_interval_s=0.25)
+        brokers = {each: ShareBroker((await cluster.start(each, config=config)).running, others) for each in (1, 2)}
+        await cluster.make_topic(SHARE_STATE_TOPIC, 1, 2)
+        await cluster.make_topic("t", 1, 1)
+        key = TopicIdPartition(cluster.control.state.topic("t").topic_id, 0)
+        await brokers[1].shares.calls.carry_out(StateCall(Action.RESET, "g", {key: ShareState(0)}))
+        opened = await brokers[1].shares.calls.carry_out(StateCall(Action.DESCRIBE, "g"))
+        answers = await asyncio.wait_for(asyncio.gather(*(call_after(each / 1000) for each in range(200))), 1)
+        assert {each.error for each in answers} == {E.NONE}
+
+    run_virtual(in_cluster(scenario, has_disks=False))
 
 
 @story

@@ -1,6 +1,6 @@
 """What brokers ask each other about share groups (private APIs 20008 and 20009): both the asking and the answering side.
 
-ShareStates carries calls to coordinators; those of one turn of the loop for one broker are one request. EndOffsets asks
+ShareStates carries calls to coordinators; those for one broker share requests (`coordinators.lines`). EndOffsets asks
 leaders where their logs end, for a group's lag.
 """
 
@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from automq_broker.coordinators.groups import GroupCoordinators
+from automq_broker.coordinators.lines import Lines
 from automq_broker.coordinators.markers import Ask
 from automq_broker.coordinators.runtime import StartTask
 from automq_broker.coordinators.share_states import ShareCoordinators
@@ -34,8 +35,6 @@ _PATIENCE_S, _PAUSE_S = 5.0, 0.1
 _CALLS_MAX: Final = 200
 """In one request: as many of the largest states fit a frame."""
 
-_Queue = list[tuple[StateCall, asyncio.Future[StateAnswer]]]
-
 
 class ShareCalls:
     """`ask_other` is None for a lone broker."""
@@ -52,8 +51,7 @@ class ShareCalls:
         self._coordinators = coordinators
         self._groups = groups
         self._ask_other = ask_other
-        self._start_task = start_task
-        self._queues: dict[NodeId, _Queue] = {}
+        self._lines = Lines("share states", self._send, start_task, rows_max=_CALLS_MAX, unavailable=_UNAVAILABLE)
         self._changing: dict[str, asyncio.Event] = {}
 
     @asynccontextmanager
@@ -138,13 +136,7 @@ class ShareCalls:
         node_id = self._engine.leadership(topic.partitions[partition_for(call.group_id, len(topic.partitions))]).node_id
         if node_id == self._engine.node_id:
             return await self._answer_call(call)
-        queue = self._queues.get(node_id)
-        if queue is None or len(queue) >= _CALLS_MAX:
-            queue = self._queues[node_id] = []
-            self._start_task("calls to a share coordinator", self._send(node_id, queue))
-        answer: asyncio.Future[StateAnswer] = asyncio.get_running_loop().create_future()
-        queue.append((call, answer))
-        return await answer
+        return await self._lines.ask(node_id, call, len(call.group_id))
 
     async def _answer_call(self, call: StateCall) -> StateAnswer:
         """SAFETY: asks no other broker. A connection's answers keep their order, so two brokers would block each other."""
@@ -166,9 +158,7 @@ class ShareCalls:
             return []
         return list(zip(streams, response.offsets, strict=True))
 
-    async def _send(self, node_id: NodeId, queue: _Queue) -> None:
-        if self._queues.get(node_id) is queue:
-            del self._queues[node_id]
+    async def _send(self, node_id: NodeId, calls: list[StateCall]) -> list[StateAnswer]:
         rows = [
             wire.Call(
                 action=call.action,
@@ -176,19 +166,10 @@ class ShareCalls:
                 states=_rows(wire.GivenState, call.states),
                 fencing_token=call.fencing_token,
             )
-            for call, _ in queue
+            for call in calls
         ]
-        try:
-            response = await self._ask(node_id, wire.ShareStatesRequest(calls=rows))
-            answers = [
-                StateAnswer(ErrorCode(row.error_code), _states(row.states), row.fencing_token)
-                for row in response.answers
-            ]
-        except (PeerUnavailable, PeerDenied):
-            answers = [_UNAVAILABLE] * len(queue)
-        for (_, future), answer in zip(queue, answers, strict=True):
-            if not future.done():
-                future.set_result(answer)
+        answers = (await self._ask(node_id, wire.ShareStatesRequest(calls=rows))).answers
+        return [StateAnswer(ErrorCode(row.error_code), _states(row.states), row.fencing_token) for row in answers]
 
     async def _ask(self, node_id: NodeId, request: wire.ShareStatesRequest | EndOffsetsRequest) -> Any:
         if node_id == self._engine.node_id:

@@ -1,0 +1,95 @@
+"""Questions to the coordinators of other brokers, many in one request.
+
+COST: an answer waits for the coordinator's log, a quarter of a second with the WAL in the bucket, and a connection carries
+few calls at a time. With a call for each question, those of many partitions would outlast their timeouts.
+"""
+
+import asyncio
+from collections import defaultdict, deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Generic, TypeVar
+
+from automq_broker.coordinators.runtime import StartTask
+from automq_broker.kernel.ids import NodeId
+from automq_broker.ports import PeerDenied, PeerUnavailable
+
+Q = TypeVar("Q")
+A = TypeVar("A")
+
+_CALLS_MAX: Final = 16
+"""To one broker, as many as its connection carries. What comes meanwhile leaves together with the next call."""
+
+_ID_CHARACTERS_MAX: Final = 256 * 1024
+"""A request with as many takes no more questions: each repeats an id, whose length the client chooses."""
+
+
+@dataclass(slots=True)
+class _Request(Generic[Q, A]):
+    """Questions that leave together."""
+
+    rows: list[tuple[Q, asyncio.Future[A]]] = field(default_factory=list)
+    id_characters: int = 0
+
+
+@dataclass(slots=True)
+class _Line(Generic[Q, A]):
+    """The questions for one broker that have not left, and the tasks that send them."""
+
+    waiting: deque[_Request[Q, A]] = field(default_factory=deque)
+    senders: int = 0
+
+
+class Lines(Generic[Q, A]):
+    """Those of one private API. `call` gives a broker's answers in order, or raises PeerUnavailable or PeerDenied."""
+
+    def __init__(
+        self,
+        what: str,
+        call: Callable[[NodeId, list[Q]], Awaitable[Sequence[A]]],
+        start_task: StartTask,
+        *,
+        rows_max: int,
+        unavailable: A,
+    ) -> None:
+        self._what = what
+        self._call = call
+        self._start_task = start_task
+        self._rows_max = rows_max
+        self._unavailable = unavailable
+        self._lines: dict[NodeId, _Line[Q, A]] = defaultdict(_Line)
+
+    async def ask(self, node_id: NodeId, question: Q, id_characters: int) -> A:
+        """That broker's answer; `unavailable` if it gives none."""
+        line = self._lines[node_id]
+        answer: asyncio.Future[A] = asyncio.get_running_loop().create_future()
+        begins_request = not line.waiting or self._is_full(line.waiting[-1])
+        if begins_request:
+            line.waiting.append(_Request())
+        line.waiting[-1].rows.append((question, answer))
+        line.waiting[-1].id_characters += id_characters
+        if begins_request and line.senders < _CALLS_MAX:
+            line.senders += 1
+            self._start_task(f"{self._what} for broker {node_id}", self._send(node_id, line))
+        return await answer
+
+    def _is_full(self, request: _Request[Q, A]) -> bool:
+        return len(request.rows) >= self._rows_max or request.id_characters >= _ID_CHARACTERS_MAX
+
+    async def _send(self, node_id: NodeId, line: _Line[Q, A]) -> None:
+        while line.waiting:
+            rows = line.waiting.popleft().rows
+            try:
+                answers = await self._call(node_id, [question for question, _ in rows])
+            except (PeerUnavailable, PeerDenied):
+                # Those behind them too: their coordinator may be elsewhere by now, and timeouts must not add up.
+                while line.waiting:
+                    rows += line.waiting.popleft().rows
+                answers = [self._unavailable] * len(rows)
+            for (_, future), answer in zip(rows, answers, strict=True):
+                if not future.done():
+                    future.set_result(answer)
+        line.senders -= 1
+
+
+__all__ = ["Lines"]
