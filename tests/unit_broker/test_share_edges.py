@@ -17,6 +17,7 @@ from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.objects.layout import FORMAT_VERSION, TRAILER_END, TRAILER_VERSION
 from automq_broker.shares.partition import SharePartition
 from automq_broker.shares.values import RecordState, ShareState, StateBatch
+from automq_broker.wire.apis.k78_share_fetch import ForgottenTopic
 from automq_broker.wire.codes import ErrorCode as E
 from crc32c import crc32c
 from twins import engine_world
@@ -334,3 +335,42 @@ def test_a_fetch_that_waits_for_a_withheld_object_again_gives_way_to_other_recor
             assert await q.got(q.one.fetch(partitions=(0, 1))) == [(0, 0, 1)]
 
     run_virtual(scenario())
+
+
+@story
+async def test_records_that_are_deleted_while_the_bucket_is_read_are_no_error() -> None:
+    async with queue_with_a_lost_object() as (q, _):
+        await q.got(q.one.fetch(partitions=[1], max_wait_ms=5000))
+        waiting = asyncio.ensure_future(q.got(q.one.fetch(max_wait_ms=5000)))
+        await asyncio.sleep(0.03)
+        await q.engine.partition("t", 0).trim(Offset(1))
+        assert await waiting == [(1, 1, 1)]
+
+
+@story
+async def test_a_group_that_starts_by_duration_skips_a_log_of_older_records() -> None:
+    async with queue(auto_offset_reset="by_duration:PT1M") as q:
+        await q.put(2)
+        await asyncio.sleep(90)
+        assert await q.got(q.one.fetch()) == []
+        await q.put(1)
+        assert await q.got(q.one.fetch()) == [(2, 2, 1)]
+
+
+@story
+async def test_each_transaction_of_one_producer_counts_as_it_ended() -> None:
+    async with queue(isolation_level="read_committed") as q:
+        for sequence, is_commit in enumerate((False, True, False, True)):
+            await q.engine.partition("t", 0).append(transactional(1, 0, sequence, b"job"))
+            await q.engine.partition("t", 0).append(marker(1, 0, is_commit=is_commit))
+        assert await q.got(q.one.fetch()) == [(2, 2, 1), (6, 6, 1)]
+
+
+@story
+async def test_a_member_gets_nothing_of_a_partition_that_it_has_given_up() -> None:
+    async with queue() as q:
+        await q.got(q.one.fetch(partitions=(0, 1)))
+        await q.put(1)
+        await q.put(2, partition=1)
+        given_up = [ForgottenTopic(topic_id=TOPIC_ID, partitions=[0])]
+        assert await q.got(q.one.fetch(partitions=(), forgotten_topics_data=given_up)) == [(0, 1, 1)]
