@@ -139,7 +139,7 @@ READ_BYTES = _counter(
 )
 STORAGE_ERRORS = _counter(
     "automq_storage_errors_total",
-    "Reads answered KAFKA_STORAGE_ERROR, and words in the log on producer state that is lost. Above 0 is an alert.",
+    "Reads that ended in KAFKA_STORAGE_ERROR, and words in the log on producer state that is lost. Above 0 is an alert.",
 )
 BUCKET_REQUESTS = _counter(
     "automq_bucket_requests_total", "Calls of the bucket by kind; result is ok or the error's name.", "kind", "result"

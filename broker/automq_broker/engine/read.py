@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
+from automq_broker.engine.failed_reads import FailedReads
 from automq_broker.engine.overdue_reads import OverdueReads
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.resumable_reads import ResumableReads
@@ -86,6 +87,7 @@ class Reader:
         self.ring = RingReads(writer, device)
         self._evicted = ResumableReads(self.ring.batches) if device.waits_out_outages else self.ring
         self.overdue = OverdueReads()
+        self.failed = FailedReads()
         self.tail_bytes_total = 0
         self.storage_errors_total = 0
 

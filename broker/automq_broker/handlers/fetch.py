@@ -7,7 +7,7 @@ answered. Partitions share an answer in the order in which they are asked for.
 Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). What two answers waited for in
 vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
 most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
-fetch sessions. A FindCoordinator on the same connection ends the long poll.
+fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so only once in 5 s.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
 rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there are no followers.
 """
@@ -171,11 +171,16 @@ def _promise(asks: list[Ask], promised: Budget, context: RequestContext) -> dict
     for place in left_to_read(asks):
         ask = asks[place]
         share = promised.limit(ask.want.partition_max_bytes)
-        if not read_now(ask, promised, context):
-            assert ask.partition is not None
-            there = context.services.engine.bytes_from(ask.partition, ask.want.fetch_offset, share)
-            shares[place] = min(share, max(there, least))
-            promised.spend(shares[place])
+        if read_now(ask, promised, context):
+            continue
+        assert ask.partition is not None
+        if context.services.engine.reader.failed.has(ask.position):
+            ask.has_failed_before = True
+            refuse(ask, ClientFault(ErrorCode.KAFKA_STORAGE_ERROR))
+            continue
+        there = context.services.engine.bytes_from(ask.partition, ask.want.fetch_offset, share)
+        shares[place] = min(share, max(there, least))
+        promised.spend(shares[place])
     return shares
 
 
@@ -240,6 +245,8 @@ async def _read_slowly(ask: Ask, limit: int, context: RequestContext) -> ReadAns
             ask.partition, ask.want.fetch_offset, limit, reader, ask.isolation
         )
     except ClientFault as fault:
+        if fault.code == ErrorCode.KAFKA_STORAGE_ERROR:
+            context.services.engine.reader.failed.note(ask.position)
         return fault
     return with_single_gaps(answer) if context.api_version <= SINGLE_GAPS_UNTIL else answer
 
@@ -264,7 +271,7 @@ def _is_enough(request: FetchRequest, asks: list[Ask], budget: Budget) -> bool:
 
 
 def _is_urgent(asks: list[Ask]) -> bool:
-    return any(ask.row.error_code or ask.row.diverging_epoch.epoch >= 0 for ask in asks)
+    return any((ask.row.error_code and not ask.has_failed_before) or ask.row.diverging_epoch.epoch >= 0 for ask in asks)
 
 
 __all__ = ["handle"]

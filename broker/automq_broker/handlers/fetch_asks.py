@@ -37,6 +37,9 @@ class Ask:
     is_overdue: bool = False
     """See `engine.overdue_reads`."""
 
+    has_failed_before: bool = False
+    """Its error is one of `engine.failed_reads`: no news, for which a long poll would end."""
+
     @property
     def position(self) -> Position:
         """Where it reads."""

@@ -1,0 +1,37 @@
+"""Reads that met a lost or damaged object a moment ago. Fetches are told the same without another look.
+
+Java's consumer asks again at once. Each of its answers would wait for several GETs, with the records of all other partitions,
+and add an error to the log.
+"""
+
+import asyncio
+from collections import OrderedDict
+from typing import Final
+
+from automq_broker.engine.overdue_reads import Position
+
+_KEPT_S: Final = 5.0
+_POSITIONS_MAX: Final = 50_000
+
+
+class FailedReads:
+    """Those of one broker."""
+
+    def __init__(self) -> None:
+        self._kept_until: OrderedDict[Position, float] = OrderedDict()
+
+    def has(self, position: Position) -> bool:
+        """Whether it is too early for another look."""
+        now = asyncio.get_running_loop().time()
+        while self._kept_until and next(iter(self._kept_until.values())) <= now:
+            self._kept_until.popitem(last=False)
+        return position in self._kept_until
+
+    def note(self, position: Position) -> None:
+        """A read has ended with KAFKA_STORAGE_ERROR."""
+        self._kept_until.setdefault(position, asyncio.get_running_loop().time() + _KEPT_S)
+        if len(self._kept_until) > _POSITIONS_MAX:
+            self._kept_until.popitem(last=False)
+
+
+__all__ = ["FailedReads"]
