@@ -1,7 +1,10 @@
-"""`automq group accept-loss` against a real broker that misses an object of `__transaction_state`."""
+"""`automq group` against a real broker that misses an object of `__transaction_state` or `__consumer_offsets`."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+from commands.test_clients import Shell
 from commands.world import automq
 from confluent_kafka import Producer
 from process.load import make_topic, read_back
@@ -52,3 +55,43 @@ def test_transactions_go_on_once_the_loss_is_accepted(tmp_path: Path) -> None:
         assert read_back(broker.bootstrap, "orders", 2) == [b"1", b"2"]
     finally:
         broker.stop()
+
+
+@pytest.fixture(scope="module")
+def half_loaded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
+    """A broker that serves the group `b`, and cannot load the other partition, which has the group `a`."""
+    directory = tmp_path_factory.mktemp("broker")
+    broker = BrokerProcess(directory, settings={**SETTINGS, "offsets.topic.num.partitions": "2"})
+    shell = Shell(broker.bootstrap)
+    broker.start()
+    try:
+        make_topic(broker.bootstrap, "orders")
+        commit(broker, b"1")
+        assert shell("group", "reset-offsets", "b", "--topic", "orders", "--to", 0, "--execute").code == 0
+        broker.stop()
+        kept = objects_in(directory)
+        broker.start()
+        assert shell("group", "reset-offsets", "a", "--topic", "orders", "--to", 0, "--execute").code == 0
+        broker.stop()
+        for path in objects_in(directory) - kept:
+            path.unlink()
+        broker.start()
+        wait_until(lambda: "groups on 1 of 2 partitions" in broker.readiness(), 20, "the loss is noticed")
+        yield shell
+    finally:
+        broker.stop()
+
+
+def test_a_group_that_is_well_is_moved_and_shown_beside_one_that_is_lost(half_loaded: Shell) -> None:
+    moved = half_loaded("group", "reset-offsets", "b", "--topic", "orders", "--to", 1, "--execute")
+    assert (moved.code, moved.err) == (0, "")
+    assert half_loaded("group", "describe", "b", "--json").json["partitions"][0]["offset"] == 1
+
+
+@pytest.mark.thorough
+def test_a_group_that_cannot_be_loaded_is_not_said_to_be_absent(half_loaded: Shell) -> None:
+    told = half_loaded("group", "describe", "a")
+    assert (told.code, told.err) == (
+        1,
+        "automq: group 'a' cannot be looked up while a coordinator is away or cannot load; see `automq cluster status`\n",
+    )

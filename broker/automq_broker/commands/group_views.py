@@ -17,6 +17,8 @@ OTHER = "other"
 """The protocol of a group whose type could not be asked for."""
 _UNKNOWN = "UNKNOWN"
 """Also what librdkafka makes of the states Assigning and Reconciling."""
+_BY_NAME_S = 2.0
+"""librdkafka asks a coordinator that is away again and again, for so long."""
 
 
 def summaries(cluster: Cluster, admin: Any) -> list[dict[str, str]]:
@@ -28,7 +30,12 @@ def summaries(cluster: Cluster, admin: Any) -> list[dict[str, str]]:
 
 def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     """The same of one group, with its members and partitions. Raises Refused if there is none."""
-    if name not in _consumer_groups(cluster, admin, name):
+    groups, is_enough = _listed(cluster, admin, name)
+    if not is_enough:
+        raise Refused(
+            f"group {name!r} cannot be looked up while a coordinator is away or cannot load; see `automq cluster status`"
+        )
+    if name not in groups:
         if (other := _other_description(cluster, admin, name)) is None:
             raise Refused(f"no group {name!r}; `automq group list` shows those there are")
         return other
@@ -132,7 +139,15 @@ def _other_description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any
 
 
 def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) -> dict[str, Any]:
-    """Waits for coordinators that are away, unless the `wanted` group is at another."""
+    """Says so if some may be missing."""
+    groups, is_enough = _listed(cluster, admin, wanted)
+    if not is_enough:
+        click.echo("automq: groups may be missing: a coordinator is away; see `automq cluster status`", err=True)
+    return groups
+
+
+def _listed(cluster: Cluster, admin: Any, wanted: str | None) -> tuple[dict[str, Any], bool]:
+    """Consumer groups, and whether they are all or include the `wanted` one; waits for coordinators until they are."""
 
     def listed(timeout_s: float) -> tuple[dict[str, Any], bool]:
         # Each broker lists what it coordinates now: none tells of the groups that are between two.
@@ -140,12 +155,20 @@ def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) ->
         found = admin.list_consumer_groups().result(timeout_s)
         groups = {each.group_id: each for each in found.valid}
         is_led = min(before.values(), default=0) >= 0 and _coordinators(admin) == before
-        return groups, wanted in groups or (is_led and not any(map(may_pass, found.errors or ())))
+        is_whole = is_led and not any(map(may_pass, found.errors or ()))
+        if wanted is not None and wanted not in groups and not is_whole:
+            groups |= _by_name(admin, wanted)
+        return groups, wanted in groups or is_whole
 
-    groups, is_enough = patiently(cluster, admin, listed, itemgetter(1))
-    if not is_enough:
-        click.echo("automq: groups may be missing: a coordinator is away; see `automq cluster status`", err=True)
-    return groups
+    return patiently(cluster, admin, listed, itemgetter(1))
+
+
+def _by_name(admin: Any, name: str) -> dict[str, Any]:
+    """A broker that cannot load one partition lists no group at all, but describes those of its other partitions."""
+    asked = admin.describe_consumer_groups([name], request_timeout=_BY_NAME_S)[name]
+    if asked.exception(TIMEOUT_S) is not None or asked.result().state.name == "DEAD":
+        return {}
+    return {name: asked.result()}
 
 
 def _coordinators(admin: Any) -> dict[int, int]:
