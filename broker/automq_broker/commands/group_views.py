@@ -32,9 +32,7 @@ def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     """The same of one group, with its members and partitions. Raises Refused if there is none."""
     groups, is_enough = _listed(cluster, admin, name)
     if not is_enough:
-        raise Refused(
-            f"group {name!r} cannot be looked up while a coordinator is away or cannot load; see `automq cluster status`"
-        )
+        return _from_its_coordinator(cluster, name)
     if name not in groups:
         if (other := _other_description(cluster, admin, name)) is None:
             raise Refused(f"no group {name!r}; `automq group list` shows those there are")
@@ -136,6 +134,18 @@ def _other_description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any
     from automq_broker.commands import other_groups  # noqa: PLC0415 - commands start fast
 
     return other_groups.description(cluster, name)
+
+
+def _from_its_coordinator(cluster: Cluster, name: str) -> dict[str, Any]:
+    """A share or streams group, while some coordinator is away: it may be another's."""
+    from automq_broker.commands import other_groups  # noqa: PLC0415 - commands start fast
+
+    try:
+        return other_groups.description(cluster, name)
+    except Refused as reason:
+        raise Refused(
+            f"group {name!r} cannot be looked up while a coordinator is away or cannot load; see `automq cluster status`"
+        ) from reason
 
 
 def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) -> dict[str, Any]:
