@@ -185,15 +185,18 @@ class Controllers:
         if is_rolling:
             self._roll(stateful_set, pods, wanted, partition)
         alive = [each for each in self.api.of("Pod") if _is_owned(each, uid)]
+        revision = spec["template"]["metadata"]["annotations"][names.REVISION]
+        updated = [each for each in alive if each["metadata"]["annotations"][names.REVISION] == revision]
+        # An update is complete only once every pod is ready in the new form, and never under OnDelete.
+        if is_rolling and len(alive) == sum(map(_is_ready, updated)) == replicas:
+            current = copied(spec["template"])
+            self.templates[uid] = (current, current)
         stateful_set["status"] = {
             "replicas": len(alive),
             "readyReplicas": sum(map(_is_ready, alive)),
             "currentRevision": current["metadata"]["annotations"][names.REVISION],
-            "updateRevision": spec["template"]["metadata"]["annotations"][names.REVISION],
+            "updateRevision": revision,
         }
-        revisions = {each["metadata"]["annotations"][names.REVISION] for each in alive}
-        if alive and revisions == {spec["template"]["metadata"]["annotations"][names.REVISION]}:
-            self.templates[uid] = (copied(spec["template"]), copied(spec["template"]))
 
     def _adopt(self, stateful_set: Object) -> None:
         """Pods of its name and labels that have no owner, also those that it then has no place for."""

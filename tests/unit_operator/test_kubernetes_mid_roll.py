@@ -2,6 +2,8 @@
 
 import pytest
 from automq_operator.kube import Object
+from automq_operator.shapes.brokers import rolling
+from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import running
 
 
@@ -31,3 +33,37 @@ def test_a_paused_broker_that_is_no_longer_wanted_is_not_taken_along() -> None:
     world.run(reconciler, 8)
     assert world.pod(1)["metadata"]["uid"] == uid
     assert [each["gate"] for each in world.status["blocked"] if each["subject"] == "rollout"] == ["paused"]
+
+
+def image_of(world: KubeWorld, node_id: int) -> str:
+    return str(world.pod(node_id)["spec"]["containers"][0]["image"])
+
+
+def test_no_broker_falls_back_to_the_old_release_while_the_last_one_is_not_ready() -> None:
+    world, reconciler = running()
+    world.change(image="broker:2")
+    while not world.brokers[0].cordoned:
+        world.run(reconciler, 1)
+    world.controllers.full = {"n1", "n2", "n3", "n4"}
+    world.run(reconciler, 8)
+    world.api.remove(world.pod(2))
+    world.run(reconciler, 3)
+    assert [image_of(world, each) for each in range(3)] == ["broker:2"] * 3
+
+
+def test_nor_to_a_mistyped_one_that_was_corrected_out_of_turn() -> None:
+    world = KubeWorld.of()
+    world.controllers.missing_images = {"broker:typo"}
+    world.create(image="broker:typo")
+    reconciler = world.operator()
+    world.run(reconciler, 5)
+    world.controllers.crashing = {"orders-broker-1"}
+    world.change(image="broker:2")
+    world.run(reconciler, 20)
+    assert [image_of(world, each) for each in range(3)] == ["broker:2"] * 3
+    world.api.remove(world.pod(0), is_forced=True)
+    world.pass_time()
+    assert image_of(world, 0) == "broker:2"
+    world.controllers.crashing = set()
+    world.settle(reconciler)
+    assert world.api.of("StatefulSet")[0]["spec"]["updateStrategy"] == rolling()

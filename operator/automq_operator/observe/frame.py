@@ -10,11 +10,12 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.observe.certificates import trusted_by_clients
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
 from automq_operator.observe.pods import instance, is_outdated, node_id_of
 from automq_operator.shapes import brokers, config, zones
-from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Zone
+from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Manifest, Zone
 from automq_operator.shapes.manifests import Existing
 from automq_operator.shapes.pods import GRACE_S, account_digest, grace_s, revision
 from automq_operator.spec import AutoMQClusterSpec
@@ -200,30 +201,32 @@ def _configurations(look: Look) -> Iterator[str]:
 
 
 def existing_of(look: Look, cluster: Cluster) -> dict[str, Existing]:
-    """What of the StatefulSets stays: the size in their claim templates, and how far a rollout is.
-
-    A new form of the pods starts with the partition above all, and one that every pod has ends there.
-    """
+    """What of the StatefulSets stays: the size in their claim templates, and how far a rollout is."""
     wanted = revision(cluster)
     found = {}
     for each in look.stateful_sets:
-        zone, spec = _zone(each), each["spec"]
-        template = spec["template"]["metadata"].get("annotations", {}).get(names.REVISION)
-        pods = [pod for pod in look.pods if pod["metadata"].get("labels", {}).get(names.ZONE_LABEL, "") == zone]
-        brokers_there = [pod for pod in pods if node_id_of(pod) is not None]
-        are_current = all(pod["metadata"].get("annotations", {}).get(names.REVISION) == wanted for pod in brokers_there)
-        claims = spec.get("volumeClaimTemplates") or ()
+        claims = each["spec"].get("volumeClaimTemplates") or ()
         size = claims[0]["spec"]["resources"]["requests"]["storage"] if claims else None
-        # One that is missing may still come back in its old form.
-        is_over = are_current and len(brokers_there) >= spec.get("replicas", 0)
-        is_kept = template == wanted and not is_over
-        strategy = spec.get("updateStrategy", {})
-        partition = strategy.get("rollingUpdate", {}).get("partition", brokers.ABOVE_ALL)
-        kept = brokers.rolling(partition if is_kept else brokers.ABOVE_ALL)
-        if strategy.get("type") == brokers.ON_DELETE["type"] and _is_one_made_anew(look, each, brokers_there, wanted):
-            kept = brokers.ON_DELETE
-        found[zone] = Existing(strategy=kept, claim_size=size)
+        found[_zone(each)] = Existing(strategy=_strategy(look, each, wanted), claim_size=size)
     return found
+
+
+def _strategy(look: Look, stateful_set: Object, wanted: str) -> Manifest:
+    """A new form of the pods starts with the partition above all, and ends there once every pod is ready in it.
+
+    Only then does Kubernetes take it for the current one: until then a pod below the partition comes back in the form before.
+    """
+    spec = stateful_set["spec"]
+    pods = [each for each in look.pods if _zone(each) == _zone(stateful_set) and node_id_of(each) is not None]
+    are_current = all(_annotations(each).get(names.REVISION) == wanted for each in pods)
+    is_over = are_current and sum(map(is_ready, pods)) >= spec.get("replicas", 0)
+    is_under_way = _annotations(spec["template"]).get(names.REVISION) == wanted and not is_over
+    strategy = spec.get("updateStrategy", {})
+    if strategy.get("type") == brokers.ON_DELETE["type"]:
+        is_needed = (is_under_way and are_current) or _is_one_made_anew(look, stateful_set, pods, wanted)
+        return brokers.ON_DELETE if is_needed else brokers.rolling()
+    partition = strategy.get("rollingUpdate", {}).get("partition", brokers.ABOVE_ALL)
+    return brokers.rolling(partition if is_under_way else brokers.ABOVE_ALL)
 
 
 def _is_one_made_anew(look: Look, stateful_set: Object, pods: list[Object], wanted: str) -> bool:
