@@ -100,6 +100,8 @@ class Instance:
     """Its next pod has a machine already, and lacks only the volume."""
     wants_restart: bool = False
     """Its restart was requested."""
+    is_stopping: bool = False
+    """The platform was told to stop it, which may happen at any moment."""
     has_old_address: bool = False
     """It sends clients to another address than it would after a restart."""
     leaving: str = ""

@@ -1,10 +1,14 @@
 """A change of the resource in the middle of a rollout leaves brokers in an old form above the one whose turn it is."""
 
+import asyncio
+
 import pytest
 from automq_operator.kube import Object
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.shapes.brokers import rolling
+from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
-from unit_operator.test_kubernetes_failover import running
+from unit_operator.test_kubernetes_failover import node_of, running
 
 
 @pytest.mark.parametrize(
@@ -67,3 +71,53 @@ def test_nor_to_a_mistyped_one_that_was_corrected_out_of_turn() -> None:
     world.controllers.crashing = set()
     world.settle(reconciler)
     assert world.api.of("StatefulSet")[0]["spec"]["updateStrategy"] == rolling()
+
+
+def emptied_first() -> tuple[KubeWorld, Reconciler]:
+    world, reconciler = running()
+    world.change(image="broker:2")
+    while not world.brokers[2].cordoned:
+        world.run(reconciler, 1)
+    return world, reconciler
+
+
+@pytest.mark.parametrize("is_dead", [True, False], ids=["its node dies", "evicted, and no node is free"])
+def test_an_emptied_broker_serves_again_while_the_loss_of_another_halts_the_rollout(is_dead: bool) -> None:
+    world, reconciler = emptied_first()
+    lost, uid = node_of(world, 1), world.pod(2)["metadata"]["uid"]
+    if is_dead:
+        world.controllers.kill_node(lost)
+    else:
+        world.controllers.full = {"n1", "n2", "n3", "n4"}
+        world.api.remove(world.pod(1))
+    world.pass_time()
+    world.run(reconciler, 5)
+    assert (world.brokers[2].cordoned, world.pod(2)["metadata"]["uid"]) == (False, uid)
+    assert world.condition("RolloutHalted")["reason"] == "BrokerNotWell"
+    world.controllers.full = set()
+    world.controllers.boot_node(lost)
+    restarts = Restarts(world)
+    for _ in range(40):
+        with restarts.watched({0, 1, 2}):
+            world.run(reconciler, 1)
+    assert ([image_of(world, each) for each in range(3)], restarts.broken) == (["broker:2"] * 3, [])
+
+
+def test_but_not_one_that_its_stateful_set_may_stop_at_any_moment() -> None:
+    world, reconciler = emptied_first()
+    world.controllers.is_careful = True
+    asyncio.run(reconciler.reconcile())
+    world.controllers.kill_node(node_of(world, 1))
+    world.pod(1)["status"]["conditions"][0]["status"] = "False"
+    world.pass_time()
+    world.run(reconciler, 5)
+    assert world.api.of("StatefulSet")[0]["spec"]["updateStrategy"] == rolling(2)
+    assert (world.brokers[2].status, world.brokers[2].cordoned) == ("ACTIVE", True)
+
+
+def test_nor_one_whose_volume_goes_with_its_pod() -> None:
+    world, reconciler = emptied_first()
+    world.controllers.delete_claim("wal-orders-broker-2")
+    world.controllers.kill_node(node_of(world, 1))
+    world.run(reconciler, 5)
+    assert world.brokers[2].cordoned

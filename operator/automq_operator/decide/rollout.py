@@ -88,11 +88,27 @@ def _restart_order(world: World, memory: Memory, instance: Instance) -> tuple[bo
 
 def _is_done(world: World, node_id: int) -> bool:
     """Whether it has the wanted form, or serves and will not get that one soon: then it was emptied in vain."""
-    instance, broker = world.instance(node_id), world.broker(node_id)
-    is_there = is_well(world, instance) and broker is not None and broker.status is Status.ACTIVE
-    if not is_there or instance is None:
+    instance = world.instance(node_id)
+    if instance is None or not _serves(world, node_id):
         return False
-    return not (_is_due(world, instance) and world.is_form_known) or _takes_others_along(world, instance)
+    is_coming = _is_due(world, instance) and world.is_form_known
+    return not is_coming or _takes_others_along(world, instance) or _is_needed(world, instance)
+
+
+def _serves(world: World, node_id: int) -> bool:
+    broker = world.broker(node_id)
+    return is_well(world, world.instance(node_id)) and broker is not None and broker.status is Status.ACTIVE
+
+
+def _is_needed(world: World, instance: Instance) -> bool:
+    """It is empty while another is away, which halts the rollout for any length of time: the rest carry the load of two.
+
+    SAFETY: one stays empty whose stop was asked for, or whose volume goes with its pod.
+    """
+    volume, broker = world.volume(instance.node_id), world.broker(instance.node_id)
+    if instance.is_stopping or (volume is not None and volume.is_going):
+        return False
+    return broker is not None and broker.is_cordoned and not all(_serves(world, slot.node_id) for slot in world.slots)
 
 
 def _takes_others_along(world: World, instance: Instance) -> bool:
@@ -101,10 +117,13 @@ def _takes_others_along(world: World, instance: Instance) -> bool:
 
 
 def _give_back(world: World, memory: Memory, node_id: int) -> Plan:
-    """It is rolled: it may have partitions again, and only then the next one has its turn. Others' drains last."""
+    """Rolled or put off, it may have partitions again, and only then the next one has its turn. Others' drains last."""
     broker = world.broker(node_id)
     if broker is not None and is_ours(broker, memory) and node_id not in memory.drains:
-        return Plan(steps=(uncordon(broker, "it is rolled and well"),), memory=memory)
+        instance = world.instance(node_id)
+        is_put_off = instance is not None and _is_due(world, instance)
+        reason = "its restart has to wait" if is_put_off else "it is rolled and well"
+        return Plan(steps=(uncordon(broker, reason),), memory=memory)
     return Plan(memory=replace(memory, rolling=None))
 
 
@@ -170,9 +189,9 @@ def _why_closed(windows: tuple[Window, ...], now: float) -> str:
 def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
     """A broker that is not well, since nothing more is risked then; and whether that is the restart itself."""
     for slot in world.slots:
-        instance, broker = world.instance(slot.node_id), world.broker(slot.node_id)
-        if is_well(world, instance) and broker is not None and broker.status is Status.ACTIVE:
+        if _serves(world, slot.node_id):
             continue
+        instance = world.instance(slot.node_id)
         has_failed = instance is not None and instance.state is InstanceState.ENDED and not instance.is_clean_end
         detail = f" ({instance.detail})" if instance is not None and instance.detail else ""
         is_newest = slot.node_id == memory.rolling

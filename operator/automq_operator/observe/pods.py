@@ -1,6 +1,6 @@
 """Brokers' pods as a World has them: who runs, who is silent, who is dead and by whose word."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from automq_operator import names
 from automq_operator.kube import Object
@@ -52,10 +52,11 @@ def instance(
         since=since,
         proof=proof,
         detail=detail,
-        revision=pod["metadata"].get("annotations", {}).get(names.REVISION, ""),
+        revision=_revision(pod),
         quick_ends=quick_ends(pod, last) if state is InstanceState.ENDED else 0,
         is_clean_end=state is InstanceState.ENDED and ended_in_order(pod),
         wants_restart=pod["metadata"].get("annotations", {}).get(names.RESTART_BROKER, "false") != "false",
+        is_stopping="deletionTimestamp" in pod["metadata"],
         restarts_in_place=proof is Proof.CONTAINERS_TERMINATED and is_restarted(pod),
         cannot_start=cannot_start(pod) if is_ready else "",
         leaving=_leaving(pod),
@@ -88,9 +89,22 @@ def _leaving(pod: Object) -> str:
 
 def is_outdated(pod: Object, revision: str) -> bool:
     """Whether it waits for a node in a form that is not wanted any more."""
-    metadata = pod["metadata"]
-    is_waiting = not node_name(pod) and "deletionTimestamp" not in metadata
-    return is_waiting and metadata.get("annotations", {}).get(names.REVISION, "") != revision
+    is_waiting = not node_name(pod) and "deletionTimestamp" not in pod["metadata"]
+    return is_waiting and _revision(pod) != revision
 
 
-__all__ = ["instance", "is_outdated", "node_id_of"]
+def is_up_for_update(pod: Object, node_id: int, stateful_sets: Sequence[Object]) -> bool:
+    """Whether its StatefulSet replaces it by itself, which may wait until all its other pods are ready."""
+    owners = {each["uid"] for each in pod["metadata"].get("ownerReferences") or ()}
+    spec: Object = next((each["spec"] for each in stateful_sets if each["metadata"]["uid"] in owners), {})
+    partition = spec.get("updateStrategy", {}).get("rollingUpdate", {}).get("partition")
+    if partition is None or node_id - names.first_node_id(node_id) < partition:
+        return False
+    return _revision(pod) != _revision(spec["template"])
+
+
+def _revision(pod: Object) -> str:
+    return str(pod["metadata"].get("annotations", {}).get(names.REVISION, ""))
+
+
+__all__ = ["instance", "is_outdated", "is_up_for_update", "node_id_of"]

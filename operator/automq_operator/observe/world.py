@@ -250,6 +250,11 @@ def _with_refusal(instance: Instance, look: Look) -> Instance:
     return replace(instance, detail=f"{instance.detail}; {refusal}") if refusal else instance
 
 
+def _with_update(instance: Instance, pod: Object, look: Look) -> Instance:
+    is_up = pods.is_up_for_update(pod, instance.node_id, look.stateful_sets)
+    return replace(instance, is_stopping=True) if is_up else instance
+
+
 def _with_stranding(instance: Instance, look: Look) -> Instance:
     since = look.stranded.get(instance.uid)
     return instance if since is None or instance.reachable_since is None else replace(instance, stranded_since=since)
@@ -271,7 +276,7 @@ class _Seen:
         for node_id, pod in by_node.items():
             found = pods.instance(pod, node_id, nodes, look.proofs)
             if found is not None:
-                self.instances[node_id] = _with_refusal(_with_stranding(found, look), look)
+                self.instances[node_id] = _with_refusal(_with_stranding(_with_update(found, pod, look), look), look)
         if look.attachments is None:
             return
         # Where not even the living have attachments, the lack of one says nothing.
