@@ -41,7 +41,7 @@
 - apiGroups: [autoscaling]  # whether they ask for more or fewer brokers than the resource allows
   resources: [horizontalpodautoscalers]
   verbs: [list, watch]
-- apiGroups: [""]  # volumes of the write-ahead logs: they grow, and go when they are known to be empty
+- apiGroups: [""]  # volumes of the write-ahead logs: they grow, get lost labels back, and go when they are known to be empty
   resources: [persistentvolumeclaims]
   verbs: [list, watch, patch, delete]
 - apiGroups: [""]  # those that it makes for each cluster and user, by name; certificates and passwords are renewed in them

@@ -12,8 +12,10 @@ from automq_operator.observe.certificates import value
 from automq_operator.observe.ending import sets_to_stop
 from automq_operator.observe.frame import bases_of
 from automq_operator.observe.internal_secret import unusable_keys
+from automq_operator.observe.objects import unseen_claims
 from automq_operator.observe.ports import is_former
 from automq_operator.observe.secret_rotation import has_previous, requests
+from automq_operator.shapes.brokers import chosen_labels
 from automq_operator.shapes.drift import marked, outcome
 from automq_operator.shapes.manifests import internal_secret
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, LetGo
@@ -42,9 +44,7 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
         case "Secret":
             await _secret(step.name, context)
         case "PersistentVolumeClaim":
-            claim = _seen(context.look.claims, step)
-            size = {"op": "replace", "path": "/spec/resources/requests/storage", "value": context.cluster.spec.wal.size}
-            await context.api.patch(kube.CLAIM, context.cluster.namespace, step.name, [*_same(claim), size])
+            await _grow_or_label(step, context)
         case "Pod":
             await _hold_or_free(_seen(context.look.pods, step), context)
         case "PersistentVolume":
@@ -65,6 +65,22 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
                     f"it belongs to {rival}: another name of a listener, or of a cluster, keeps them apart"
                 )
             context.admitted[step.kind, step.name] = outcome(wanted, await _store(wanted, context))
+
+
+async def _grow_or_label(step: ApplyObject, context: StepContext) -> None:
+    """One that is not seen is looked for past the watch, which may only be late."""
+    cluster, zone = context.cluster, unseen_claims(context.look, context.cluster).get(step.name)
+    if zone is None:
+        claim = _seen(context.look.claims, step)
+        change: Object = {"op": "replace", "path": "/spec/resources/requests/storage", "value": cluster.spec.wal.size}
+    else:
+        claim = _seen(await context.api.list_all(kube.CLAIM, cluster.namespace), step)
+        present = claim["metadata"].get("labels") or {}
+        labels = present | names.labels(cluster.name) | chosen_labels(cluster, zone)
+        if labels == present:
+            return
+        change = {"op": "add", "path": "/metadata/labels", "value": labels}
+    await context.api.patch(kube.CLAIM, cluster.namespace, step.name, [*_same(claim), change])
 
 
 async def _check_none_is_stopped(wanted: Object, context: StepContext) -> None:

@@ -7,9 +7,11 @@ from automq_operator.observe.certificates import stale_certificates
 from automq_operator.observe.complaints import missing
 from automq_operator.observe.ending import abandoned_pods, held_pods, orphaned_pods, running_sets
 from automq_operator.observe.exposure import guarded
+from automq_operator.observe.fields import node_name
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
+from automq_operator.observe.pods import node_id_of
 from automq_operator.observe.ports import listening_as, with_former_ports
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
@@ -123,10 +125,11 @@ def _superfluous(look: Look, wanted: list[Manifest]) -> list[StaleObject]:
 
 
 def _volumes(look: Look, cluster: Cluster) -> list[StaleObject]:
-    """Claims that are to grow; persistent volumes that would be deleted with their claim."""
+    """Claims that are to be labelled or to grow; persistent volumes that would be deleted with their claim."""
     size = size_bytes(cluster.spec.wal.size)
     persistent = {each["metadata"]["name"]: each for each in look.volumes or ()}
-    found = []
+    why = "a broker uses it, and it lacks the cluster's labels"
+    found = [StaleObject(kind="PersistentVolumeClaim", name=each, why=why) for each in unseen_claims(look, cluster)]
     for claim in look.claims:
         name, spec = claim["metadata"]["name"], claim["spec"]
         if "deletionTimestamp" in claim["metadata"]:
@@ -142,4 +145,16 @@ def _volumes(look: Look, cluster: Cluster) -> list[StaleObject]:
     return found
 
 
-__all__ = ["missing_settings", "stale_objects", "wanted_objects"]
+def unseen_claims(look: Look, cluster: Cluster) -> dict[str, str]:
+    """Zones, by name, of claims that are there since their pods have nodes, and that are not found by their labels.
+
+    A StatefulSet takes a claim that people made, as for a volume that they bring back, and gives it none.
+    """
+    placed = (node_id_of(each) for each in look.pods if node_name(each)) if cluster.has_volumes else ()
+    zones = {each: cluster.zone_of(each) for each in placed if each is not None}
+    used = {names.claim(cluster.name, zone, node_id): zone for node_id, zone in zones.items()}
+    seen = {each["metadata"]["name"] for each in look.claims}
+    return {name: zone for name, zone in used.items() if name not in seen}
+
+
+__all__ = ["missing_settings", "stale_objects", "unseen_claims", "wanted_objects"]

@@ -18,12 +18,16 @@ def rolling(partition: int = ABOVE_ALL) -> Manifest:
     return {"type": "RollingUpdate", "rollingUpdate": {"partition": partition}}
 
 
+def chosen_labels(cluster: Cluster, zone: str) -> dict[str, str]:
+    """What a zone's StatefulSet selects its pods by, and puts on the claims that it makes."""
+    return names.selector(cluster.name) | ({names.ZONE_LABEL: zone} if zone else {})
+
+
 def statefulset(
     cluster: Cluster, zone: Zone, *, strategy: Manifest | None = None, claim_size: str | None = None
 ) -> Manifest:
     """Brokers of one zone. `claim_size` is that of the existing StatefulSet, which cannot be changed; claims grow alone."""
     labels = names.labels(cluster.name) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
-    chosen = names.selector(cluster.name) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
     noted = {"annotations": {names.ACCOUNT: account_digest(cluster)}}
     return {
         "apiVersion": "apps/v1",
@@ -36,7 +40,7 @@ def statefulset(
             "podManagementPolicy": "Parallel",
             "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
             "updateStrategy": strategy or rolling(),
-            "selector": {"matchLabels": chosen},
+            "selector": {"matchLabels": chosen_labels(cluster, zone.name)},
             "template": broker_template(cluster, zone.name),
             **_claims(cluster, claim_size),
         },
@@ -65,4 +69,4 @@ def _claim(cluster: Cluster, size: str) -> Manifest:
     }
 
 
-__all__ = ["ABOVE_ALL", "ON_DELETE", "rolling", "statefulset"]
+__all__ = ["ABOVE_ALL", "ON_DELETE", "chosen_labels", "rolling", "statefulset"]
