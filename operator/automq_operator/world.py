@@ -174,6 +174,8 @@ class Volume:
     node_id: int
     zone: str = ""
     holder: str | None = None
+    host: str = ""
+    """The machine that it is attached to, as far as that can be seen."""
     trouble: str = ""
     """Why it cannot be detached or attached, in the platform's words."""
     uid: str = ""

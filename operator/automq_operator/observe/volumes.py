@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.observe.attachments import by_volume, troubles
 from automq_operator.observe.containers import ended_in_order
 from automq_operator.quantity import size_bytes
 from automq_operator.world import Volume
@@ -17,13 +18,15 @@ def volumes_of(
     departed: Sequence[Object] = (),
     *,
     size: int,
-    troubles: Mapping[str, str],
+    attachments: Sequence[Object],
 ) -> tuple[Volume, ...]:
     """Every broker's claim with who holds it. `ghosts` are attachments to dead nodes, uid by persistent volume.
 
     `departed` are pods that are gone, in the order in which they went; `size` is what is wanted, in bytes.
     """
     left_clean = {claim: ended_in_order(pod) for pod in departed for claim in _claims(pod)}
+    hosts = {volume: each["spec"]["nodeName"] for volume, each in by_volume(attachments).items()}
+    told = troubles(attachments)
     by_name = {each["metadata"]["name"]: each for each in persistent or ()}
     holders = {
         claim: pod["metadata"]["uid"]
@@ -53,7 +56,8 @@ def volumes_of(
                 is_going=is_deleted or is_disk_deleted,
                 deleted_disk=bound if is_disk_deleted and not is_deleted else "",
                 has_disk=bool(bound),
-                trouble=troubles.get(bound, ""),
+                host=hosts.get(bound, ""),
+                trouble=told.get(bound, ""),
             )
         )
     return tuple(sorted(found, key=lambda each: each.node_id))

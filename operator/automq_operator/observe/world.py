@@ -14,7 +14,7 @@ from automq_operator.observe import identity, pods, secret_rotation
 from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waits_for_volume
 from automq_operator.observe.addresses import with_old_address
 from automq_operator.observe.adopters import adopter
-from automq_operator.observe.attachments import by_volume, troubles, volume_of
+from automq_operator.observe.attachments import by_volume, volume_of
 from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import refused, unprovided
 from automq_operator.observe.ending import disks
@@ -183,8 +183,8 @@ def _slots(cluster: Cluster, memory: Memory) -> tuple[Slot, ...]:
 
 
 def _claimed(look: Look, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
-    size, told = size_bytes(cluster.spec.wal.size), troubles(look.attachments or ())
-    return volumes_of(look.claims, look.pods, look.volumes, ghosts, look.departed, size=size, troubles=told)
+    size, attachments = size_bytes(cluster.spec.wal.size), look.attachments or ()
+    return volumes_of(look.claims, look.pods, look.volumes, ghosts, look.departed, size=size, attachments=attachments)
 
 
 def _hosts(look: Look, cluster: Cluster, volumes: tuple[Volume, ...]) -> tuple[Host, ...]:

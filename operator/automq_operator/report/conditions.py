@@ -181,13 +181,29 @@ def _remedy(world: World, subject: str) -> str:
     found = next((each for each in world.instances if subject == f"broker {each.node_id}"), None)
     if found is None or not found.host:
         return ""
-    taint = f"kubectl taint node {found.host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
     if "nodes" in world.unseen:
         blind = f"The operator may not look at node {found.host}, and so asks no provider"
-        return f". {blind}. If its machine is off for certain, say so: {taint}"
+        return f". {blind}. {_how_to_prove(found.host)}"
     if found.state is InstanceState.SILENT:
-        return f". It goes on when node {found.host} is Ready again. If its machine is off for certain, say so: {taint}"
+        return _way_past(world, found.host)
+    volume = world.volume(found.node_id)
+    if volume is not None and volume.host not in ("", found.host):
+        waits = f". Its next pod waits for its volume, which is still attached to node {volume.host}"
+        return waits + _way_past(world, volume.host)
     return f". It runs on node {found.host}, which is Ready: look at its log, or delete its pod, which ends it in order"
+
+
+def _way_past(world: World, name: str) -> str:
+    """A node that holds a pod or a volume. One that is Ready lets go by itself."""
+    host = world.host(name)
+    if host is None:
+        return f". Node {name} is gone: Kubernetes lets go of its pods after about a minute, and of volumes after six"
+    return "" if host.is_ready else f". It goes on when node {name} is Ready again. {_how_to_prove(name)}"
+
+
+def _how_to_prove(host: str) -> str:
+    taint = f"kubectl taint node {host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+    return f"If its machine is off for certain, say so: {taint}"
 
 
 def _what_waits(unseen: tuple[str, ...]) -> str:
