@@ -20,7 +20,7 @@ from automq_operator.steps import (
     UncordonBroker,
     node_of,
 )
-from automq_operator.world import Instance, InstanceState, Load, Status, Volume, World
+from automq_operator.world import Instance, InstanceState, Load, Slot, Status, Volume, World
 from twins.operator_world import ClusterTwin
 
 LOCAL = FailoverPolicy(restart_grace_s=0)
@@ -410,6 +410,17 @@ def watch(twin: ClusterTwin, seconds: int, *ratios: float) -> Plan:
             return planned
         twin.now += 10
     return planned
+
+
+def test_no_broker_is_added_while_the_last_one_has_no_machine() -> None:
+    twin = ClusterTwin.of(3)
+    for _ in range(12):
+        world = loaded(twin, 1.0, 1.0, 1.0)
+        world = replace(world, slots=(*world.slots, Slot(node_id=4)), unplaced=((4, "Unschedulable"),))
+        planned = plan(world, twin.now, SCALING)
+        assert not any(isinstance(each, ScaleTo) for each in planned.steps)
+        twin.memory, twin.now = planned.memory, twin.now + 10
+    assert planned.deferrals[-1].reason.endswith("there is no machine for broker 4 yet")
 
 
 def test_above_the_high_mark_for_a_whole_window_brokers_are_added() -> None:

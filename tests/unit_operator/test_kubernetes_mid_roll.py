@@ -121,3 +121,12 @@ def test_nor_one_whose_volume_goes_with_its_pod() -> None:
     world.controllers.kill_node(node_of(world, 1))
     world.run(reconciler, 5)
     assert world.brokers[2].cordoned
+
+
+def test_nor_one_whose_pod_is_already_deleted() -> None:
+    world, reconciler = emptied_first()
+    world.controllers.kill_node(node_of(world, 1))
+    world.pass_time(5.0)
+    world.api.remove(world.pod(2))
+    asyncio.run(reconciler.reconcile())
+    assert (world.brokers[2].status, world.brokers[2].cordoned) == ("ACTIVE", True)

@@ -66,3 +66,15 @@ def test_emptied_brokers_are_not_taken_to_carry_as_much_as_the_others() -> None:
     world.traffic = 0.88 * BASELINE
     world.run(reconciler, 7, seconds=20.0)
     assert [each[:2] for each in world.scalings] == [(3, 4)]
+
+
+def test_no_adopter_is_queued_on_a_node_that_leaves_though_it_tolerates_that() -> None:
+    world, reconciler = running(brokers={"template": {"tolerations": [{"operator": "Exists"}]}})
+    staying, lost, leaving = (world.pod(each)["spec"]["nodeName"] for each in range(3))
+    world.controllers.taint(leaving, "karpenter.sh/disrupted")
+    world.controllers.kill_node(lost)
+    world.controllers.taint(lost, "node.kubernetes.io/out-of-service")
+    while not world.adopters():
+        world.run(reconciler, 1)
+    required = world.adopters()[0]["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert [each["matchFields"][0]["values"] for each in required["nodeSelectorTerms"]] == [[staying]]
