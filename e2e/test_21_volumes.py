@@ -122,6 +122,14 @@ def test_the_runbook_brings_back_a_deleted_persistent_volume_whose_broker_has_di
     assert consume(kubectl, bootstrap) == list(range(1000))
 
 
+def test_a_claim_gets_its_lost_labels_back(kubectl: Kubectl, orders: Orders) -> None:
+    orders()
+    claim = f"wal-{one_of_two(kubectl)}"
+    labels = kubectl.get("pvc", claim)["metadata"]["labels"]
+    kubectl.run("label", "pvc", claim, *(f"{key}-" for key in labels))
+    waiting.until(lambda: kubectl.get("pvc", claim)["metadata"].get("labels") == labels, "they are back", seconds=90)
+
+
 def active(kubectl: Kubectl) -> set[int]:
     """The brokers that serve, as the operator tells."""
     return {each["id"] for each in status(kubectl)["brokers"] if each["state"] == "ACTIVE"}

@@ -7,7 +7,7 @@ import pytest
 from e2e import budgets
 from e2e.aws.endpoints import ACCESS_KEY, EC2, SECRET_KEY
 from e2e.aws.instances import Instances
-from e2e.brokers import brokers, has_ready, id_of, kill_node, one_of_two
+from e2e.brokers import brokers, has_ready, id_of, kill_node, one_of_two, status
 from e2e.cluster import layout, node, waiting
 from e2e.cluster.kubectl import Kubectl
 from e2e.conftest import Figure, Orders
@@ -93,6 +93,8 @@ def test_without_a_cloud_a_deleted_node_is_left_to_kubernetes_which_gives_its_vo
     kubectl.run("delete", "node", victim.name)
     time.sleep(30)
     assert not adopted(kubectl)
+    told = f"is still attached to node {victim.name}. Node {victim.name} is gone"
+    waiting.until(lambda: told in str(status(kubectl)["conditions"]), "the wait is explained", seconds=180)
     took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER_BY_KUBERNETES)
     figure("node killed and deleted, nobody asked -> everything is writable", took)
     waiting.until(lambda: adopted(kubectl), "the recovery is told", seconds=budgets.TAKEN_OVER)

@@ -15,7 +15,7 @@ from e2e.cluster.layout import NODES
 from e2e.conftest import Figure, Orders
 from e2e.load import Load, LoadOn
 from e2e.platform import Platform
-from e2e.pods import uid_of
+from e2e.pods import uid_of, where
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -198,6 +198,35 @@ def test_a_rollout_halts_at_an_image_that_is_not_there_and_who_crashes_meanwhile
     assert uid_of(kubectl, (before.keys() - {stuck, pod}).pop()) in before.values()
 
     roll(kubectl, clients, {"image": next_image(platform)}, "image that is there", figure)
+
+
+def test_a_pod_that_goes_while_the_last_of_a_rollout_waits_comes_back_in_the_new_image(
+    kubectl: Kubectl, orders: Orders, platform: Platform
+) -> None:
+    orders(zones=["eu-central-1a"])
+    pods, image = sorted(brokers(kubectl)), next_image(platform)
+
+    def placed_anew() -> list[str]:
+        found = (kubectl.find("pod", pod) for pod in pods)
+        specs = {each["metadata"]["name"]: each["spec"] for each in found if each}
+        return [pod for pod, spec in specs.items() if spec["containers"][0]["image"] == image and spec.get("nodeName")]
+
+    before = uid_of(kubectl, pods[0])
+    kubectl.patch("amq", "orders", {"spec": {"image": image}})
+    waiting.until(lambda: placed_anew() == pods[1:], "one is left", seconds=budgets.ROLLED, every_seconds=0.2)
+    kubectl.run("taint", "node", "--all", "full=true:NoSchedule")
+    try:
+        waiting.until(lambda: uid_of(kubectl, pods[0]) not in ("", before), "the last one is made", seconds=120)
+        time.sleep(QUIET_SECONDS)
+        assert not where(kubectl, pods[0])
+        evicted = uid_of(kubectl, pods[2])
+        kubectl.run("delete", "pod", pods[2], "--wait=false")
+        waiting.until(lambda: uid_of(kubectl, pods[2]) not in ("", evicted), "there is a new pod", seconds=180)
+        assert image_of(kubectl, pods[2]) == image
+    finally:
+        kubectl.run("taint", "node", "--all", "full-")
+    waiting.until(lambda: has_ready(kubectl, 3), "three brokers are well", seconds=180)
+    assert placed_anew() == pods
 
 
 def test_brokers_move_from_a_cordoned_pool_to_the_next(
