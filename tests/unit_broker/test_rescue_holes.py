@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from automq_broker.commands.rescue_logs import SeenLogs, _Log
 from automq_broker.engine.recover import _drive
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.objects.keys import data_key
 from automq_broker.offline.rebuild import carry_out
@@ -101,6 +101,31 @@ def test_a_log_that_the_rescue_did_not_see_holds_up_no_start() -> None:
         async with cluster.running():
             await (await cluster.start(1)).serves(streams)
             assert (await cluster.start(2)).running.recovered_batches == 0
+
+    run_virtual(scenario())
+
+
+def test_a_partition_that_waits_for_its_log_after_a_rescue_is_not_moved_away_from_it() -> None:
+    """It has no leader until then, and a reassignment is what one tries."""
+
+    async def scenario() -> None:
+        cluster = Cluster()
+        async with cluster.running():
+            first, second = await cluster.start(1), await cluster.start(2)
+            streams = await cluster.make_topic("t", 1, owner=2)
+            await second.serves(streams)
+            await second.running.engine.partition("t", 0).append(one_batch(b"in the log"))
+            await asyncio.gather(first.die(), second.die())
+        await cluster.control.stop()
+        await rescued(cluster.store, [cluster.node(each).device for each in (1, 2)])
+        async with cluster.running():
+            first = await cluster.start(1)
+            with pytest.raises(ClientFault, match=r"t-0 waits for broker 2 since a rescue"):
+                await cluster.assign(streams, 1)
+            await cluster.start(2)
+            await cluster.assign(streams, 1)
+            await first.serves(streams)
+            assert await first.read_back("t", 0) == [b"in the log"]
 
     run_virtual(scenario())
 

@@ -34,7 +34,7 @@ from automq_broker.metadata.records import (
     TopicRemoved,
 )
 from automq_broker.metadata.rows import REPLICATION_CONFIG, NodeStatus, PartitionRow, ResourceType, TopicRow
-from automq_broker.metadata.tables import Topic
+from automq_broker.metadata.tables import Stream, Topic
 from automq_broker.wire.codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -224,8 +224,19 @@ def assign(state: "State", command: AssignStreams) -> Decision[None]:
         if stream_id >= state.next_stream_id:
             raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Stream {stream_id} does not exist.")
         if stream is not None and stream.assigned != command.node_id:
+            _check_may_leave(state, stream)
             moved.append(stream_id)
     return Decision((StreamsAssigned(node_id=command.node_id, stream_ids=moved),) if moved else (), None)
+
+
+def _check_may_leave(state: "State", stream: Stream) -> None:
+    """SAFETY: only a rescue leaves a stream to an unknown node. It is closed, yet its newest records may be in that log."""
+    if stream.assigned not in state.nodes:
+        raise ClientFault(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"Partition {state.topics_by_id[stream.topic_id].name}-{stream.partition} waits for broker {stream.assigned} "
+            "since a rescue: its WAL may hold the newest records. Start that broker, on an empty log if its own is lost.",
+        )
 
 
 def _choose_owners(state: "State", count: int, topic_id: UUID, topic: Topic | None = None) -> "array[int]":
