@@ -193,3 +193,21 @@ def test_records_of_a_partition_that_went_on_elsewhere_and_was_trimmed_hold_up_n
                 assert first.running.recovered_batches == 1
 
     run_virtual(scenario())
+
+
+def test_records_of_a_partition_that_its_next_owner_has_not_opened_yet_hold_up_no_start():
+    async def scenario():
+        cluster = Cluster()
+        async with cluster.running():
+            first, second = await cluster.start(1), await cluster.start(2)
+            streams = await cluster.make_topic("t", 2, owner=1)
+            await first.serves(streams)
+            await first.running.engine.partition("t", 1).append(one_batch(b"keeps the ring from being trimmed"))
+            await first.running.engine.partition("t", 0).append(one_batch(b"handed over"))
+            second.link.freeze()
+            await cluster.assign(streams[:1], 2)
+            await first.gave_up(streams[:1])
+            await first.die()
+            assert (await cluster.start(1)).running.recovered_batches == 1
+
+    run_virtual(scenario())

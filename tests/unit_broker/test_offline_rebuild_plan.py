@@ -120,6 +120,24 @@ def test_of_two_logs_that_hold_a_partition_the_later_owner_s_counts() -> None:
     assert planned(later, tail(0, 5), objects=one_object("orders")).streams[3].owner == 2
 
 
+def test_a_former_owner_s_records_are_no_fork_because_retention_has_deleted_their_object() -> None:
+    later = replace(tail(5, 9), node_id=2, stream_epoch=3)
+    assert planned(later, tail(0, 5)).losses == ()
+
+
+def test_a_log_with_records_behind_the_bucket_s_counts_before_a_later_one_without() -> None:
+    later = replace(tail(0, 3), node_id=2, stream_epoch=3)
+    plan = planned(later, tail(5, 9), objects=one_object("orders"))
+    assert (plan.streams[3].owner, plan.losses) == (0, ())
+
+
+def test_without_any_metadata_a_batch_across_the_bucket_s_end_gives_way() -> None:
+    """A start could not replay it."""
+    plan = planned(replace(tail(4, 9), batch_starts=[4, 7]), objects=one_object("orders"))
+    assert plan.streams[3].committed_end == 7
+    assert plan.losses[0].startswith("orders-3 offsets 4..6 in the WAL of node 0")
+
+
 @pytest.mark.parametrize("is_leaving", [False, True])
 def test_metadata_that_are_newer_than_its_objects_say_who_has_a_partition(is_leaving: bool) -> None:
     """The broker that wrote its last object may have left the cluster long ago."""

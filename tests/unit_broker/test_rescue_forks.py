@@ -88,6 +88,27 @@ def test_a_log_is_no_fork_because_another_node_has_rewritten_its_uploads() -> No
     run_virtual(scenario())
 
 
+def test_a_log_is_no_fork_because_a_crash_left_an_upload_of_it_uncommitted() -> None:
+    async def scenario() -> None:
+        cluster = Cluster()
+        async with cluster.running():
+            node = await cluster.start(1)
+            await node.serves(await cluster.make_topic("t", 1, owner=1))
+            await node.running.engine.partition("t", 0).append(one_batch(b"committed"))
+            await node.running.engine.uploader.upload_all()
+            await node.running.engine.partition("t", 0).append(one_batch(b"uploaded"))
+            node.link.freeze()
+            node.run(node.running.engine.uploader.upload_all())
+            await asyncio.sleep(1)
+            await node.die()
+            await (await cluster.start(1)).die()
+        await cluster.control.stop()
+        plan = await rescued(cluster.store, [cluster.node(1).device])
+        assert (len(plan.objects), plan.losses) == (2, ())
+
+    run_virtual(scenario())
+
+
 def test_of_two_logs_with_the_same_offsets_one_is_kept_and_the_other_named() -> None:
     async def scenario() -> None:
         cluster = Cluster()
