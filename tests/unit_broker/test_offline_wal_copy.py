@@ -159,3 +159,22 @@ def test_a_log_that_holds_less_than_others_uploaded_of_a_partition_that_came_bac
         assert await again.read_back("t", 1) == [b"first", b"second"]
 
     run_virtual(in_cluster(scenario))
+
+
+def test_a_copy_is_refused_that_lacks_records_of_a_partition_which_has_moved_away_since():
+    async def scenario(cluster: Cluster):
+        first, second = await cluster.start(1), await cluster.start(2)
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await first.serves(streams)
+        partition = first.running.engine.partition("t", 0)
+        await partition.append(one_batch(b"in the copy"))
+        early = bytes(first.device.platter)
+        await partition.append(one_batch(b"behind it"))
+        late = bytes(first.device.platter)
+        await cluster.assign(streams, 2)
+        await second.serves(streams)
+        check_copy(cluster.control.state, NODE, history_of(late))
+        with pytest.raises(Refused, match=r"too old: .* stream 1 at 1, and the bucket has t-0 \(stream 1\) at 2"):
+            check_copy(cluster.control.state, NODE, history_of(early))
+
+    run_virtual(in_cluster(scenario))

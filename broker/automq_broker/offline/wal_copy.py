@@ -15,6 +15,7 @@ from automq_broker.engine.wal_rollback import first_of_epoch
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata.nodes import NAMED_STREAMS_MAX, describe
+from automq_broker.metadata.openings import Tail, judge_tail
 from automq_broker.metadata.rows import NodeStatus, Volume
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
@@ -81,7 +82,7 @@ def check_copy(state: State, node_id: NodeId, history: History) -> Volume:
             f"{node.confirmed_epoch}. What was written since then is on {node.volume.handle} or a newer copy of it"
         )
     behind = [stream for stream in state.open_streams_of(node_id) if _is_behind(stream, history)]
-    if behind:
+    if behind := behind or _ended_later(state, node_id, history):
         raise Refused(
             f"the copy is too old: the log went on behind it. {_known(behind, history)}, and the bucket has "
             f"{describe(state, behind)}. What was written since then is on {node.volume.handle} or a newer copy of it"
@@ -96,6 +97,16 @@ def _is_behind(stream: Stream, history: History) -> bool:
     if end is None:  # nothing was appended since, or it was long ago, in a lap of the ring that is gone
         return history.is_whole and stream.committed_end > first
     return stream.committed_end > max(first, end)
+
+
+def _ended_later(state: State, node_id: NodeId, history: History) -> list[Stream]:
+    """Streams that the node gave up with more records than the copy has."""
+    return [
+        stream
+        for stream_id, epoch in history.last_epochs.items()
+        if (stream := state.streams.get(stream_id)) is not None
+        and judge_tail(stream, node_id, epoch, history.ends[stream_id]) is Tail.SHORT
+    ]
 
 
 def _known(streams: list[Stream], history: History) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.ids import Lsn, Offset, StreamId
+from automq_broker.kernel.ids import Lsn, Offset, StreamEpoch, StreamId
 from automq_broker.wal.blocks import RecoveredRecord
 from automq_broker.wal.damage import WalDamaged
 from automq_broker.wal.format import BLOCK_ALIGNMENT, RING_POSITION, RecordKind, decode_block_header
@@ -21,6 +21,8 @@ class History:
 
     superblock: Superblock
     ends: dict[StreamId, Offset]
+    last_epochs: dict[StreamId, StreamEpoch]
+    """Of those last records that a start would read."""
     is_whole: bool
     """Whether the ring still holds everything that its last writer appended."""
 
@@ -31,7 +33,8 @@ def read_history() -> Generator[ReadAt, memoryview, History]:
     if superblock is None:
         raise Refused("this WAL was never formatted")
     kept: dict[StreamId, Offset] = {}
-    recovered = yield from recover(superblock, _noting(kept))
+    last_epochs: dict[StreamId, StreamEpoch] = {}
+    recovered = yield from recover(superblock, _noting(kept, last_epochs))
     ends: dict[StreamId, Offset] = {}
     lsn = begin = max(superblock.append_lsn, Lsn(recovered.end_lsn - superblock.capacity_bytes))
     is_whole = begin == superblock.append_lsn
@@ -40,8 +43,8 @@ def read_history() -> Generator[ReadAt, memoryview, History]:
         is_whole = is_whole and found == lsn
         lsn = found
         if lsn < superblock.trim_lsn:
-            lsn = yield from _walk(superblock, lsn, _noting(ends))
-    return History(superblock=superblock, ends={**ends, **kept}, is_whole=is_whole)
+            lsn = yield from _walk(superblock, lsn, _noting(ends, {}))
+    return History(superblock=superblock, ends={**ends, **kept}, last_epochs=last_epochs, is_whole=is_whole)
 
 
 def _walk(superblock: Superblock, lsn: Lsn, note: Deliver) -> Generator[ReadAt, memoryview, Lsn]:
@@ -53,12 +56,13 @@ def _walk(superblock: Superblock, lsn: Lsn, note: Deliver) -> Generator[ReadAt, 
     return Lsn(max(walked.end_lsn, lsn + BLOCK_ALIGNMENT))
 
 
-def _noting(ends: dict[StreamId, Offset]) -> Deliver:
+def _noting(ends: dict[StreamId, Offset], epochs: dict[StreamId, StreamEpoch]) -> Deliver:
     def note(records: list[RecoveredRecord]) -> None:
         for record in records:
             about = record.header
             if about.kind is RecordKind.BATCH:
                 ends[about.stream_id] = Offset(about.base_offset + about.count)
+                epochs[about.stream_id] = about.stream_epoch
 
     return note
 
