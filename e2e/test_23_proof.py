@@ -93,12 +93,20 @@ def test_without_a_cloud_a_deleted_node_is_left_to_kubernetes_which_gives_its_vo
     kubectl.run("delete", "node", victim.name)
     time.sleep(30)
     assert not adopted(kubectl)
-    told = f"is still attached to node {victim.name}. Node {victim.name} is gone"
-    waiting.until(lambda: told in str(status(kubectl)["conditions"]), "the wait is explained", seconds=180)
     took = clients.writable_after(killed, seconds=budgets.TAKEN_OVER_BY_KUBERNETES)
     figure("node killed and deleted, nobody asked -> everything is writable", took)
     waiting.until(lambda: adopted(kubectl), "the recovery is told", seconds=budgets.TAKEN_OVER)
     clients.judge()
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_next_pod_that_waits_for_the_volume_of_a_deleted_node_is_not_blamed(kubectl: Kubectl, orders: Orders) -> None:
+    orders()
+    victim = layout.node(brokers(kubectl)[one_of_two(kubectl)])
+    kill_node(kubectl, victim)
+    kubectl.run("delete", "node", victim.name)
+    told = f"is still attached to node {victim.name}. Node {victim.name} is gone"
+    waiting.until(lambda: told in str(status(kubectl)["conditions"]), "the wait is explained", seconds=180)
 
 
 @pytest.mark.usefixtures("operator")
