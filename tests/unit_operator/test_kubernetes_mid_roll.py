@@ -9,6 +9,7 @@ from automq_operator.shapes.brokers import rolling
 from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import node_of, running
+from unit_operator.test_kubernetes_ports import CLOSED
 
 
 @pytest.mark.parametrize(
@@ -101,6 +102,20 @@ def test_an_emptied_broker_serves_again_while_the_loss_of_another_halts_the_roll
         with restarts.watched({0, 1, 2}):
             world.run(reconciler, 1)
     assert ([image_of(world, each) for each in range(3)], restarts.broken) == (["broker:2"] * 3, [])
+
+
+def test_then_its_restart_is_not_begun_any_more_and_waits_for_the_next_window() -> None:
+    world, reconciler = emptied_first()
+    lost, uid = node_of(world, 1), world.pod(2)["metadata"]["uid"]
+    world.change(maintenanceWindows=CLOSED)
+    world.controllers.kill_node(lost)
+    world.pass_time()
+    world.run(reconciler, 5)
+    progress = world.condition("Progressing")["message"]
+    world.controllers.boot_node(lost)
+    world.run(reconciler, 15)
+    assert (world.pod(2)["metadata"]["uid"], progress) == (uid, "")
+    assert world.condition("RolloutHalted")["reason"] == "OutsideWindow"
 
 
 def test_but_not_one_that_its_stateful_set_may_stop_at_any_moment() -> None:

@@ -121,9 +121,10 @@ def _give_back(world: World, memory: Memory, node_id: int) -> Plan:
     broker = world.broker(node_id)
     if broker is not None and is_ours(broker, memory) and node_id not in memory.drains:
         instance = world.instance(node_id)
-        is_put_off = instance is not None and _is_due(world, instance)
-        reason = "its restart has to wait" if is_put_off else "it is rolled and well"
-        return Plan(steps=(uncordon(broker, reason),), memory=memory)
+        if instance is not None and _is_due(world, instance):
+            # Its turn ends now: once it serves nothing tells that it was put off. Drains lift a cordon that is left over.
+            return Plan(steps=(uncordon(broker, "its restart has to wait"),), memory=replace(memory, rolling=None))
+        return Plan(steps=(uncordon(broker, "it is rolled and well"),), memory=memory)
     return Plan(memory=replace(memory, rolling=None))
 
 
