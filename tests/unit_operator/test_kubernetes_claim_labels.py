@@ -56,3 +56,15 @@ def test_a_claim_that_the_template_adds_is_left_alone() -> None:
     world.api.put({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
     world.settle(reconciler)
     assert "labels" not in world.api.objects["PersistentVolumeClaim", "shop", "dumps"]["metadata"]
+
+
+def test_one_that_was_deleted_by_force_is_named_with_a_way_out_that_works() -> None:
+    world, reconciler = running()
+    del world.api.objects["PersistentVolumeClaim", "shop", "wal-orders-broker-1"]
+    world.run(reconciler, 2)
+    message = world.condition("Degraded")["message"]
+    assert "wal-orders-broker-1 is gone" in message
+    assert names.RESTART_BROKER in message
+    world.pod(1)["metadata"]["annotations"][names.RESTART_BROKER] = "true"
+    world.run(reconciler, 15)
+    assert (len(claims(world)), world.condition("Degraded")["status"]) == (3, "False")

@@ -74,13 +74,23 @@ async def _grow_or_label(step: ApplyObject, context: StepContext) -> None:
         claim = _seen(context.look.claims, step)
         change: Object = {"op": "replace", "path": "/spec/resources/requests/storage", "value": cluster.spec.wal.size}
     else:
-        claim = _seen(await context.api.list_all(kube.CLAIM, cluster.namespace), step)
+        claim = await _unseen_claim(step.name, context)
         present = claim["metadata"].get("labels") or {}
         labels = present | names.labels(cluster.name) | chosen_labels(cluster, zone)
         if labels == present:
             return
         change = {"op": "add", "path": "/metadata/labels", "value": labels}
     await context.api.patch(kube.CLAIM, cluster.namespace, step.name, [*_same(claim), change])
+
+
+async def _unseen_claim(name: str, context: StepContext) -> Object:
+    """One whose finalizer was taken away is gone while its pod runs on, and no StatefulSet makes it again for that pod."""
+    claims = await context.api.list_all(kube.CLAIM, context.cluster.namespace)
+    found = next((each for each in claims if each["metadata"]["name"] == name), None)
+    if found is None:
+        remedy = f"annotate that pod with {names.RESTART_BROKER}=true, which empties the broker and gives it another"
+        raise StepFailedError(f"volume claim {name} is gone, though its broker's pod is there: {remedy}")
+    return found
 
 
 async def _check_none_is_stopped(wanted: Object, context: StepContext) -> None:
