@@ -109,3 +109,51 @@ def test_until_the_controller_misses_such_a_broker_nothing_is_taken_and_the_oper
     world.brokers[1].status = admin.BrokerStatus.ACTIVE
     assert [asyncio.run(reconciler.reconcile()) for _ in range(3)] == [True] * 3
     assert world.brokers[1].status == "ACTIVE"
+
+
+def loaded_without_zone_a(wal: str) -> tuple[KubeWorld, Reconciler]:
+    """Two of four brokers are left, each at 85 %."""
+    world = KubeWorld.of(zones=("a", "b"))
+    scaling = {"mode": "Watermark", "minReplicas": 4, "maxReplicas": 12, "networkBaselineMbps": 100}
+    world.create(
+        zones=["a", "b"],
+        wal={"type": wal},
+        failover={"proof": {"cloudApi": "EC2"}},
+        autoscaling=scaling | {"steps": {"scaleOut": 4}},
+    )
+    world.settle(reconciler := world.operator())
+    for name in ("n1", "n3"):
+        world.controllers.kill_node(name)
+    world.traffic = 10_625_000.0
+    return world, reconciler
+
+
+def serving(world: KubeWorld) -> list[int]:
+    return sorted(node_id for node_id, each in world.brokers.items() if each.status == "ACTIVE")
+
+
+def test_while_a_zone_is_gone_the_watermark_adds_brokers_in_the_others_and_takes_them_away_after() -> None:
+    world, reconciler = loaded_without_zone_a("S3")
+    world.run(reconciler, 30, seconds=15.0)
+    assert serving(world) == [1000, 1001, 1002]
+    assert [each[:2] for each in world.scalings] == [(4, 5), (5, 6)], "those without a node carry no load"
+    world.traffic = 1_000_000.0
+    for name in ("n1", "n3"):
+        world.controllers.boot_node(name)
+    world.run(reconciler, 40, seconds=60.0)
+    assert (serving(world), len(world.api.of("Pod")), world.harmed) == ([0, 1, 1000, 1001], 4, [])
+
+
+def test_but_no_more_once_every_zone_lacks_a_machine() -> None:
+    world, reconciler = loaded_without_zone_a("S3")
+    world.run(reconciler, 45)
+    world.controllers.full = EVERYWHERE
+    world.run(reconciler, 40, seconds=15.0)
+    assert world.status["scaling"]["desired"] == 6
+    assert "there is no machine" in world.condition("ScalingLimited")["message"]
+
+
+def test_and_none_while_logs_wait_for_the_volumes_of_that_zone() -> None:
+    world, reconciler = loaded_without_zone_a("EBS")
+    world.run(reconciler, 25, seconds=15.0)
+    assert (world.scalings, world.condition("ScalingLimited")["reason"]) == ([], "Busy")

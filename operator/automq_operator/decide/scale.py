@@ -101,10 +101,10 @@ def _scale_out(
 ) -> Plan:
     seen = f"utilisation {mean:.0%} is above {policy.high:.0%}"
     target = (policy.high + policy.low) / 2
-    empty = sum(map(world.is_wanted, plan.memory.drains))
+    empty = sum(map(world.is_wanted, {*plan.memory.drains, *dict(world.unplaced)}))
     wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
     usable = min(wanted, max(world.partitions, count))
-    if world.unplaced:
+    if _lacks_machines_everywhere(world):
         return _defer(plan, "limit", f"{seen}, but there is no machine for broker {world.unplaced[0][0]} yet")
     if usable <= count:
         limit = (
@@ -118,6 +118,13 @@ def _scale_out(
     return _change(
         plan, scaling, now, ScaleTo(count=usable, reason=f"{seen}; {usable} brokers bring it near {target:.0%}")
     )
+
+
+def _lacks_machines_everywhere(world: World) -> bool:
+    """Whether each zone has a broker that waits for one. New brokers go to the zones in turn, so some run if any has room."""
+    waiting = dict(world.unplaced)
+    full = {each.zone for each in (*world.slots, *world.places) if each.node_id in waiting}
+    return bool(waiting) and all(slot.zone in full for slot in world.slots)
 
 
 def _scale_in(
