@@ -182,6 +182,11 @@ def bootstrap_service(cluster: str) -> str:
     return f"{cluster}-bootstrap"
 
 
+def bootstrap_address(cluster: str, namespace: str, port: int) -> str:
+    """That Service, as bootstrap.servers."""
+    return f"{bootstrap_service(cluster)}.{namespace}.svc:{port}"
+
+
 def outer_bootstrap_service(cluster: str, listener: str) -> str:
     """Any broker, from outside, by one listener."""
     return f"{cluster}-{listener}-bootstrap"

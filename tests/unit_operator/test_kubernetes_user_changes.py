@@ -15,7 +15,7 @@ from twins.meta_port import MetaPort
 from twins.virtual_time import run_virtual
 from unit_operator.test_certificates import running
 from unit_operator.test_kubernetes_claims_go_on import relabel
-from unit_operator.test_kubernetes_users import READS, Users
+from unit_operator.test_kubernetes_users import CLOSED, READS, Users
 from unit_operator.test_rotation import MUTUAL, with_user
 
 
@@ -248,3 +248,12 @@ def test_rounds_that_follow_each_other_closely_read_no_secret_again(monkeypatch:
     for _ in range(4):
         kafka.reconcile()
     assert kube.SECRET not in asked
+
+
+def test_a_user_that_comes_together_with_its_listener_is_never_ready_without_an_address() -> None:
+    kafka = Users()
+    second = {"name": "second", "port": 9094, "tls": True, "authentication": ["ScramSha512"]}
+    kafka.world.change(listeners=[*CLOSED["listeners"], second])
+    kafka.apply("app", listener="second")
+    kafka.reconcile()
+    assert kafka.secret("app")["bootstrap.servers"] == "orders-bootstrap.shop.svc:9094"

@@ -17,7 +17,7 @@ def services(cluster: Cluster) -> list[Manifest]:
 
 def bootstrap(cluster: Cluster, listener: Listener) -> str:
     """bootstrap.servers of a listener inside the Kubernetes cluster."""
-    return f"{names.bootstrap_service(cluster.name)}.{cluster.namespace}.svc:{listener.port}"
+    return names.bootstrap_address(cluster.name, cluster.namespace, listener.port)
 
 
 def _headless(cluster: Cluster) -> Manifest:

@@ -69,11 +69,11 @@ class Logins:
             await self._secrets.read(names.authority_secret(self._cluster), is_fresh=True)
 
     async def prepare(
-        self, user: User, resource: Object, owner: Object, cluster: Callable[[], AutoMQClusterSpec]
+        self, user: User, resource: Object, cluster: Callable[[], AutoMQClusterSpec]
     ) -> tuple[Verdict | Postponed, admin.WantedUser | None]:
         """As `_prepared`. What keeps one user from its Secret must keep no other from its end."""
         try:
-            return await self._prepared(user, resource, owner, cluster())
+            return await self._prepared(user, resource, cluster())
         except (NotOursError, ConflictError, NotFoundError) as error:
             return Verdict(False, "SecretMissing", str(error)), None
         except (ForbiddenError, InvalidError, UnavailableError) as error:
@@ -89,7 +89,7 @@ class Logins:
         return Postponed(_refused(error))
 
     async def _prepared(
-        self, user: User, resource: Object, owner: Object, cluster: AutoMQClusterSpec
+        self, user: User, resource: Object, cluster: AutoMQClusterSpec
     ) -> tuple[Verdict | Postponed, admin.WantedUser]:
         """Its Secret is written, and what the cluster is to be told of it. Raises NotOursError or KubeError."""
         kind, rights = user.spec.authentication.type, acts.wanted(user.uid, user.about, user.spec)
@@ -101,9 +101,9 @@ class Logins:
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
         verdict: Verdict | Postponed
         if kind == "Tls":
-            verdict, wanted = await self._with_certificate(user, resource, secret, owner, cluster), rights
+            verdict, wanted = await self._with_certificate(user, resource, secret, cluster), rights
         else:
-            verdict, passwords = await self._with_password(user, resource, secret, owner, cluster)
+            verdict, passwords = await self._with_password(user, resource, secret, cluster)
             wanted = acts.wanted(user.uid, user.about, user.spec, *self._proofs_of(user, passwords))
         if secret is None and isinstance(verdict, Verdict) and verdict.is_ready and secret_in_use(resource):
             # The condition reads as before, though clients may hold a password that logs in no more.
@@ -127,7 +127,7 @@ class Logins:
         return replace(user, spec=user.spec.model_copy(update={"secret_name": before})), why
 
     async def _with_password(
-        self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
+        self, user: User, resource: Object, secret: Object | None, cluster: AutoMQClusterSpec
     ) -> tuple[Verdict | Postponed, Passwords]:
         """Where the Secret cannot be written, the password in it goes on counting: rights must follow the resource still."""
         how, listener = user.spec.authentication, _listener(cluster, user.spec)
@@ -144,7 +144,7 @@ class Logins:
         if listener is None:
             return _NO_LISTENER, kept if given is None else Passwords(password)
         passwords = passwords_after(secret, password, self._now(), how.previous_password_seconds)
-        connection = await self._connection(owner, cluster, listener, secret)
+        connection = await self._connection(cluster, listener, secret)
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
         # ORDER: a password that the cluster knows must not be lost.
         try:
@@ -156,7 +156,7 @@ class Logins:
         return _well(cluster, f"Secret {user.secret} has what a client needs"), passwords
 
     async def _with_certificate(
-        self, user: User, resource: Object, secret: Object | None, owner: Object, cluster: AutoMQClusterSpec
+        self, user: User, resource: Object, secret: Object | None, cluster: AutoMQClusterSpec
     ) -> Verdict:
         listener, tls = _listener(cluster, user.spec), cluster.security.tls
         if listener is None:
@@ -173,7 +173,7 @@ class Logins:
                 pair = sign(signer, user.about.removeprefix("CN="), None, self._now(), tls.generated.certificate_days)
         except BadSecretError as error:
             return Verdict(False, "NoAuthority", f"the cluster's authority cannot be used: {error}")
-        connection = await self._connection(owner, cluster, listener, secret)
+        connection = await self._connection(cluster, listener, secret)
         texts = with_certificate(connection, pair.key.decode(), pair.certificate.decode())
         try:
             await self._secrets.write(resource, user.secret, texts)
@@ -191,14 +191,14 @@ class Logins:
             known = self._proofs[user.uid] = (about, [acts.credential(kind, each, salt) for each in texts])
         return known[1]
 
-    async def _connection(
-        self, owner: Object, cluster: AutoMQClusterSpec, listener: Listener, secret: Object | None
-    ) -> Connection:
+    async def _connection(self, cluster: AutoMQClusterSpec, listener: Listener, secret: Object | None) -> Connection:
         authorities = await self._authorities(cluster) if listener.tls else ""
         if authorities is None:
             # Brokers go on with the certificate that they have, so clients go on trusting whom they did.
             authorities = value(secret or {}, names.CA_KEY).decode(errors="replace")
-        return Connection(bootstrap=_bootstrap(owner, listener), protocol=protocol(listener), authorities=authorities)
+        # Not from the cluster's status, which tells of a new listener only after the spec does.
+        bootstrap = names.bootstrap_address(self._cluster, self._namespace, listener.port)
+        return Connection(bootstrap=bootstrap, protocol=protocol(listener), authorities=authorities)
 
     async def _authorities(self, cluster: AutoMQClusterSpec) -> str | None:
         """Whom clients of TLS listeners are to trust, as far as anybody says so; None while what would say so is missing."""
@@ -241,11 +241,6 @@ def _takes(listener: Listener, kind: str) -> bool:
 
 def _mechanism(listener: Listener, kind: str) -> str:
     return mechanism(kind if kind in (listener.authentication or ()) else "Plain")
-
-
-def _bootstrap(owner: Object, listener: Listener) -> str:
-    told = owner["status"].get("listeners") or ()
-    return next((str(each["bootstrap"]) for each in told if each["name"] == listener.name), "")
 
 
 __all__ = ["Logins", "Postponed"]

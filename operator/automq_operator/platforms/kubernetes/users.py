@@ -58,7 +58,7 @@ class UserReconciler(ClaimReconciler):
             resource = by_uid[user.uid]
             # ORDER: a user is made once its resource waits for it, so that no end of the resource is missed.
             await self.claims.hold(resource, self.finalizer, is_held=True)
-            verdicts[user.uid], found = await self._logins.prepare(user, resource, owner, cluster)
+            verdicts[user.uid], found = await self._logins.prepare(user, resource, cluster)
             if found is not None:
                 wanted.append(found)
 
