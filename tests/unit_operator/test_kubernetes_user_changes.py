@@ -257,3 +257,16 @@ def test_a_user_that_comes_together_with_its_listener_is_never_ready_without_an_
     kafka.apply("app", listener="second")
     kafka.reconcile()
     assert kafka.secret("app")["bootstrap.servers"] == "orders-bootstrap.shop.svc:9094"
+
+
+@pytest.mark.parametrize("kind", ["ScramSha512", "Tls", "OAuth"])
+@pytest.mark.parametrize(
+    ("listener", "told"),
+    [("secrue", "has no listener 'secrue', only plain, secure"), ("plain", "listener plain takes no such login")],
+)
+def test_a_user_that_names_the_wrong_listener_is_told_so(kind: str, listener: str, told: str) -> None:
+    kafka = Users(**CLOSED | {"listeners": [{"name": "plain", "port": 9093}, *CLOSED["listeners"]]})
+    kafka.apply("app", listener=listener, authentication={"type": kind})
+    kafka.reconcile()
+    assert kafka.told("app")[1] == "NoListener"
+    assert told in kafka.told("app")[2]

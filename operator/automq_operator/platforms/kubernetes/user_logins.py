@@ -26,9 +26,6 @@ from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
 _SALT_BYTES: Final = 24
 _REFUSALS: Final = (ForbiddenError, InvalidError)
 """What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
-_NO_LISTENER: Final = Verdict(
-    False, "NoListener", "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +93,8 @@ class Logins:
         if kind == "Certificate":
             return _well(cluster, "logs in by a certificate"), rights
         if kind == "OAuth":
-            return (_well(cluster, "logs in by a token") if _listener(cluster, user.spec) else _NO_LISTENER), rights
+            is_taken = _listener(cluster, user.spec) is not None
+            return (_well(cluster, "logs in by a token") if is_taken else _no_listener(cluster, user.spec)), rights
         user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
         verdict: Verdict | Postponed
@@ -142,7 +140,7 @@ class Logins:
                     raise NotOursError(why)
                 return Verdict(False, "SecretMissing", why), kept
         if listener is None:
-            return _NO_LISTENER, kept if given is None else Passwords(password)
+            return _no_listener(cluster, user.spec), kept if given is None else Passwords(password)
         passwords = passwords_after(secret, password, self._now(), how.previous_password_seconds)
         connection = await self._connection(cluster, listener, secret)
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
@@ -160,8 +158,7 @@ class Logins:
     ) -> Verdict:
         listener, tls = _listener(cluster, user.spec), cluster.security.tls
         if listener is None:
-            why = "no listener of the AutoMQCluster has clientAuthentication: Tls and no other authentication"
-            return Verdict(False, "NoListener", why)
+            return _no_listener(cluster, user.spec)
         signer = await self._secrets.read(names.authority_secret(self._cluster))
         if tls is None or tls.generated is None or signer is None:
             return Verdict(
@@ -230,6 +227,20 @@ def _listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Listener | No
         if _takes(each, user.authentication.type) and user.listener in (None, each.name)
     ]
     return next((each for each in found if each.type == "Internal"), found[0] if found else None)
+
+
+def _no_listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Verdict:
+    """Where the user names a listener, that name may be what is wrong, and the cluster be as it should."""
+    known = [each.name for each in cluster.listeners]
+    if user.listener in known:
+        why = f"the AutoMQCluster's listener {user.listener} takes no such login: see spec.listener"
+    elif user.listener is not None:
+        why = f"the AutoMQCluster has no listener {user.listener!r}, only {', '.join(known)}: see spec.listener"
+    elif user.authentication.type == "Tls":
+        why = "no listener of the AutoMQCluster has clientAuthentication: Tls and no other authentication"
+    else:
+        why = "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
+    return Verdict(False, "NoListener", why)
 
 
 def _takes(listener: Listener, kind: str) -> bool:
