@@ -111,15 +111,16 @@ def test_until_the_controller_misses_such_a_broker_nothing_is_taken_and_the_oper
     assert world.brokers[1].status == "ACTIVE"
 
 
-def loaded_without_zone_a(wal: str) -> tuple[KubeWorld, Reconciler]:
+def loaded_without_zone_a(wal: str, **more: object) -> tuple[KubeWorld, Reconciler]:
     """Two of four brokers are left, each at 85 %."""
     world = KubeWorld.of(zones=("a", "b"))
     scaling = {"mode": "Watermark", "minReplicas": 4, "maxReplicas": 12, "networkBaselineMbps": 100}
     world.create(
         zones=["a", "b"],
+        brokers={"replicas": 4},
         wal={"type": wal},
         failover={"proof": {"cloudApi": "EC2"}},
-        autoscaling=scaling | {"steps": {"scaleOut": 4}},
+        autoscaling=scaling | {"steps": {"scaleOut": 4}} | more,
     )
     world.settle(reconciler := world.operator())
     for name in ("n1", "n3"):
@@ -157,3 +158,28 @@ def test_and_none_while_logs_wait_for_the_volumes_of_that_zone() -> None:
     world, reconciler = loaded_without_zone_a("EBS")
     world.run(reconciler, 25, seconds=15.0)
     assert (world.scalings, world.condition("ScalingLimited")["reason"]) == ([], "Busy")
+
+
+def test_no_survivor_is_taken_away_as_if_those_without_a_node_could_take_its_load() -> None:
+    world, reconciler = loaded_without_zone_a("S3", minReplicas=3, lowWatermark=0.5)
+    world.traffic = 6_000_000.0
+    world.run(reconciler, 20, seconds=30.0)
+    assert serving(world) == [1000, 1001]
+    assert world.condition("ScalingLimited")["message"].endswith("3 brokers would be at 96%")
+
+
+def test_nor_the_only_one_that_serves() -> None:
+    world, reconciler = loaded_without_zone_a("S3", minReplicas=1, lowWatermark=0.2)
+    world.traffic = 100_000.0
+    world.run(reconciler, 50, seconds=60.0)
+    assert (serving(world), world.brokers[1000].cordoned) == ([1000], False)
+
+
+def test_but_one_that_never_had_a_node_goes_when_the_load_falls() -> None:
+    scaling = {"mode": "Watermark", "maxReplicas": 2, "networkBaselineMbps": 100, "lowWatermark": 0.2}
+    world, reconciler = running(brokers={"replicas": 1}, autoscaling=scaling)
+    world.controllers.full, world.traffic = EVERYWHERE, 12_000_000.0
+    world.run(reconciler, 10, seconds=15.0)
+    world.traffic = 100_000.0
+    world.run(reconciler, 20, seconds=60.0)
+    assert ([each[:2] for each in world.scalings], len(world.api.of("Pod"))) == ([(1, 2), (2, 1)], 1)

@@ -92,7 +92,7 @@ def _decide(world: World, scaling: Scaling, now: float, policy: ScalePolicy, pla
     if longest is not None and longest < policy.low and mean < policy.low:
         if leaving := why_leaving(world, plan.memory):
             return _defer(plan, "busy", leaving)
-        return _scale_in(longest, count, since_s, policy, plan, scaling, now)
+        return _scale_in(world, longest, count, since_s, policy, plan, scaling, now)
     return plan
 
 
@@ -128,12 +128,14 @@ def _lacks_machines_everywhere(world: World) -> bool:
 
 
 def _scale_in(
-    mean: float, count: int, since_s: float, policy: ScalePolicy, plan: Plan, scaling: Scaling, now: float
+    world: World, mean: float, count: int, since_s: float, policy: ScalePolicy, plan: Plan, scaling: Scaling, now: float
 ) -> Plan:
     seen = f"utilisation {mean:.0%} is below {policy.low:.0%}"
     if count <= policy.minimum:
         return plan
-    after = mean * count / (count - 1)
+    after = _with_one_less(world, mean)
+    if after is None:
+        return _defer(plan, "simulation", f"{seen}, but only one broker has a machine")
     if after >= policy.high * policy.in_margin:
         return _defer(plan, "simulation", f"{seen}, but {count - 1} brokers would be at {after:.0%}")
     if since_s < policy.in_pause_s:
@@ -141,6 +143,16 @@ def _scale_in(
     return _change(
         plan, scaling, now, ScaleTo(count=count - 1, reason=f"{seen}; {count - 1} brokers will be at {after:.0%}")
     )
+
+
+def _with_one_less(world: World, mean: float) -> float | None:
+    """Utilisation at worst, once the last broker of some zone is gone; None if no other has a machine to take its load."""
+    waiting = dict(world.unplaced)
+    last = {slot.zone: slot.node_id for slot in sorted(world.slots, key=lambda slot: slot.node_id)}
+    if all(node_id in waiting for node_id in last.values()):
+        return mean
+    placed = sum(slot.node_id not in waiting for slot in world.slots)
+    return mean * placed / (placed - 1) if placed > 1 else None
 
 
 def _change(plan: Plan, scaling: Scaling, now: float, step: ScaleTo) -> Plan:
