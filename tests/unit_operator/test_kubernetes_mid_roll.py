@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from automq_operator.kube import Object
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
-from automq_operator.shapes.brokers import rolling
+from automq_operator.shapes.brokers import ON_DELETE, rolling
 from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import node_of, running
@@ -145,3 +145,48 @@ def test_nor_one_whose_pod_is_already_deleted() -> None:
     world.api.remove(world.pod(2))
     asyncio.run(reconciler.reconcile())
     assert (world.brokers[2].status, world.brokers[2].cordoned) == ("ACTIVE", True)
+
+
+@pytest.mark.parametrize("is_stop_asked", [False, True])
+def test_in_a_later_zone_its_own_stateful_set_says_whether_it_may_be_stopped(is_stop_asked: bool) -> None:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 4})
+    world.settle(reconciler := world.operator())
+    world.change(image="broker:2")
+    while not world.brokers[1000].cordoned:
+        world.run(reconciler, 1)
+    world.controllers.is_careful = True
+    if is_stop_asked:
+        asyncio.run(reconciler.reconcile())
+    world.controllers.kill_node(node_of(world, 1001))
+    world.pod(1001)["status"]["conditions"][0]["status"] = "False"
+    world.pass_time()
+    world.run(reconciler, 3)
+    assert (world.brokers[1000].status, world.brokers[1000].cordoned) == ("ACTIVE", is_stop_asked)
+
+
+def evicted_after_a_restart_out_of_turn(world: KubeWorld, reconciler: Reconciler) -> str:
+    """The image in which broker 2 comes back. Such a restart leaves the StatefulSet on OnDelete."""
+    (stateful_set,) = world.api.of("StatefulSet")
+    world.api.put(stateful_set | {"spec": stateful_set["spec"] | {"updateStrategy": dict(ON_DELETE)}})
+    world.run(reconciler, 3)
+    world.api.remove(world.pod(2), is_forced=True)
+    world.pass_time()
+    return image_of(world, 2)
+
+
+def test_on_delete_lasts_until_the_last_pod_is_ready_in_the_new_form() -> None:
+    world, reconciler = running()
+    world.change(image="broker:2")
+    while not world.brokers[0].cordoned:
+        world.run(reconciler, 1)
+    world.controllers.full = {"n1", "n2", "n3", "n4"}
+    world.run(reconciler, 8)
+    assert evicted_after_a_restart_out_of_turn(world, reconciler) == "broker:2"
+
+
+def test_but_gives_no_broker_the_new_form_before_its_turn() -> None:
+    world, reconciler = running(image="broker:1", maintenanceWindows=CLOSED)
+    world.change(image="broker:2")
+    world.run(reconciler, 2)
+    assert evicted_after_a_restart_out_of_turn(world, reconciler) == "broker:1"

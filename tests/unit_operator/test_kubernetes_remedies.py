@@ -28,3 +28,11 @@ def test_a_node_that_was_deleted_is_left_to_kubernetes_and_no_pod_is_blamed() ->
         assert f"Node {lost} is gone" in told
         assert "kubectl taint" not in told
     assert f"its volume, which is still attached to node {lost}" in told
+
+
+def test_a_broker_that_hangs_on_a_ready_node_does_not_wait_for_its_volume() -> None:
+    world, reconciler = running()
+    host = node_of(world, 1)
+    world.controllers.frozen.add(host)
+    world.run(reconciler, 4, seconds=30.0)
+    assert f"It runs on node {host}, which is Ready" in world.condition("FencingPending")["message"]
