@@ -99,7 +99,8 @@ class Store:
                 return
         raise Corrupt(
             f"object {key} exists with other bytes ({stat.size} instead of {encoded.size}). If an older meta/head or a "
-            "backup was put over this bucket: keep every WAL, stop all brokers, and run `automq rescue --replace-head`"
+            "backup was put over this bucket: keep every WAL, stop all brokers, and run `automq rescue --replace-head`. "
+            "To go back to a backup on purpose, restore it into an empty prefix"
         )
 
 
