@@ -30,14 +30,16 @@ async def with_a_lost_object() -> AsyncIterator[tuple[Life, Callable[[], None]]]
         yield life, lambda: world.store.objects.update(lost)
 
 
-async def asked(life: Life, *offsets: int, max_bytes: int = len(BATCH)) -> list[PartitionData]:
+async def asked(life: Life, *offsets: int, max_bytes: int = len(BATCH), max_wait_ms: int = 500) -> list[PartitionData]:
     wants = [
         FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=len(BATCH))
         for index, offset in enumerate(offsets)
     ]
     topics = [FetchTopic(topic="t", partitions=wants)]
+    context = context_of(life)
+    context.services.settings.fetch_max_wait_ms = max_wait_ms
     answer = fetch.handle(
-        FetchRequest(max_bytes=max_bytes, min_bytes=1, max_wait_ms=500, topics=topics), context_of(life)
+        FetchRequest(max_bytes=max_bytes, min_bytes=1, max_wait_ms=max_wait_ms, topics=topics), context
     )
     return list((answer if isinstance(answer, FetchResponse) else await answer).responses[0].partitions)
 
@@ -78,6 +80,18 @@ async def test_it_goes_on_within_seconds_of_the_objects_return() -> None:
         async with asyncio.timeout(6):
             while not (await asked(life, 0))[0].records:
                 pass
+
+
+@story
+async def test_a_consumer_with_long_polls_goes_on_as_soon() -> None:
+    async with with_a_lost_object() as (life, restore):
+        assert (await asked(life, 0))[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
+        restore()
+        await asyncio.sleep(3)
+        async with asyncio.timeout(3):
+            for _ in range(2):
+                lost, _idle = await asked(life, 0, 2, max_wait_ms=60_000)
+        assert lost.records
 
 
 @story

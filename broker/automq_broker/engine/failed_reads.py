@@ -20,12 +20,12 @@ class FailedReads:
     def __init__(self) -> None:
         self._kept_until: OrderedDict[Position, float] = OrderedDict()
 
-    def has(self, position: Position) -> bool:
-        """Whether it is too early for another look."""
+    def next_look_at(self, position: Position) -> float | None:
+        """In the loop's time; None unless it is too early for another look."""
         now = asyncio.get_running_loop().time()
         while self._kept_until and next(iter(self._kept_until.values())) <= now:
             self._kept_until.popitem(last=False)
-        return position in self._kept_until
+        return self._kept_until.get(position)
 
     def note(self, position: Position) -> None:
         """A read has ended with KAFKA_STORAGE_ERROR."""

@@ -7,7 +7,7 @@ answered. Partitions share an answer in the order in which they are asked for.
 Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). What two answers waited for in
 vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
 most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
-fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so only once in 5 s.
+fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so every 5 s.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
 rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there are no followers.
 """
@@ -100,7 +100,7 @@ async def _wait_and_read(
             poll.news = _wait_for_news(asks, request.min_bytes - read.counted, poll.deadline, context)
             if poll.news is not None:
                 await poll.news
-        budget, is_whole = await _read_all(request, asks, poll.deadline, context)
+        budget, is_whole = await _read_all(request, asks, poll, context)
         if _is_enough(request, asks, budget) or loop.time() >= poll.deadline:
             for ask in asks:
                 if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
@@ -138,7 +138,7 @@ def _has_news(asks: list[Ask]) -> bool:
 
 
 async def _read_all(
-    request: FetchRequest, asks: list[Ask], deadline: float, context: RequestContext
+    request: FetchRequest, asks: list[Ask], poll: LongPoll, context: RequestContext
 ) -> tuple[Budget, bool]:
     """Memory where it has it, the ring or the bucket for all the others at the same time.
 
@@ -148,13 +148,13 @@ async def _read_all(
     in its turn, wherever its records are, so that the slow ones are not crowded out; then what really came is shared out.
     """
     promised = budget_of(request, context)
-    shares = _promise(asks, promised, context)
+    shares = _promise(asks, promised, poll, context)
     if not shares:
         return promised, True
     context.peer.reserve(promised.taken)
     async with asyncio.TaskGroup() as group:
         reads = {place: group.create_task(_read_slowly(asks[place], share, context)) for place, share in shares.items()}
-        budget = await _await_reads(request, asks, reads, deadline, context)
+        budget = await _await_reads(request, asks, reads, poll.deadline, context)
         late = {read for read in reads.values() if not read.done()}
         for read in reads.values():
             read.cancel()
@@ -164,7 +164,7 @@ async def _read_all(
     return budget, not late
 
 
-def _promise(asks: list[Ask], promised: Budget, context: RequestContext) -> dict[int, int]:
+def _promise(asks: list[Ask], promised: Budget, poll: LongPoll, context: RequestContext) -> dict[int, int]:
     """Read what memory has; the shares of the others by their places. One with few records leaves its rest to the next."""
     shares: dict[int, int] = {}
     least = max(1, -(-promised.left // _SLOW_READS_MAX))
@@ -174,7 +174,8 @@ def _promise(asks: list[Ask], promised: Budget, context: RequestContext) -> dict
         if read_now(ask, promised, context):
             continue
         assert ask.partition is not None
-        if context.services.engine.reader.failed.has(ask.position):
+        if (next_look_at := context.services.engine.reader.failed.next_look_at(ask.position)) is not None:
+            poll.deadline = min(poll.deadline, next_look_at)  # this fetch will not read the partition again
             ask.has_failed_before = True
             refuse(ask, ClientFault(ErrorCode.KAFKA_STORAGE_ERROR))
             continue
