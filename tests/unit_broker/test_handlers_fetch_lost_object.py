@@ -100,3 +100,20 @@ async def test_it_hears_at_once_that_the_lost_records_were_deleted() -> None:
         assert (await asked(life, 0))[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
         await life.running.engine.partition("t", 0).trim(Offset(1))
         assert (await asked(life, 0))[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+@story
+async def test_an_error_of_another_partition_still_ends_the_long_poll() -> None:
+    async with with_a_lost_object() as (life, _):
+        assert (await asked(life, 0))[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
+        async with asyncio.timeout(0.1):
+            rows = await asked(life, 0, 99)
+        assert [row.error_code for row in rows] == [ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.OFFSET_OUT_OF_RANGE]
+
+
+@story
+async def test_other_errors_are_not_remembered() -> None:
+    """Consumers reset their position upon OFFSET_OUT_OF_RANGE alone."""
+    async with with_a_lost_object() as (life, _):
+        codes = [(await asked(life, 99))[0].error_code for _ in range(2)]
+        assert codes == [ErrorCode.OFFSET_OUT_OF_RANGE] * 2
