@@ -183,3 +183,33 @@ def test_but_one_that_never_had_a_node_goes_when_the_load_falls() -> None:
     world.traffic = 100_000.0
     world.run(reconciler, 20, seconds=60.0)
     assert ([each[:2] for each in world.scalings], len(world.api.of("Pod"))) == ([(1, 2), (2, 1)], 1)
+
+
+def watermarked(zones: str, least: int, low: float = 0.4, **spec: object) -> tuple[KubeWorld, Reconciler]:
+    """Nodes n1 and n4 are in the first of three zones."""
+    world = KubeWorld.of(nodes=6, zones=sorted(zones))
+    scaling = {"mode": "Watermark", "minReplicas": least, "maxReplicas": 12, "networkBaselineMbps": 100}
+    world.create(zones=list(zones), brokers={"replicas": least}, autoscaling=scaling | {"lowWatermark": low}, **spec)
+    world.settle(reconciler := world.operator())
+    return world, reconciler
+
+
+def carry(world: KubeWorld, reconciler: Reconciler, load: float, *, minutes: int) -> None:
+    """Those that serve share `load`, of which 1.0 fills one broker's network."""
+    for _ in range(minutes * 2):
+        world.traffic = load * 12_500_000 / len(serving(world))
+        world.run(reconciler, 1, seconds=30.0)
+
+
+def fill_every_node(world: KubeWorld) -> None:
+    world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
+
+
+@pytest.mark.parametrize(("least", "low", "load"), [(1, 0.2, 0.05), (2, 0.4, 0.76)])
+def test_also_where_the_last_broker_of_another_zone_could_not_be_spared(least: int, low: float, load: float) -> None:
+    world, reconciler = watermarked("ab", least, low)
+    fill_every_node(world)
+    carry(world, reconciler, 0.85 * least, minutes=2)
+    assert world.status["scaling"]["desired"] == least + 1
+    carry(world, reconciler, load, minutes=12)
+    assert (len(world.api.of("Pod")), world.condition("Ready")["status"]) == (least, "True")

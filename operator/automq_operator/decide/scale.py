@@ -146,10 +146,9 @@ def _scale_in(
 
 
 def _with_one_less(world: World, mean: float) -> float | None:
-    """Utilisation at worst, once the last broker of some zone is gone; None if no other has a machine to take its load."""
+    """Utilisation once the next broker to go is gone; None if no other has a machine to take its load."""
     waiting = dict(world.unplaced)
-    last = {slot.zone: slot.node_id for slot in sorted(world.slots, key=lambda slot: slot.node_id)}
-    if all(node_id in waiting for node_id in last.values()):
+    if world.first_to_go in waiting:
         return mean
     placed = sum(slot.node_id not in waiting for slot in world.slots)
     return mean * placed / (placed - 1) if placed > 1 else None

@@ -69,6 +69,7 @@ def world_of(
     return World(
         slots=() if ends else _slots(cluster, memory),
         places=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
+        first_to_go=_first_to_go(cluster, memory),
         revision=revision(cluster),
         is_form_known=_is_form_known(look, cluster),
         is_metadata_known=metadata is not None,
@@ -177,9 +178,17 @@ def _logs(cluster: Cluster, metadata: Metadata | None, memory: Memory) -> tuple[
 
 
 def _slots(cluster: Cluster, memory: Memory) -> tuple[Slot, ...]:
-    first = {zone.name: zone.base for zone in cluster.zones}
-    wanted = zones.wanted_node_ids(wanted_count(cluster.spec, memory), cluster.spec.zones, first)
+    wanted = _wanted(cluster, wanted_count(cluster.spec, memory))
     return tuple(Slot(node_id=node_id, zone=zone) for node_id, zone in sorted(wanted.items()))
+
+
+def _first_to_go(cluster: Cluster, memory: Memory) -> int | None:
+    count = wanted_count(cluster.spec, memory)
+    return max(_wanted(cluster, count).keys() - _wanted(cluster, count - 1).keys(), default=None)
+
+
+def _wanted(cluster: Cluster, count: int) -> dict[int, str]:
+    return zones.wanted_node_ids(count, cluster.spec.zones, {zone.name: zone.base for zone in cluster.zones})
 
 
 def _claimed(look: Look, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
