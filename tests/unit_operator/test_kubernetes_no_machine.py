@@ -7,6 +7,7 @@ from automq_broker.contract import admin
 from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_ports import CLOSED
 
 EVERYWHERE = {"n1", "n2", "n3", "n4"}
 
@@ -213,3 +214,34 @@ def test_also_where_the_last_broker_of_another_zone_could_not_be_spared(least: i
     assert world.status["scaling"]["desired"] == least + 1
     carry(world, reconciler, load, minutes=12)
     assert (len(world.api.of("Pod")), world.condition("Ready")["status"]) == (least, "True")
+
+
+def images(world: KubeWorld) -> list[str]:
+    return [each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")]
+
+
+def test_a_rollout_that_waits_for_a_broker_without_a_node_does_not_keep_the_watermark_from_taking_it_away() -> None:
+    world, reconciler = watermarked("abc", 3)
+    fill_every_node(world)
+    carry(world, reconciler, 2.6, minutes=2)
+    world.change(image="broker:2")
+    carry(world, reconciler, 0.3, minutes=20)
+    assert world.status["scaling"]["desired"] == 3
+    world.controllers.full = set()
+    world.settle(reconciler)
+    assert (images(world), world.harmed) == (["broker:2"] * 3, [])
+
+
+def test_nor_from_adding_brokers_in_zones_that_have_room() -> None:
+    world, reconciler = watermarked("abc", 3, maintenanceWindows=CLOSED)
+    world.controllers.full = {"n1", "n4"}
+    world.change(image="broker:2")
+    carry(world, reconciler, 3.9, minutes=7)
+    assert serving(world) == [0, 1000, 1001, 2000, 2001]
+
+
+def test_but_it_does_where_the_new_form_is_what_no_node_takes() -> None:
+    world, reconciler = watermarked("abc", 3)
+    world.change(brokers={"replicas": 3, "resources": {"requests": {"cpu": "200"}}})
+    carry(world, reconciler, 2.6, minutes=7)
+    assert (world.scalings, world.condition("ScalingLimited")["reason"]) == ([], "Busy")

@@ -11,7 +11,7 @@ from automq_operator.decide.failover import plan_failover
 from automq_operator.decide.features import plan_features
 from automq_operator.decide.hosts import plan_hosts, with_machines
 from automq_operator.decide.objects import plan_objects, plan_retire
-from automq_operator.decide.rollout import plan_rollout
+from automq_operator.decide.rollout import lacks_only_machines, plan_rollout
 from automq_operator.decide.scale import plan_scale
 from automq_operator.decide.values import Deferral, Plan, Policy
 from automq_operator.memory import Memory, Stage
@@ -36,7 +36,7 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     drain = plan_drain(world, failover.memory, busy, policy.paused)
     busy = busy or why_draining(world, drain.memory, policy.paused)
     rollout = plan_rollout(world, drain.memory, now, policy, busy)
-    busy = busy or _why_rolling(rollout)
+    busy = busy or _why_rolling(world, rollout)
     scale = plan_scale(world, rollout.memory, now, policy.scale, busy)
     configs = plan_configs(world, scale.memory)
     departed = plan_departed(world, policy.paused)
@@ -79,9 +79,12 @@ def _why_busy(world: World, failover: Plan) -> str | None:
     return None
 
 
-def _why_rolling(rollout: Plan) -> str | None:
+def _why_rolling(world: World, rollout: Plan) -> str | None:
     if rollout.memory.rolling is not None:
         return f"broker {rollout.memory.rolling} is being rolled"
+    if lacks_only_machines(world):
+        # None may ever come, and then it is a scale-in that lets the rollout go on.
+        return None
     # What waits for a person, a time or another broker may wait for long.
     waits = [each.reason for each in rollout.deferrals if each.gate not in ("window", "paused", "volume deleted")]
     return waits[0] if waits else None

@@ -201,6 +201,12 @@ def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
     return "", True
 
 
+def lacks_only_machines(world: World) -> bool:
+    """Whether some brokers do not serve, which halts a rollout, and each of them waits for a machine."""
+    away = {slot.node_id for slot in world.slots if not _serves(world, slot.node_id)}
+    return bool(away) and away <= dict(world.unplaced).keys()
+
+
 def _next_steps(world: World, target: Instance, left: int) -> tuple[Step, ...]:
     broker = world.broker(target.node_id)
     assert broker is not None
@@ -223,4 +229,4 @@ def _next_steps(world: World, target: Instance, left: int) -> tuple[Step, ...]:
     return (StopBroker(node_id=target.node_id, uid=target.uid, reason=reason),)
 
 
-__all__ = ["plan_rollout"]
+__all__ = ["lacks_only_machines", "plan_rollout"]
