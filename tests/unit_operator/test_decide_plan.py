@@ -423,6 +423,18 @@ def test_no_broker_is_added_while_the_last_one_has_no_machine() -> None:
     assert planned.deferrals[-1].reason.endswith("there is no machine for broker 4 yet")
 
 
+def test_a_broker_that_has_not_started_is_not_counted_on_to_take_the_load_of_one_that_goes() -> None:
+    twin = ClusterTwin.of(2)
+    for _ in range(35):
+        world = replace(loaded(twin, 0.38, 0.38), first_to_go=twin.slots[-1].node_id)
+        stuck = replace(world.instances[0], node_id=1000, uid="new", cannot_start="ImagePullBackOff")
+        world = replace(world, slots=(*world.slots, Slot(node_id=1000, zone="b")), instances=(*world.instances, stuck))
+        planned = plan(world, twin.now, SCALING)
+        assert not any(isinstance(each, ScaleTo) for each in planned.steps)
+        twin.memory, twin.now = planned.memory, twin.now + 10
+    assert planned.deferrals[-1].reason.endswith("2 brokers would be at 76%")
+
+
 def test_above_the_high_mark_for_a_whole_window_brokers_are_added() -> None:
     twin = ClusterTwin.of(3)
     assert watch(twin, 40, 1.0, 0.9, 0.8).steps == ()

@@ -245,3 +245,11 @@ def test_but_it_does_where_the_new_form_is_what_no_node_takes() -> None:
     world.change(brokers={"replicas": 3, "resources": {"requests": {"cpu": "200"}}})
     carry(world, reconciler, 2.6, minutes=7)
     assert (world.scalings, world.condition("ScalingLimited")["reason"]) == ([], "Busy")
+
+
+def test_new_brokers_that_have_a_node_and_do_not_start_are_not_followed_by_ever_more() -> None:
+    world, reconciler = watermarked("abc", 3)
+    world.controllers.missing_images = {"automq/broker:0.1.0"}
+    carry(world, reconciler, 2.6, minutes=12)
+    assert (serving(world), world.status["scaling"]["desired"]) == ([0, 1000, 2000], 7)
+    assert world.condition("ScalingLimited")["message"].endswith("broker 1 has not started yet")

@@ -101,11 +101,12 @@ def _scale_out(
 ) -> Plan:
     seen = f"utilisation {mean:.0%} is above {policy.high:.0%}"
     target = (policy.high + policy.low) / 2
-    empty = sum(map(world.is_wanted, {*plan.memory.drains, *dict(world.unplaced)}))
+    waiting = _waiting(world)
+    empty = sum(map(world.is_wanted, {*plan.memory.drains, *waiting}))
     wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
     usable = min(wanted, max(world.partitions, count))
-    if _lacks_machines_everywhere(world):
-        return _defer(plan, "limit", f"{seen}, but there is no machine for broker {world.unplaced[0][0]} yet")
+    if _is_in_every_zone(world, waiting):
+        return _defer(plan, "limit", f"{seen}, but {_why_waiting(world, waiting)}")
     if usable <= count:
         limit = (
             f"{policy.maximum} brokers are the most"
@@ -120,9 +121,20 @@ def _scale_out(
     )
 
 
-def _lacks_machines_everywhere(world: World) -> bool:
-    """Whether each zone has a broker that waits for one. New brokers go to the zones in turn, so some run if any has room."""
-    waiting = dict(world.unplaced)
+def _waiting(world: World) -> set[int]:
+    """Brokers that take no load, maybe for long: they have no machine, or have one and do not start."""
+    started = {each.node_id for each in world.brokers if each.status is not Status.STOPPED}
+    return {*dict(world.unplaced), *(slot.node_id for slot in world.slots if slot.node_id not in started)}
+
+
+def _why_waiting(world: World, waiting: set[int]) -> str:
+    if world.unplaced:
+        return f"there is no machine for broker {world.unplaced[0][0]} yet"
+    return f"broker {min(waiting)} has not started yet"
+
+
+def _is_in_every_zone(world: World, waiting: set[int]) -> bool:
+    """Whether each zone has one of them. New brokers go to the zones in turn, so some run if any zone lets them."""
     full = {each.zone for each in (*world.slots, *world.places) if each.node_id in waiting}
     return bool(waiting) and all(slot.zone in full for slot in world.slots)
 
@@ -135,7 +147,7 @@ def _scale_in(
         return plan
     after = _with_one_less(world, mean)
     if after is None:
-        return _defer(plan, "simulation", f"{seen}, but only one broker has a machine")
+        return _defer(plan, "simulation", f"{seen}, but only one broker runs")
     if after >= policy.high * policy.in_margin:
         return _defer(plan, "simulation", f"{seen}, but {count - 1} brokers would be at {after:.0%}")
     if since_s < policy.in_pause_s:
@@ -146,12 +158,12 @@ def _scale_in(
 
 
 def _with_one_less(world: World, mean: float) -> float | None:
-    """Utilisation once the next broker to go is gone; None if no other has a machine to take its load."""
-    waiting = dict(world.unplaced)
+    """Utilisation once the next broker to go is gone; None if no other is there to take its load."""
+    waiting = _waiting(world)
     if world.first_to_go in waiting:
         return mean
-    placed = sum(slot.node_id not in waiting for slot in world.slots)
-    return mean * placed / (placed - 1) if placed > 1 else None
+    running = sum(slot.node_id not in waiting for slot in world.slots)
+    return mean * running / (running - 1) if running > 1 else None
 
 
 def _change(plan: Plan, scaling: Scaling, now: float, step: ScaleTo) -> Plan:
