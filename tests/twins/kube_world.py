@@ -79,6 +79,8 @@ class KubeWorld:
     """None for brokers that are too old to be told."""
     tells_cordons: bool = True
     """Cordons say whose they are; those of old brokers do not."""
+    lost_uncordons: int = 0
+    """So many of the next requests to lift a cordon reach no controller."""
     refuses: str = ""
     """A name that brokers take no value for."""
     is_bucket_up: bool = True
@@ -483,6 +485,9 @@ class Brokers:
             case "drain":
                 pod = self.world.pod(question.node_id)
                 if pod and self.world.lives(question.node_id) and self.world.controllers.lacks_bucket(pod):
+                    raise NoAnswerError("no controller has answered")
+                if question.is_cancelled and self.world.lost_uncordons:
+                    self.world.lost_uncordons -= 1
                     raise NoAnswerError("no controller has answered")
                 if question.by and not self.world.tells_cordons:
                     raise NotUnderstoodError("by: Extra inputs are not permitted")

@@ -118,6 +118,20 @@ def test_then_its_restart_is_not_begun_any_more_and_waits_for_the_next_window() 
     assert world.condition("RolloutHalted")["reason"] == "OutsideWindow"
 
 
+@pytest.mark.parametrize("tells_cordons", [True, False])
+def test_it_serves_again_although_the_uncordon_fails_and_the_operator_restarts(tells_cordons: bool) -> None:
+    world, reconciler = running()
+    world.tells_cordons, world.lost_uncordons = tells_cordons, 3
+    world.change(image="broker:2")
+    while not world.brokers[2].cordoned:
+        world.run(reconciler, 1)
+    world.controllers.kill_node(node_of(world, 1))
+    world.pass_time()
+    for _ in range(6):
+        world.run(world.operator(), 1)
+    assert (world.lost_uncordons, world.brokers[2].cordoned) == (0, False)
+
+
 def test_but_not_one_that_its_stateful_set_may_stop_at_any_moment() -> None:
     world, reconciler = emptied_first()
     world.controllers.is_careful = True
