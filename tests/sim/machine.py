@@ -40,6 +40,7 @@ class Machine:
         self._own = self.volume
         self._next: Volume | BulkLog | None = None
         self.process: Member | None = None
+        self._stopping: Member | None = None
         self.instance: Instance | None = None
         self.lives = 0
         self.is_ready = True
@@ -65,10 +66,11 @@ class Machine:
         return True
 
     async def stop(self) -> None:
-        """Ask the process to stop in order; after the grace it is killed."""
+        """Ask the process to stop in order; after the grace it is killed. As a real one, it stops only once."""
         world, process = self._world, self.process
-        if process is None or not process.is_serving:
+        if process is None or not process.is_serving or process is self._stopping:
             return
+        self._stopping = process
         world.trace.note("fault", f"node {self.node_id} is asked to stop")
         try:
             await process.call(process.stop, world.options.world.stop_grace_s)
