@@ -10,7 +10,9 @@ from typing import Final
 
 from automq_broker.engine.overdue_reads import Position
 
-_KEPT_S: Final = 5.0
+FAILED_S: Final = 5.0
+"""So long a failure counts, for share fetches too."""
+
 _POSITIONS_MAX: Final = 50_000
 
 
@@ -29,9 +31,9 @@ class FailedReads:
 
     def note(self, position: Position) -> None:
         """A read has ended with KAFKA_STORAGE_ERROR."""
-        self._kept_until.setdefault(position, asyncio.get_running_loop().time() + _KEPT_S)
+        self._kept_until.setdefault(position, asyncio.get_running_loop().time() + FAILED_S)
         if len(self._kept_until) > _POSITIONS_MAX:
             self._kept_until.popitem(last=False)
 
 
-__all__ = ["FailedReads"]
+__all__ = ["FAILED_S", "FailedReads"]

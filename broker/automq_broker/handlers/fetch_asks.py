@@ -38,7 +38,7 @@ class Ask:
     """See `engine.overdue_reads`."""
 
     has_failed_before: bool = False
-    """Its error is one of `engine.failed_reads`: no news, for which a long poll would end."""
+    """Its error is one of `engine.failed_reads`. That is no news, so it does not end a long poll."""
 
     @property
     def position(self) -> Position:

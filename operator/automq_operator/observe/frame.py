@@ -13,7 +13,7 @@ from automq_operator.observe.certificates import trusted_by_clients
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
-from automq_operator.observe.pods import instance, is_outdated, node_id_of
+from automq_operator.observe.pods import instance, is_outdated, node_id_of, revision_of
 from automq_operator.shapes import brokers, config, zones
 from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Manifest, Zone
 from automq_operator.shapes.manifests import Existing
@@ -218,9 +218,9 @@ def _strategy(look: Look, stateful_set: Object, wanted: str) -> Manifest:
     """
     spec = stateful_set["spec"]
     pods = [each for each in look.pods if _zone(each) == _zone(stateful_set) and node_id_of(each) is not None]
-    are_current = all(_annotations(each).get(names.REVISION) == wanted for each in pods)
+    are_current = all(revision_of(each) == wanted for each in pods)
     is_over = are_current and sum(map(is_ready, pods)) >= spec.get("replicas", 0)
-    is_under_way = _annotations(spec["template"]).get(names.REVISION) == wanted and not is_over
+    is_under_way = revision_of(spec["template"]) == wanted and not is_over
     strategy = spec.get("updateStrategy", {})
     if strategy.get("type") == brokers.ON_DELETE["type"]:
         is_needed = (is_under_way and are_current) or _is_one_made_anew(look, stateful_set, pods, wanted)

@@ -52,7 +52,7 @@ def instance(
         since=since,
         proof=proof,
         detail=detail,
-        revision=_revision(pod),
+        revision=revision_of(pod),
         quick_ends=quick_ends(pod, last) if state is InstanceState.ENDED else 0,
         is_clean_end=state is InstanceState.ENDED and ended_in_order(pod),
         wants_restart=pod["metadata"].get("annotations", {}).get(names.RESTART_BROKER, "false") != "false",
@@ -90,7 +90,7 @@ def _leaving(pod: Object) -> str:
 def is_outdated(pod: Object, revision: str) -> bool:
     """Whether it waits for a node in a form that is not wanted any more."""
     is_waiting = not node_name(pod) and "deletionTimestamp" not in pod["metadata"]
-    return is_waiting and _revision(pod) != revision
+    return is_waiting and revision_of(pod) != revision
 
 
 def is_up_for_update(pod: Object, node_id: int, stateful_sets: Sequence[Object]) -> bool:
@@ -100,11 +100,12 @@ def is_up_for_update(pod: Object, node_id: int, stateful_sets: Sequence[Object])
     partition = spec.get("updateStrategy", {}).get("rollingUpdate", {}).get("partition")
     if partition is None or node_id - names.first_node_id(node_id) < partition:
         return False
-    return _revision(pod) != _revision(spec["template"])
+    return revision_of(pod) != revision_of(spec["template"])
 
 
-def _revision(pod: Object) -> str:
+def revision_of(pod: Object) -> str:
+    """The form of a pod, or of a template of pods; empty if it names none."""
     return str(pod["metadata"].get("annotations", {}).get(names.REVISION, ""))
 
 
-__all__ = ["instance", "is_outdated", "is_up_for_update", "node_id_of"]
+__all__ = ["instance", "is_outdated", "is_up_for_update", "node_id_of", "revision_of"]

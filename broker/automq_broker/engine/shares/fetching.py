@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.failed_reads import FAILED_S
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
@@ -25,8 +26,6 @@ _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
 _YIELDS_S: Final = 30.0
 """The store may withhold one object for ever, and each answer with records of other partitions would wait for it first."""
-_UNREADABLE_S: Final = 5.0
-"""Consumers ask again at once. Each answer would wait for several GETs of a lost object, and add an error to the log."""
 
 
 class AnswerMemory(Protocol):
@@ -159,7 +158,7 @@ class ShareFetch:
         except ClientFault as fault:
             if fault.code != ErrorCode.OFFSET_OUT_OF_RANGE:  # retention was faster: the next look archives them
                 self.found[leader.key] = told = ClientFault(fault.code, fault.message)  # without the read's frames
-                leader.unreadable = Unreadable(offset, told, self._loop.time() + _UNREADABLE_S)
+                leader.unreadable = Unreadable(offset, told, self._loop.time() + FAILED_S)
             return
         if read is not None:
             self._acquire(leader, offset, read)
