@@ -87,6 +87,20 @@ def test_a_jump_starts_over() -> None:
     assert ahead.statistics().seeks == 1
 
 
+@pytest.mark.parametrize("acquired", [10, 7])
+def test_members_of_a_share_group_that_read_the_same_records_are_one_reader(acquired: int) -> None:
+    """Each record has a byte. Four members read ten at a time, and go on behind those that one of them acquired."""
+    ahead = ReadAhead(unit_bytes=100, window_bytes_max=400)
+    loaded_end = ahead.missed(STREAM, "g", 0, PLENTY)
+    ahead.loaded(STREAM, "g", loaded_end, loaded_end)
+    for offset in range(0, 5000, acquired):
+        for _ in range(4):
+            if early := ahead.served(STREAM, "g", offset, offset + 10, size_bytes=10, spare_bytes=PLENTY):
+                loaded_end = early.start_offset + early.size_bytes
+                ahead.loaded(STREAM, "g", loaded_end, early.size_bytes)
+        assert offset + 20 <= loaded_end <= offset + 420, "the next answer is at hand, and no more than a window"
+
+
 def test_no_more_is_loaded_than_the_cache_can_take() -> None:
     ahead = ReadAhead()
     read_on(ahead, 10)

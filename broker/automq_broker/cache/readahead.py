@@ -2,8 +2,9 @@
 
 A reader that goes on where it stopped gets windows that double at each miss and each piece fetched early, so that a short
 look costs little and a long catch-up few requests; one whose answers are larger than its window gets two answers ahead at
-once, else it would wait for the bucket at each of them. A jump starts over. Source: AutoMQ's StreamReader (unit 512 KiB,
-at most 32 MiB).
+once, else it would wait for the bucket at each of them. A jump starts over. Going back into the last answer is none: the
+members of a share group read the same records side by side, and more than they acquire.
+Source: AutoMQ's StreamReader (unit 512 KiB, at most 32 MiB).
 """
 
 from collections import OrderedDict
@@ -37,9 +38,11 @@ class ReadAheadStatistics:
 
 
 class _Window:
-    __slots__ = ("ahead_bytes", "is_planning", "loaded_end", "next_offset", "window_bytes")
+    __slots__ = ("ahead_bytes", "is_planning", "last_start", "loaded_end", "next_offset", "window_bytes")
 
     def __init__(self, offset: int, window_bytes: int) -> None:
+        self.last_start = offset
+        """Where the answer began that reached up to `next_offset`."""
         self.next_offset = offset
         self.window_bytes = window_bytes
         self.loaded_end = offset
@@ -47,6 +50,13 @@ class _Window:
         """Bytes loaded or being loaded beyond `next_offset`."""
         self.is_planning = False
         """A prefetch was asked for, and is not among the `ahead_bytes` yet."""
+
+    def advance(self, offset: int, next_offset: int, size_bytes: int) -> None:
+        """Only the part of an answer that was not served before uses up what is ahead; it is estimated by offsets."""
+        if next_offset > self.next_offset:
+            used = size_bytes * (next_offset - self.next_offset) // (next_offset - offset)
+            self.ahead_bytes = max(0, self.ahead_bytes - used)
+            self.last_start, self.next_offset = offset, next_offset
 
 
 class ReadAhead:
@@ -117,16 +127,15 @@ class ReadAhead:
         up what it loaded none is.
         """
         window = self._window(stream_id, reader, offset)
-        window.next_offset = next_offset
-        window.ahead_bytes = max(0, window.ahead_bytes - size_bytes)
+        window.advance(offset, next_offset, size_bytes)
         if not window.window_bytes:
             return None
         if size_bytes > window.window_bytes:
             window.window_bytes = min(2 * size_bytes, self.window_bytes_max)
-        if window.loaded_end <= next_offset:
+        if window.loaded_end <= window.next_offset:
             if window.window_bytes == self.unit_bytes:
                 return None
-            window.loaded_end, window.ahead_bytes = next_offset, 0
+            window.loaded_end, window.ahead_bytes = window.next_offset, 0
         size = min(window.window_bytes, spare_bytes)
         if window.is_planning or window.ahead_bytes * 4 > size * 3 or spare_bytes < self.unit_bytes:
             return None
@@ -173,7 +182,7 @@ class ReadAhead:
             window = self._windows[key] = _Window(offset, 0)
             if len(self._windows) > self.readers_max:
                 self._windows.popitem(last=False)
-        elif offset != window.next_offset:
+        elif not window.last_start <= offset <= window.next_offset:
             self._seeks += 1
             window = self._windows[key] = _Window(offset, 0)
             self._windows.move_to_end(key)
