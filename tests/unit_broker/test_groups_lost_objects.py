@@ -125,6 +125,28 @@ async def test_groups_whose_log_the_store_withholds_are_told_of() -> None:
     broker.close()
 
 
+@story
+async def test_a_load_that_waits_for_a_withheld_object_ends_when_its_partition_goes() -> None:
+    world = World()
+    async with world.life() as life:
+        groups = await coordinators(life)
+        assert await waited(groups.commit("g", 1)) is E.NONE
+        await life.running.engine.uploader.upload_all()
+    async with world.life() as life:
+        await life.start()
+        engine, broker = life.running.engine, Broker(GroupStream())
+        partition, bucket = engine.partition(GROUPS_TOPIC, 0), engine.outside.bucket
+        bucket.faults.withheld = frozenset(world.store.keys("data/"))
+        broker.groups.opened(partition)
+        await asyncio.sleep(5)
+        engine.open_partitions.stop_serving(partition)
+        broker.groups.closed(partition)
+        await asyncio.sleep(90)
+        asked = bucket.requests["get"]
+        await asyncio.sleep(60)
+        assert bucket.requests["get"] == asked
+
+
 async def asked_by_a_tool(life: Life, groups: Any) -> int:
     partition = DeleteRecordsPartition(partition_index=0, offset=-1)
     request = DeleteRecordsRequest(

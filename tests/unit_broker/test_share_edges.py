@@ -358,6 +358,23 @@ async def test_a_group_that_starts_by_duration_skips_a_log_of_older_records() ->
 
 
 @story
+async def test_a_search_by_duration_in_a_withheld_object_ends_when_its_partition_goes() -> None:
+    world = World()
+    async with queue(world) as q:
+        await q.put(1)
+        await q.engine.uploader.upload_all()
+    async with queue(world, auto_offset_reset="by_duration:PT1H") as q:
+        bucket = q.engine.outside.bucket
+        bucket.faults.withheld = frozenset(world.store.keys("data/"))
+        assert await q.got(q.one.fetch(max_wait_ms=5000)) == []
+        q.engine.open_partitions.stop_serving(q.engine.partition("t", 0))
+        await asyncio.sleep(90)
+        asked = bucket.requests["get"]
+        await asyncio.sleep(60)
+        assert bucket.requests["get"] == asked
+
+
+@story
 async def test_each_transaction_of_one_producer_counts_as_it_ended() -> None:
     async with queue(isolation_level="read_committed") as q:
         for sequence, is_commit in enumerate((False, True, False, True)):

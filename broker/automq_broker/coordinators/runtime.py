@@ -55,6 +55,7 @@ class CoordinatorRuntime(Generic[M]):
         if shard is not None and shard.handle is handle:
             del self._shards[handle.index]
             shard.close()
+            self._progress.left(handle.index)
 
     def close(self) -> None:
         """Before the process ends: every waiting request is told."""

@@ -67,6 +67,7 @@ class Shard(Generic[M]):
         self._callers: dict[Waiting[Any], None] = {}  # in the order of their coming
         self._is_given_up = False
         self._loader: Loader[M] | None = None
+        self._loading: asyncio.Task[Any] | None = None
         self._writer = PartitionWriter(handle, kind.encode, clock, self._append_ended)
 
     def check_ready(self) -> None:
@@ -151,7 +152,9 @@ class Shard(Generic[M]):
             is_wanted=lambda: self.state is not ShardState.CLOSED,
             on_trouble=self._meet_trouble,
         )
+        self._loading = asyncio.current_task()
         found = await self._loader.load()
+        self._loading = None
         if found is not None and self.state is not ShardState.CLOSED:
             self.machine = found.machine
             self.state, self.trouble = ShardState.ACTIVE, ""
@@ -187,6 +190,8 @@ class Shard(Generic[M]):
         """The partition is gone: every waiting request is told to look for the new coordinator."""
         was_active = self.state is ShardState.ACTIVE
         self.state = ShardState.CLOSED
+        if self._loading is not None:
+            self._loading.cancel()  # it may wait for an object that the store withholds for ever
         if was_active:
             self.feed(self.machine.on_unload)
         self._writer.refuse_queued(ErrorCode.NOT_COORDINATOR)

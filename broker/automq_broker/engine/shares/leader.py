@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.timestamps import TimeLookup
+from automq_broker.engine.timestamps import Found, TimeLookup
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.ports import Clock
 from automq_broker.shares.acknowledgements import Acknowledgement
@@ -75,6 +75,7 @@ class ShareLeader:
         self._asked_version = 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = 0
+        self._search: asyncio.Timeout | None = None
 
     def attach(self, member_id: str, wake: Callable[[], None]) -> Stored:
         """A session begins to use it; `wake` is called when records may have become available.
@@ -140,6 +141,8 @@ class ShareLeader:
         self.state, self.fault = None, fault
         if self._timer is not None:
             self._timer.cancel()
+        if self._search is not None:
+            self._search.reschedule(0)  # it may wait for an object that the store withholds for ever
         if self._next is not None:
             self._next.set_result(fault)
             self._next = None
@@ -176,13 +179,22 @@ class ShareLeader:
             return partition.log.start_offset
         if age_ms == 0:
             return latest
-        since_ms = max(0, self._around.clock.now_ms() - age_ms)
         try:
-            found = await self._around.timestamps.first_at_or_after(partition, since_ms)
+            found = await self._first_since(max(0, self._around.clock.now_ms() - age_ms))
         except ClientFault:
             await asyncio.sleep(_PAUSE_MAX_S)  # consumers ask again at once, and the next leader would search again
             raise
         return latest if found is None else found.offset
+
+    async def _first_since(self, since_ms: int) -> Found | None:
+        """Searches until this leader ends."""
+        try:
+            async with asyncio.timeout(0 if self.fault else None) as self._search:
+                return await self._around.timestamps.first_at_or_after(self.partition, since_ms)
+        except TimeoutError:
+            raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER) from None
+        finally:
+            self._search = None
 
     async def _keep_stored(self, opened: ShareState) -> None:
         """When the snapshot epochs are used up, the next fetch opens the state anew."""
