@@ -4,14 +4,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from clients.differential.world import World
 from commands.test_clients import Shell
 from commands.world import automq
 from confluent_kafka import Producer
 from process.load import make_topic, read_back
 from twins.broker_process import BrokerProcess
 from twins.child_process import wait_until
+from twins.share_requests import ShareRequests
 
-SETTINGS = {"s3.wal.capacity": str(64 << 20), "transaction.state.log.num.partitions": "1"}
+SETTINGS = {
+    "s3.wal.capacity": str(64 << 20),
+    "transaction.state.log.num.partitions": "1",
+    "share.coordinator.state.topic.num.partitions": "1",
+}
 
 
 def started_producer(broker: BrokerProcess) -> Producer:
@@ -59,7 +65,7 @@ def test_transactions_go_on_once_the_loss_is_accepted(tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def half_loaded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    """A broker that serves the group `b`, and cannot load the other partition, which has the group `a`."""
+    """A broker that serves the group `b` and the share group `d`, and cannot load the other partition, which has the group `a`."""
     directory = tmp_path_factory.mktemp("broker")
     broker = BrokerProcess(directory, settings={**SETTINGS, "offsets.topic.num.partitions": "2"})
     shell = Shell(broker.bootstrap)
@@ -68,6 +74,8 @@ def half_loaded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         make_topic(broker.bootstrap, "orders")
         commit(broker, b"1")
         assert shell("group", "reset-offsets", "b", "--topic", "orders", "--to", 0, "--execute").code == 0
+        world = World(host="127.0.0.1", port=broker.port)
+        world.aside(ShareRequests("d", "orders", world.topic_id("orders")).create_group())
         broker.stop()
         kept = objects_in(directory)
         broker.start()
@@ -82,10 +90,19 @@ def half_loaded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         broker.stop()
 
 
-def test_a_group_that_is_well_is_moved_and_shown_beside_one_that_is_lost(half_loaded: Shell) -> None:
-    moved = half_loaded("group", "reset-offsets", "b", "--topic", "orders", "--to", 1, "--execute")
+@pytest.mark.parametrize(("group", "protocol"), [("b", "classic"), ("d", "share")])
+def test_a_group_that_is_well_is_moved_and_shown_beside_one_that_is_lost(
+    half_loaded: Shell, group: str, protocol: str
+) -> None:
+    moved = half_loaded("group", "reset-offsets", group, "--topic", "orders", "--to", 1, "--execute")
     assert (moved.code, moved.err) == (0, "")
-    assert half_loaded("group", "describe", "b", "--json").json["partitions"][0]["offset"] == 1
+    described = half_loaded("group", "describe", group, "--json").json
+    assert (described["protocol"], described["partitions"][0]["offset"]) == (protocol, 1)
+
+
+def test_a_group_that_its_coordinator_does_not_know_is_absent(half_loaded: Shell) -> None:
+    assert "no group 'f'" in half_loaded("group", "describe", "f").err
+    assert "no group 'f' yet" in half_loaded("group", "reset-offsets", "f", "--topic", "orders", "--to", 1).err
 
 
 @pytest.mark.thorough

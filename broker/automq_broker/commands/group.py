@@ -98,16 +98,15 @@ def reset_offsets(
     low = offsets_at(cluster, admin, topic, partitions, "earliest")
     high = offsets_at(cluster, admin, topic, partitions, "latest")
     target = _targets(cluster, admin, topic, partitions, to)
-    starts = group_views.start_offsets(cluster, admin, name)
-    before = group_views.committed(cluster, admin, name) if starts is None else starts
-    if not before and name not in group_views.all_names(cluster, admin):
+    before = group_views.positions(cluster, admin, name)
+    if not before.exists:
         click.echo(f"automq: there is no group {name!r} yet; setting offsets creates it as a consumer group", err=True)
     after = {each: min(max(target[each], low[each]), high[each]) for each in partitions}
     rows = [
-        {"topic": topic, "partition": each, "before": before.get((topic, each)), "after": after[each]}
+        {"topic": topic, "partition": each, "before": before.offsets.get((topic, each)), "after": after[each]}
         for each in partitions
     ]
-    if execute and starts is not None:
+    if execute and before.is_share:
         from automq_broker.commands.other_groups import set_start_offsets  # noqa: PLC0415 - commands start fast
 
         set_start_offsets(cluster, name, topic, after)

@@ -3,7 +3,7 @@
 import warnings
 from itertools import groupby
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -11,7 +11,8 @@ from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster
 from automq_broker.commands.patience import may_pass, patiently
 from automq_broker.commands.topic import offsets_at
 from automq_broker.groups.placement import GROUPS_TOPIC
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import ClientFault, Refused
+from automq_broker.wire.codes import ErrorCode
 
 OTHER = "other"
 """The protocol of a group whose type could not be asked for."""
@@ -21,20 +22,34 @@ _BY_NAME_S = 2.0
 """librdkafka asks a coordinator that is away again and again, for so long."""
 
 
+class Positions(NamedTuple):
+    """Where a group stands, by topic and partition: its committed offsets, or the start offsets of a share group."""
+
+    offsets: dict[tuple[str, int], int]
+    is_share: bool
+    exists: bool
+
+
+class _Listed(NamedTuple):
+    """Consumer groups. `is_enough`: they are all, or the coordinator of the wanted one has answered."""
+
+    groups: dict[str, Any]
+    is_whole: bool
+    is_enough: bool
+
+
 def summaries(cluster: Cluster, admin: Any) -> list[dict[str, str]]:
     """Name, state and protocol of every group."""
     known = {name: _summary(group) for name, group in _consumer_groups(cluster, admin).items()}
-    names = sorted(all_names(cluster, admin) | known.keys())
+    names = sorted(_all_names(cluster, admin) | known.keys())
     return _completed(cluster, [known.get(name) or _name_only(name) for name in names])
 
 
 def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     """The same of one group, with its members and partitions. Raises Refused if there is none."""
-    groups, is_enough = _listed(cluster, admin, name)
-    if not is_enough:
-        return _from_its_coordinator(cluster, name)
-    if name not in groups:
-        if (other := _other_description(cluster, admin, name)) is None:
+    listed = _listed(cluster, admin, name)
+    if name not in listed.groups:
+        if (other := _unlisted(cluster, admin, name, listed)) is None:
             raise Refused(f"no group {name!r}; `automq group list` shows those there are")
         return other
     group = patiently(
@@ -50,15 +65,18 @@ def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     return {**summary, "members": members, "partitions": _partitions(cluster, admin, name, owners)}
 
 
-def start_offsets(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], int] | None:
-    """By topic and partition; None unless this is a share group."""
-    group = None if name in _consumer_groups(cluster, admin, name) else _other_description(cluster, admin, name)
-    if group is None or group["protocol"] != "share":
-        return None
-    return {(row["topic"], row["partition"]): row["offset"] for row in group["partitions"]}
+def positions(cluster: Cluster, admin: Any, name: str) -> Positions:
+    """Of a group of any type, or of none."""
+    listed = _listed(cluster, admin, name)
+    other = None if name in listed.groups else _unlisted(cluster, admin, name, listed)
+    if other is not None and other["protocol"] == "share":
+        starts = {(row["topic"], row["partition"]): row["offset"] for row in other["partitions"]}
+        return Positions(starts, is_share=True, exists=True)
+    offsets = _committed(cluster, admin, name)
+    return Positions(offsets, is_share=False, exists=bool(offsets or other or name in listed.groups))
 
 
-def committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], int]:
+def _committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], int]:
     """The committed offsets by topic and partition."""
     from confluent_kafka import ConsumerGroupTopicPartitions  # noqa: PLC0415 - an optional extra
 
@@ -74,14 +92,14 @@ def committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int], 
     return {(place.topic, place.partition): place.offset for place in places if place.offset >= 0}
 
 
-def all_names(cluster: Cluster, admin: Any) -> set[str]:
+def _all_names(cluster: Cluster, admin: Any) -> set[str]:
     """Only the client library's older call lists streams, share and Connect groups, and it tells neither type nor state."""
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
         return {each.id for each in patiently(cluster, admin, lambda timeout_s: admin.list_groups(timeout=timeout_s))}
 
 
 def _partitions(cluster: Cluster, admin: Any, name: str, owners: dict[tuple[str, int], str]) -> list[dict[str, Any]]:
-    offsets = committed(cluster, admin, name)
+    offsets = _committed(cluster, admin, name)
     rows = []
     for topic, places in groupby(sorted({*offsets, *owners}), key=itemgetter(0)):
         partitions = [number for _, number in places]
@@ -125,8 +143,11 @@ def _completed(cluster: Cluster, rows: list[dict[str, str]]) -> list[dict[str, s
     return [found.get(row["group"], row) if row["state"] == _UNKNOWN else row for row in rows]
 
 
-def _other_description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any] | None:
-    if name not in all_names(cluster, admin):
+def _unlisted(cluster: Cluster, admin: Any, name: str, listed: _Listed) -> dict[str, Any] | None:
+    """The description of a group that is not among the consumer groups; None if there is none."""
+    if not listed.is_whole:
+        return _from_its_coordinator(cluster, name)
+    if name not in _all_names(cluster, admin):
         return None
     (summary,) = _completed(cluster, [_name_only(name)])
     if summary["protocol"] == OTHER:
@@ -136,49 +157,55 @@ def _other_description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any
     return other_groups.description(cluster, name)
 
 
-def _from_its_coordinator(cluster: Cluster, name: str) -> dict[str, Any]:
+def _from_its_coordinator(cluster: Cluster, name: str) -> dict[str, Any] | None:
     """A share or streams group, while some coordinator is away: it may be another's."""
     from automq_broker.commands import other_groups  # noqa: PLC0415 - commands start fast
 
     try:
         return other_groups.description(cluster, name)
     except Refused as reason:
+        if isinstance(reason.__cause__, ClientFault) and reason.__cause__.code == ErrorCode.GROUP_ID_NOT_FOUND:
+            return None
         raise Refused(
             f"group {name!r} cannot be looked up while a coordinator is away or cannot load; see `automq cluster status`"
         ) from reason
 
 
-def _consumer_groups(cluster: Cluster, admin: Any, wanted: str | None = None) -> dict[str, Any]:
+def _consumer_groups(cluster: Cluster, admin: Any) -> dict[str, Any]:
     """Says so if some may be missing."""
-    groups, is_enough = _listed(cluster, admin, wanted)
-    if not is_enough:
+    listed = _listed(cluster, admin, None)
+    if not listed.is_whole:
         click.echo("automq: groups may be missing: a coordinator is away; see `automq cluster status`", err=True)
-    return groups
+    return listed.groups
 
 
-def _listed(cluster: Cluster, admin: Any, wanted: str | None) -> tuple[dict[str, Any], bool]:
-    """Consumer groups, and whether they are all or include the `wanted` one; waits for coordinators until they are."""
+def _listed(cluster: Cluster, admin: Any, wanted: str | None) -> _Listed:
+    """Waits for coordinators until it is enough."""
 
-    def listed(timeout_s: float) -> tuple[dict[str, Any], bool]:
+    def listed(timeout_s: float) -> _Listed:
         # Each broker lists what it coordinates now: none tells of the groups that are between two.
         before = _coordinators(admin)
         found = admin.list_consumer_groups().result(timeout_s)
         groups = {each.group_id: each for each in found.valid}
         is_led = min(before.values(), default=0) >= 0 and _coordinators(admin) == before
         is_whole = is_led and not any(map(may_pass, found.errors or ()))
-        if wanted is not None and wanted not in groups and not is_whole:
-            groups |= _by_name(admin, wanted)
-        return groups, wanted in groups or is_whole
+        if wanted is None or wanted in groups or is_whole:
+            return _Listed(groups, is_whole, is_enough=is_whole or wanted in groups)
+        named = _by_name(admin, wanted)
+        return _Listed(groups | (named or {}), is_whole, is_enough=named is not None)
 
-    return patiently(cluster, admin, listed, itemgetter(1))
+    return patiently(cluster, admin, listed, lambda found: found.is_enough)
 
 
-def _by_name(admin: Any, name: str) -> dict[str, Any]:
-    """A broker that cannot load one partition lists no group at all, but describes those of its other partitions."""
+def _by_name(admin: Any, name: str) -> dict[str, Any] | None:
+    """A broker that cannot load one partition lists no group at all, but describes those of its other partitions.
+
+    None while the coordinator does not answer.
+    """
     asked = admin.describe_consumer_groups([name], request_timeout=_BY_NAME_S)[name]
-    if asked.exception(TIMEOUT_S) is not None or asked.result().state.name == "DEAD":
-        return {}
-    return {name: asked.result()}
+    if (trouble := asked.exception(TIMEOUT_S)) is not None:
+        return None if may_pass(trouble.args[0]) else {}
+    return {} if asked.result().state.name == "DEAD" else {name: asked.result()}
 
 
 def _coordinators(admin: Any) -> dict[int, int]:
@@ -187,4 +214,4 @@ def _coordinators(admin: Any) -> dict[int, int]:
     return {} if topic is None else {number: each.leader for number, each in topic.partitions.items()}
 
 
-__all__ = ["OTHER", "all_names", "committed", "description", "start_offsets", "summaries"]
+__all__ = ["OTHER", "Positions", "description", "positions", "summaries"]

@@ -7,7 +7,7 @@ from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
 from automq_broker.console.kafka.connection import Address, checked
 from automq_broker.console.kafka.offsets import LATEST, Offsets, list_offsets
-from automq_broker.console.members import members
+from automq_broker.console.members import by_name, members
 from automq_broker.console.positions import Position, Positions, commit, positions, set_start_offsets
 from automq_broker.console.values import Index, Json, Name, Nothing, Offset, TopicName
 from automq_broker.contract.admin import Question
@@ -58,8 +58,9 @@ async def describe(client: Client, asked: AboutGroup) -> Json:
     address = await _coordinator(client, asked.group)
     listed = await client.ask(ListGroupsRequest(), address)
     row = next((each for each in listed.groups if each.group_id == asked.group), None)
+    if row is None and listed.error_code:
+        row = await by_name(client, address, asked.group)
     if row is None:
-        checked(listed)
         raise ClientFault(ErrorCode.GROUP_ID_NOT_FOUND, "there is no such group")
     committed = (await positions(client, address, [row])).get(asked.group)
     if committed is None:

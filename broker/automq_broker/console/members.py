@@ -1,5 +1,6 @@
 """The members of a group with their partitions, by the API that describes its type."""
 
+from collections.abc import Callable
 from typing import Any
 
 from automq_broker.console.kafka.client import Client
@@ -8,36 +9,50 @@ from automq_broker.console.values import Json
 from automq_broker.wire import codec
 from automq_broker.wire.apis.data_consumer_protocol import ConsumerProtocolAssignment
 from automq_broker.wire.apis.k15_describe_groups import DescribeGroupsRequest
+from automq_broker.wire.apis.k16_list_groups import ListedGroup
 from automq_broker.wire.apis.k69_consumer_group_describe import ConsumerGroupDescribeRequest
 from automq_broker.wire.apis.k77_share_group_describe import ShareGroupDescribeRequest
 from automq_broker.wire.apis.k89_streams_group_describe import StreamsGroupDescribeRequest
+from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.frames import WireError
+from automq_broker.wire.schema import Message
 
 _Assignment = list[tuple[str, list[int | str]]]
+
+_DESCRIBE: dict[str, Callable[[str], Message]] = {
+    "consumer": lambda name: ConsumerGroupDescribeRequest(group_ids=[name]),
+    "share": lambda name: ShareGroupDescribeRequest(group_ids=[name]),
+    "streams": lambda name: StreamsGroupDescribeRequest(group_ids=[name]),
+    "classic": lambda name: DescribeGroupsRequest(groups=[name]),
+}
+_OTHER_TYPE = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION)
+"""The latter where the cluster has not enabled the type."""
 
 
 async def members(client: Client, coordinator: Address, group_id: str, group_type: str) -> list[Json] | None:
     """None for a type of group whose members the console does not know."""
-    match group_type.lower():
-        case "classic":
-            group = checked((await client.ask(DescribeGroupsRequest(groups=[group_id]), coordinator)).groups[0])
-            return [
-                _member(each, _classic(each) if group.protocol_type == "consumer" else []) for each in group.members
-            ]
-        case "consumer" | "share" as kind:
-            request = ShareGroupDescribeRequest if kind == "share" else ConsumerGroupDescribeRequest
-            group = checked((await client.ask(request(group_ids=[group_id]), coordinator)).groups[0])
-            return [
-                _member(each, [(row.topic_name, list(row.partitions)) for row in each.assignment.topic_partitions])
-                for each in group.members
-            ]
-        case "streams":
-            group = checked(
-                (await client.ask(StreamsGroupDescribeRequest(group_ids=[group_id]), coordinator)).groups[0]
-            )
-            return [_member(each, _tasks(each.assignment)) for each in group.members]
-        case _:
-            return None
+    kind = group_type.lower()
+    if kind not in _DESCRIBE:
+        return None
+    group = checked((await client.ask(_DESCRIBE[kind](group_id), coordinator)).groups[0])
+    return [_member(each, _assignment(kind, group, each)) for each in group.members]
+
+
+async def by_name(client: Client, coordinator: Address, group_id: str) -> ListedGroup | None:
+    """What ListGroups would tell: a broker that cannot load one partition lists no group, but describes the others'."""
+    for kind, request in _DESCRIBE.items():
+        group = (await client.ask(request(group_id), coordinator)).groups[0]
+        if group.error_code not in _OTHER_TYPE and checked(group).group_state != "Dead":
+            return ListedGroup(group_id=group_id, group_state=group.group_state, group_type=kind)
+    return None
+
+
+def _assignment(kind: str, group: Any, member: Any) -> _Assignment:
+    if kind == "classic":
+        return _classic(member) if group.protocol_type == "consumer" else []
+    if kind == "streams":
+        return _tasks(member.assignment)
+    return [(row.topic_name, list(row.partitions)) for row in member.assignment.topic_partitions]
 
 
 def _member(row: Any, assignment: _Assignment) -> Json:
