@@ -80,6 +80,7 @@ class Scaling:
 
     samples: tuple[tuple[float, float], ...] = ()
     desired: int | None = None
+    """How many brokers are wanted; None while that is set from outside."""
     changed_at: float | None = None
 
 

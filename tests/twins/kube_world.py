@@ -61,6 +61,8 @@ class Node:
     """Pod and container that it registered from."""
     advertised: str = "INTERNAL://elsewhere.example:9091"
     """As its file had it when it started."""
+    moved: float = 0.0
+    """What its traffic came to, bytes."""
 
 
 @dataclass(slots=True)
@@ -85,9 +87,7 @@ class KubeWorld:
     """A name that brokers take no value for."""
     is_bucket_up: bool = True
     traffic: float = 0.0
-    """Bytes per second of every broker, in and out."""
-    moved: float = 0.0
-    """What that came to, bytes."""
+    """Bytes per second of every broker that has partitions, in and out."""
     is_provider_up: bool = True
     may_terminate: bool = True
     asked: list[str] = field(default_factory=list)
@@ -242,7 +242,8 @@ class KubeWorld:
     def pass_time(self, seconds: float = 2.0) -> None:
         """Controllers, then brokers and adopters."""
         self.api.now += seconds
-        self.moved += seconds * self.traffic
+        for broker in self.brokers.values():
+            broker.moved += seconds * self.traffic if broker.open else 0.0
         self.controllers.step()
         self._follow()
 
@@ -441,7 +442,7 @@ class Brokers:
         """Counters that grow with time."""
         if not self._answering([node_id]):
             return None
-        moved, secrets = self.world.moved, self.world.secrets.get(node_id, 1)
+        moved, secrets = self.world.brokers[node_id].moved, self.world.secrets.get(node_id, 1)
         is_failing = self.world.controllers.lacks_bucket(self.world.pod(node_id))
         return Figures(moved, moved, 0.0, 1.0, secrets=secrets, is_bucket_failing=is_failing)
 

@@ -195,10 +195,14 @@ def watermarked(zones: str, least: int, low: float = 0.4, **spec: object) -> tup
     return world, reconciler
 
 
+def carrying(world: KubeWorld) -> list[int]:
+    return [each for each in serving(world) if world.brokers[each].open]
+
+
 def carry(world: KubeWorld, reconciler: Reconciler, load: float, *, minutes: int) -> None:
-    """Those that serve share `load`, of which 1.0 fills one broker's network."""
+    """Those that serve partitions share `load`, of which 1.0 fills one broker's network."""
     for _ in range(minutes * 2):
-        world.traffic = load * 12_500_000 / len(serving(world))
+        world.traffic = load * 12_500_000 / len(carrying(world))
         world.run(reconciler, 1, seconds=30.0)
 
 

@@ -18,9 +18,15 @@ from automq_operator.world import Status, World
 _SUBJECT = "scaling"
 
 
-def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy, busy: str | None) -> Plan:
+def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | None, busy: str | None) -> Plan:
     """At most one change of the number of brokers; who asks for too many or too few is told of first."""
-    plan = _by_watermark(world, memory, now, policy, busy)
+    # Bounds change the number too, and the watermark goes on from there: its own last one may be far from what the load needs.
+    desired = len(world.slots) if policy else None
+    if policy is None or policy.maximum <= policy.minimum:
+        plan = Plan(memory=replace(memory, scaling=Scaling(desired=desired, changed_at=memory.scaling.changed_at)))
+    else:
+        memory = replace(memory, scaling=replace(memory.scaling, desired=desired))
+        plan = _by_watermark(world, memory, now, policy, busy)
     if not world.refused:
         return plan
     refused = Deferral(subject=_SUBJECT, gate="bounds", reason=world.refused)
@@ -29,9 +35,6 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy, bu
 
 def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy, busy: str | None) -> Plan:
     """Samples are remembered even when nothing may change."""
-    if policy.maximum <= policy.minimum:
-        # The number is set from outside. The watermark begins with that number, and not with its own last one.
-        return Plan(memory=replace(memory, scaling=Scaling(changed_at=memory.scaling.changed_at)))
     sample, lack = _sample(world, memory, now, policy)
     # A disturbance ends the window: what follows it must be seen whole.
     kept = () if busy else _within(memory.scaling.samples, now, max(policy.window_s, policy.in_window_s))

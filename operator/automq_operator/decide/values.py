@@ -104,7 +104,8 @@ class Policy:
 
     failover: FailoverPolicy = FailoverPolicy()
     rollout: RolloutPolicy = RolloutPolicy()
-    scale: ScalePolicy = ScalePolicy()
+    scale: ScalePolicy | None = None
+    """None: the number of brokers is set from outside, and the watermark begins with that number when it takes over."""
     paused: frozenset[int] = frozenset()
     """Brokers that are left alone."""
     retires_volumes: bool = False

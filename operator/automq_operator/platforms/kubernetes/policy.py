@@ -11,7 +11,7 @@ _DAYS: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturda
 def policy_of(spec: AutoMQClusterSpec) -> Policy:
     """Everything else is the operator's own."""
     scaling = spec.autoscaling
-    scale = ScalePolicy()
+    scale = None
     if scaling.mode == "Watermark":
         scale = ScalePolicy(
             minimum=scaling.min_replicas,

@@ -1,0 +1,36 @@
+"""The watermark beside people, who move its bounds, and drain and pause brokers."""
+
+import pytest
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_no_machine import carry, carrying, watermarked
+
+
+def bound(world: KubeWorld, least: int, most: int) -> None:
+    world.change(autoscaling=world.resource["spec"]["autoscaling"] | {"minReplicas": least, "maxReplicas": most})
+
+
+def changes(world: KubeWorld) -> list[tuple[int, int]]:
+    return [each[:2] for each in world.scalings]
+
+
+@pytest.mark.parametrize("most", [6, 12], ids=["pinned", "a higher minimum"])
+def test_brokers_that_were_added_for_a_peak_stay_until_the_load_lets_them_go(most: int) -> None:
+    world, reconciler = watermarked("abc", 3)
+    bound(world, 6, most)
+    carry(world, reconciler, 1.5, minutes=2)
+    bound(world, 3, 12)
+    carry(world, reconciler := world.operator(), 4.2, minutes=2)
+    assert (len(carrying(world)), changes(world)) == (6, [])
+    carry(world, reconciler, 1.5, minutes=7)
+    assert changes(world) == [(6, 5)]
+
+
+def test_brokers_that_a_lower_maximum_took_away_do_not_come_back_without_load() -> None:
+    world, reconciler = watermarked("abc", 3)
+    carry(world, reconciler, 2.6, minutes=3)
+    bound(world, 3, 4)
+    carry(world, reconciler, 2.0, minutes=3)
+    assert (changes(world), world.status["scaling"]["desired"]) == ([(3, 5)], 4)
+    bound(world, 3, 12)
+    carry(world, reconciler, 2.0, minutes=2)
+    assert len(world.api.of("Pod")) == 4
