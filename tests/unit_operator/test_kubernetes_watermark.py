@@ -34,3 +34,19 @@ def test_brokers_that_a_lower_maximum_took_away_do_not_come_back_without_load() 
     bound(world, 3, 12)
     carry(world, reconciler, 2.0, minutes=2)
     assert len(world.api.of("Pod")) == 4
+
+
+def test_a_broker_that_a_person_drained_does_not_hide_the_load_of_the_others() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.brokers[0].cordoned = True
+    carry(world, reconciler, 1.7, minutes=3)
+    assert (changes(world), carrying(world)) == ([(3, 4)], [1, 2, 3])
+
+
+@pytest.mark.parametrize(("drained", "left"), [(0, [1, 2]), (2, [0, 1])])
+def test_nor_is_it_counted_on_to_take_the_load_of_one_that_goes(drained: int, left: list[int]) -> None:
+    world, reconciler = watermarked("a", 3)
+    bound(world, 2, 12)
+    world.brokers[drained].cordoned = True
+    carry(world, reconciler, 0.76, minutes=8)
+    assert (carrying(world), changes(world)) == (left, [(3, 2)] if drained == 2 else [])

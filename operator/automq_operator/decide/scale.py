@@ -50,7 +50,7 @@ def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy,
 def _sample(world: World, memory: Memory, now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
     """The mean utilisation of all ACTIVE brokers that are wanted and were not emptied, or why there is none."""
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE and world.is_wanted(each.node_id)}
-    active -= set(memory.drains)
+    active -= _emptied(world, memory)
     loads = [each for each in world.loads if each.node_id in active]
     fresh = [each for each in loads if elapsed(each.measured_at, now) <= policy.stale_s]
     if not active or len(fresh) < len(active):
@@ -61,6 +61,14 @@ def _sample(world: World, memory: Memory, now: float, policy: ScalePolicy) -> tu
     # What is held back is not idle: fewer brokers would have less room in their logs, and look more idle still.
     least = (policy.high + policy.low) / 2 if any(each.is_held_back for each in fresh) else 0.0
     return max(mean, least), None
+
+
+def _emptied(world: World, memory: Memory) -> set[int]:
+    """Brokers that the operator drains, and those that people have drained: they take no load."""
+    return {
+        *memory.drains,
+        *(each.node_id for each in world.brokers if each.is_cordoned and not each.partitions_assigned),
+    }
 
 
 def _within(samples: tuple[tuple[float, float], ...], now: float, window_s: float) -> tuple[tuple[float, float], ...]:
@@ -105,7 +113,7 @@ def _scale_out(
     seen = f"utilisation {mean:.0%} is above {policy.high:.0%}"
     target = (policy.high + policy.low) / 2
     waiting = _waiting(world)
-    empty = sum(map(world.is_wanted, {*plan.memory.drains, *waiting}))
+    empty = sum(map(world.is_wanted, _emptied(world, plan.memory) | waiting))
     wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
     usable = min(wanted, max(world.partitions, count))
     if _is_in_every_zone(world, waiting):
@@ -148,9 +156,9 @@ def _scale_in(
     seen = f"utilisation {mean:.0%} is below {policy.low:.0%}"
     if count <= policy.minimum:
         return plan
-    after = _with_one_less(world, mean)
+    after = _with_one_less(world, plan.memory, mean)
     if after is None:
-        return _defer(plan, "simulation", f"{seen}, but only one broker runs")
+        return _defer(plan, "simulation", f"{seen}, but only one broker serves")
     if after >= policy.high * policy.in_margin:
         return _defer(plan, "simulation", f"{seen}, but {count - 1} brokers would be at {after:.0%}")
     if since_s < policy.in_pause_s:
@@ -160,13 +168,13 @@ def _scale_in(
     )
 
 
-def _with_one_less(world: World, mean: float) -> float | None:
+def _with_one_less(world: World, memory: Memory, mean: float) -> float | None:
     """Utilisation once the next broker to go is gone; None if no other is there to take its load."""
-    waiting = _waiting(world)
-    if world.first_to_go in waiting:
+    idle = _emptied(world, memory) | _waiting(world)
+    if world.first_to_go in idle:
         return mean
-    running = sum(slot.node_id not in waiting for slot in world.slots)
-    return mean * running / (running - 1) if running > 1 else None
+    serving = sum(slot.node_id not in idle for slot in world.slots)
+    return mean * serving / (serving - 1) if serving > 1 else None
 
 
 def _change(plan: Plan, scaling: Scaling, now: float, step: ScaleTo) -> Plan:
