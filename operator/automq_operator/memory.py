@@ -79,6 +79,8 @@ class Scaling:
     """What the watermark loop remembers: samples of the mean utilisation, and when it last changed anything."""
 
     samples: tuple[tuple[float, float], ...] = ()
+    shared_by: int | None = None
+    """How many brokers shared the load that the samples tell of."""
     desired: int | None = None
     """How many brokers are wanted; None while that is set from outside."""
     changed_at: float | None = None

@@ -2,7 +2,7 @@
 
 import pytest
 from twins.kube_world import KubeWorld
-from unit_operator.test_kubernetes_no_machine import carry, carrying, watermarked
+from unit_operator.test_kubernetes_no_machine import carry, carrying, fill_every_node, watermarked
 
 
 def bound(world: KubeWorld, least: int, most: int) -> None:
@@ -50,3 +50,14 @@ def test_nor_is_it_counted_on_to_take_the_load_of_one_that_goes(drained: int, le
     world.brokers[drained].cordoned = True
     carry(world, reconciler, 0.76, minutes=8)
     assert (carrying(world), changes(world)) == (left, [(3, 2)] if drained == 2 else [])
+
+
+def test_the_load_from_before_new_brokers_got_their_nodes_adds_no_more() -> None:
+    world, reconciler = watermarked("a", 3)
+    fill_every_node(world)
+    carry(world, reconciler, 2.9, minutes=5)
+    world.controllers.full = set()
+    for _ in range(12):
+        world.traffic = 2.9 * 12_500_000 / len(carrying(world))
+        world.run(reconciler, 1, seconds=10.0)
+    assert (changes(world), len(carrying(world))) == ([(3, 5)], 5)

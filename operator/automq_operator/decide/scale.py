@@ -35,11 +35,13 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
 
 def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy, busy: str | None) -> Plan:
     """Samples are remembered even when nothing may change."""
-    sample, lack = _sample(world, memory, now, policy)
-    # A disturbance ends the window: what follows it must be seen whole.
-    kept = () if busy else _within(memory.scaling.samples, now, max(policy.window_s, policy.in_window_s))
+    active = _sharing(world, memory)
+    sample, lack = _sample(world, active, now, policy)
+    # A disturbance ends the window: what follows it must be seen whole. So does another number of brokers that share the load.
+    is_over = busy or memory.scaling.shared_by not in (None, len(active))
+    kept = () if is_over else _within(memory.scaling.samples, now, max(policy.window_s, policy.in_window_s))
     samples = kept if sample is None else (*kept, (now, sample))
-    scaling = replace(memory.scaling, samples=samples)
+    scaling = replace(memory.scaling, samples=samples, shared_by=len(active))
     plan = Plan(memory=replace(memory, scaling=scaling))
     why_not = busy or lack
     if why_not:
@@ -47,10 +49,14 @@ def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy,
     return _decide(world, scaling, now, policy, plan)
 
 
-def _sample(world: World, memory: Memory, now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
-    """The mean utilisation of all ACTIVE brokers that are wanted and were not emptied, or why there is none."""
+def _sharing(world: World, memory: Memory) -> set[int]:
+    """All ACTIVE brokers that are wanted and were not emptied."""
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE and world.is_wanted(each.node_id)}
-    active -= _emptied(world, memory)
+    return active - _emptied(world, memory)
+
+
+def _sample(world: World, active: set[int], now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
+    """The mean utilisation of these brokers, or why there is none."""
     loads = [each for each in world.loads if each.node_id in active]
     fresh = [each for each in loads if elapsed(each.measured_at, now) <= policy.stale_s]
     if not active or len(fresh) < len(active):
@@ -133,8 +139,8 @@ def _scale_out(
 
 
 def _waiting(world: World) -> set[int]:
-    """Brokers that take no load, maybe for long: they have no machine, or have one and do not start."""
-    started = {each.node_id for each in world.brokers if each.status is not Status.STOPPED}
+    """Brokers that take no load, maybe for long: they have no machine, or have one and do not serve yet."""
+    started = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     return {*dict(world.unplaced), *(slot.node_id for slot in world.slots if slot.node_id not in started)}
 
 
