@@ -2,6 +2,7 @@
 
 import pytest
 from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_mid_roll import image_of
 from unit_operator.test_kubernetes_no_machine import carry, carrying, fill_every_node, watermarked
 
 
@@ -61,3 +62,25 @@ def test_the_load_from_before_new_brokers_got_their_nodes_adds_no_more() -> None
         world.traffic = 2.9 * 12_500_000 / len(carrying(world))
         world.run(reconciler, 1, seconds=10.0)
     assert (changes(world), len(carrying(world))) == ([(3, 5)], 5)
+
+
+def test_a_broker_that_cannot_go_before_a_paused_one_does_not_keep_brokers_from_being_added() -> None:
+    world, reconciler = watermarked("a", 2)
+    carry(world, reconciler, 2.3, minutes=3)
+    world.change(brokers={"replicas": 2, "paused": [3]})
+    carry(world, reconciler, 0.4, minutes=22)
+    assert (changes(world), carrying(world)) == ([(2, 4), (4, 3), (3, 2)], [0, 1, 3])
+    carry(world, reconciler, 0.4, minutes=6)
+    assert world.condition("ScalingLimited")["message"] == "broker 2 is no longer wanted, and has not been stopped yet"
+    carry(world, reconciler, 2.7, minutes=4)
+    assert carrying(world) == [0, 1, 2, 3]
+
+
+def test_nor_other_zones_from_their_rollout() -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 5})
+    world.settle(reconciler := world.operator())
+    world.change(image="broker:2", brokers={"replicas": 2, "paused": [2]})
+    world.run(reconciler, 25)
+    assert [each for each in (0, 1, 2, 1000) if image_of(world, each) == "broker:2"] == [1000]
+    assert world.condition("RolloutHalted")["reason"] == "BrokerPaused"

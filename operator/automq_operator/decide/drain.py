@@ -148,9 +148,11 @@ def why_draining(world: World, memory: Memory, paused: frozenset[int] = frozense
     """The drain that the operator still works on, so that its end is certain to come; "" if there is none.
 
     The operator does not wait for a broker that has ended, nor for one that is empty and whose machine is about to end (a
-    machine that was only cordoned may stay for ever) or that runs where the platform cannot stop it.
+    machine that was only cordoned may stay for ever) or that the platform cannot stop: it runs elsewhere, or below a
+    paused one.
     """
-    drained = [each for each in _active(world, memory) if each.node_id not in paused and not _is_left_over(world, each)]
+    active = _active(world, memory)
+    drained = [each for each in active if each.node_id not in paused and not _is_left_over(world, each, paused)]
     # An empty one may only wait for one above it that is not.
     first = min(drained, key=lambda each: not each.partitions_assigned, default=None)
     return f"broker {first.node_id} is being drained{_why_no_target(world, first)}" if first else ""
@@ -171,17 +173,32 @@ def _why_no_target(world: World, drained: Broker) -> str:
 def why_leaving(world: World, memory: Memory) -> str:
     """The drained broker that is still there. It serves no client, and may stay so for as long as its machine does."""
     found = next((each for each in _active(world, memory) if world.instance(each.node_id) is not None), None)
-    return f"broker {found.node_id} is empty, since its machine or pod is about to end" if found else ""
+    if found is None:
+        return ""
+    if not world.is_wanted(found.node_id):
+        return f"broker {found.node_id} is no longer wanted, and has not been stopped yet"
+    return f"broker {found.node_id} is empty, since its machine or pod is about to end"
 
 
 def _active(world: World, memory: Memory) -> list[Broker]:
     return [each for each in world.brokers if each.node_id in memory.drains and each.status is Status.ACTIVE]
 
 
-def _is_left_over(world: World, broker: Broker) -> bool:
+def _is_left_over(world: World, broker: Broker, paused: frozenset[int]) -> bool:
     is_leaving = world.is_wanted(broker.node_id) and bool(_why_it_leaves(world, broker)[0])
     is_empty = broker.is_cordoned and not broker.partitions_assigned and not broker.partitions_open
-    return is_empty and (is_leaving or world.instance(broker.node_id) is None)
+    return is_empty and (
+        is_leaving or world.instance(broker.node_id) is None or _is_below_paused(world, broker, paused)
+    )
+
+
+def _is_below_paused(world: World, broker: Broker, paused: frozenset[int]) -> bool:
+    """Its place goes only after that of a paused broker."""
+    zones = {place.node_id: place.zone for place in world.places}
+    above = {
+        node_id for node_id, zone in zones.items() if node_id > broker.node_id and zone == zones.get(broker.node_id)
+    }
+    return not world.is_wanted(broker.node_id) and not paused.isdisjoint(above)
 
 
 def is_anybody_else_there(world: World, node_id: int) -> bool:
