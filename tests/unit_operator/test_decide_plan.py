@@ -537,3 +537,31 @@ def test_a_drained_broker_is_not_stopped_while_it_has_a_partition_open(change: s
     twin.brokers[drain.node_id] = replace(twin.brokers[drain.node_id], partitions_open=1)
     assert turn(twin).steps == ()
     assert [type(step) for step in turn(twin).steps] == [StopBroker]
+
+
+@pytest.mark.parametrize(
+    ("paused", "is_wanted", "is_awaited"),
+    [(5, False, False), (1, False, True), (4, False, True), (5, True, True)],
+    ids=["above it", "below it", "in another zone", "it is wanted again"],
+)
+def test_an_emptied_broker_is_waited_for_unless_a_pause_keeps_it(
+    paused: int, is_wanted: bool, is_awaited: bool
+) -> None:
+    twin = ClusterTwin.of(5, zones=("a", "b"))
+    twin.brokers[3] = replace(twin.brokers[3], is_cordoned=True, partitions_assigned=0, partitions_open=0)
+    slots = tuple(twin.slots)
+    world = replace(twin.world(), places=slots, slots=slots if is_wanted else slots[:2])
+    assert bool(why_draining(world, Memory(drains=(3,)), frozenset({paused}))) is is_awaited
+
+
+@pytest.mark.parametrize("halt", ["moving", "not well"])
+def test_scaling_waits_for_a_rollout_that_lacks_more_than_machines(halt: str) -> None:
+    twin = ClusterTwin.of(3)
+    twin.revision = "r2"
+    world = replace(loaded(twin, 1.0, 1.0, 1.0), partitions_moving=1)
+    if halt == "not well":
+        stuck = replace(world.instances[0], node_id=5, uid="new", revision="r2")
+        slots = (*world.slots, Slot(node_id=4), Slot(node_id=5))
+        world = replace(world, slots=slots, instances=(*world.instances, stuck), unplaced=((4, "Unschedulable"),))
+    gates = {each.subject: each.gate for each in plan(world, twin.now, SCALING).deferrals}
+    assert (gates["rollout"], gates["scaling"]) == (halt, "busy")

@@ -1,5 +1,7 @@
 """A claim that a person made or relabelled. Its StatefulSet uses it by its name, and gives it no labels."""
 
+import asyncio
+
 import pytest
 from automq_operator import names
 from automq_operator.kube import Object
@@ -68,3 +70,13 @@ def test_one_that_was_deleted_by_force_is_named_with_a_way_out_that_works() -> N
     world.pod(1)["metadata"]["annotations"][names.RESTART_BROKER] = "true"
     world.run(reconciler, 15)
     assert (len(claims(world)), world.condition("Degraded")["status"]) == (3, "False")
+
+
+def test_one_that_is_not_made_yet_is_not_taken_for_deleted() -> None:
+    world, reconciler = running()
+    world.controllers.full = {"n1", "n2", "n3", "n4"}
+    world.change(brokers={"replicas": 4})
+    world.run(reconciler, 3)
+    del world.api.objects["PersistentVolumeClaim", "shop", "wal-orders-broker-3"]
+    asyncio.run(reconciler.reconcile())
+    assert world.condition("Degraded")["reason"] == "BrokersDown"

@@ -3,7 +3,7 @@
 import pytest
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_mid_roll import image_of
-from unit_operator.test_kubernetes_no_machine import carry, carrying, fill_every_node, watermarked
+from unit_operator.test_kubernetes_no_machine import carry, carrying, fill_every_node, running, watermarked
 
 
 def bound(world: KubeWorld, least: int, most: int) -> None:
@@ -84,3 +84,11 @@ def test_nor_other_zones_from_their_rollout() -> None:
     world.run(reconciler, 25)
     assert [each for each in (0, 1, 2, 1000) if image_of(world, each) == "broker:2"] == [1000]
     assert world.condition("RolloutHalted")["reason"] == "BrokerPaused"
+
+
+def test_it_takes_over_at_the_number_that_comes_with_the_change_of_mode() -> None:
+    world, reconciler = running()
+    assert "desired" not in world.status["scaling"]
+    world.change(autoscaling={"mode": "Watermark", "minReplicas": 2}, brokers={"replicas": 4})
+    world.settle(reconciler)
+    assert (world.status["scaling"]["desired"], len(carrying(world))) == (4, 4)
