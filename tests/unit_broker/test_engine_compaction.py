@@ -91,6 +91,26 @@ def test_what_outputs_share_is_read_once_and_many_objects_at_a_time() -> None:
     run_virtual(scenario())
 
 
+def test_each_index_is_read_once_although_the_cache_cannot_hold_them_all() -> None:
+    """As with 2000 partitions that get a record every minute, when their uploads of two hours are joined."""
+    partitions = 30
+
+    async def scenario() -> None:
+        limits = dataclasses.replace(FAR, force_age_ms=0)
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, index_cache_entries=partitions * (ROUNDS - 1))
+        async with World().life(config=config) as life:
+            opened = await started(life, partitions)
+            for _ in range(ROUNDS):
+                await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
+                await life.running.engine.uploader.upload_round()
+            before = life.bucket.requests["get"]
+            assert await life.running.engine.compactor.compact() == 1
+            assert life.bucket.requests["get"] - before == ROUNDS * 2 + partitions
+            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
+
+    run_virtual(scenario())
+
+
 @pytest.mark.parametrize(
     ("limits", "wait_s", "left"),
     [

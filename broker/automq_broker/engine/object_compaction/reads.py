@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 from automq_broker.engine.aborted import AbortedTransactions, has_transactions, once_each
@@ -30,6 +31,7 @@ from automq_broker.store.damage import Damage, read_intact
 from automq_broker.store.retries import Backoff
 
 T = TypeVar("T")
+_Index = Mapping[StreamId, Sequence[IndexEntry]]
 
 _SURE_READS = 8
 """So often the store must withhold an object, with pauses in between, while it hands out another one."""
@@ -55,10 +57,15 @@ class Unreadable(AutomqError):
 class Pieces:
     """The bytes of some outputs' pieces, and where in their objects they lie."""
 
-    def __init__(self, bodies: Mapping[PlannedRead, Buffer]) -> None:
+    def __init__(self, bodies: Mapping[PlannedRead, Buffer], indexes: Mapping[ObjectId, _Index]) -> None:
+        self._indexes = indexes
         self._found: dict[ObjectId, list[tuple[PlannedRead, Buffer]]] = {}
         for read, body in bodies.items():
             self._found.setdefault(read.object_id, []).append((read, body))
+
+    def entries(self, piece: RangeView) -> list[IndexEntry]:
+        """What the index says of the piece's blocks."""
+        return _within(piece, self._indexes[piece.object_id][piece.stream_id])
 
     def around(self, piece: RangeView) -> tuple[Buffer, int]:
         """Bytes that hold the whole piece, and the position of the first of them in its object."""
@@ -130,13 +137,31 @@ class CompactionReads:
             )
             if lost:
                 raise Unreadable(lost)
-            return Pieces(bodies)
+            return Pieces(bodies, await self._indexes(group))
         finally:
             bodies.clear()  # COST: an error keeps this frame until the next collection
 
+    async def _indexes(self, group: Sequence[PlannedObject]) -> dict[ObjectId, _Index]:
+        """What the inputs' indexes say of the group's streams.
+
+        COST: an input at a time. Stream by stream, each piece would take a GET once the cache cannot hold all indexes.
+        """
+        wanted: dict[ObjectId, set[StreamId]] = {}
+        for one in (one for output in group for one in output.slices):
+            for piece in one.pieces:
+                wanted.setdefault(piece.object_id, set()).add(piece.stream_id)
+        found = {}
+        for object_id, streams in wanted.items():
+            found[object_id] = await self._from_index(object_id, partial(self._index_of, streams))
+            await asyncio.sleep(0)
+        return found
+
+    async def _index_of(self, streams: Iterable[StreamId], row: ObjectRow) -> _Index:
+        return {each: await self._cold.entries(row, each) for each in streams}
+
     async def batches(self, piece: RangeView, pieces: Pieces) -> list[Batch]:
         """The blocks of a piece, their CRCs checked."""
-        return await self.intact(piece.object_id, await self.entries(piece), *pieces.around(piece))
+        return await self.intact(piece.object_id, pieces.entries(piece), *pieces.around(piece))
 
     async def intact(
         self, object_id: ObjectId, entries: Iterable[IndexEntry], data: Buffer, position: int
@@ -160,7 +185,7 @@ class CompactionReads:
     async def entries(self, piece: RangeView) -> list[IndexEntry]:
         """What the index says of a piece's blocks."""
         entries = await self._from_index(piece.object_id, lambda row: self._cold.entries(row, piece.stream_id))
-        return [entry for entry in entries if piece.position <= entry.position < piece.position + piece.length]
+        return _within(piece, entries)
 
     async def streams(self, object_id: ObjectId) -> list[StreamId]:
         """Those that an object's index names."""
@@ -313,6 +338,11 @@ class CompactionReads:
         if row is None:
             raise NotMine(f"object {object_id} expired")
         return row
+
+
+def _within(piece: RangeView, entries: Iterable[IndexEntry]) -> list[IndexEntry]:
+    """An object may hold several ranges of one stream."""
+    return [entry for entry in entries if piece.position <= entry.position < piece.position + piece.length]
 
 
 def _carried_on(checkpoint: Buffer) -> tuple[list[Aborted], int]:
