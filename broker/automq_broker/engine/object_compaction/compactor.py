@@ -3,12 +3,14 @@
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
 
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.object_compaction.plan_budget import PlanBudget
 from automq_broker.engine.object_compaction.reads import CompactionReads, Unreadable
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_compaction.work import CompactionWork
@@ -16,7 +18,7 @@ from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
-from automq_broker.metadata.rows import NodeStatus, ObjectRow
+from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
 from automq_broker.objects.compaction import CompactionPlan, find_undated, plan_merges, plan_stream_sets
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata
@@ -54,6 +56,7 @@ class Compactor:
         self._node_id = node_id
         self.compacted = compacted
         self._aside = SetAside(clock)
+        self._budget = PlanBudget(config)
         self._one_at_a_time = asyncio.Lock()
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
@@ -99,7 +102,7 @@ class Compactor:
         """Whether it was committed; what was not is planned anew in the next round."""
         try:
             async with self._one_at_a_time:
-                written = await self.work.carry_out(plan)
+                written = await self._timed(plan)
         except NotMine as refusal:
             self._ids.give_up()
             log.info("compaction dropped", extra={"plan": plan.reason, "reason": str(refusal)})
@@ -112,6 +115,18 @@ class Compactor:
         self.bytes_total += written
         log.info("compacted", extra={"plan": plan.reason, "inputs": len(plan.inputs), "bytes": written})
         return written > 0
+
+    async def _timed(self, plan: CompactionPlan) -> int:
+        if self._budget.is_long(plan.length):
+            self._ids.give_up()
+        began = self._clock.monotonic()
+        try:
+            written = await self.work.carry_out(plan)
+        except NotMine:
+            self._budget.dropped(plan.length, self._clock.monotonic() - began)
+            raise
+        self._budget.committed(written, self._clock.monotonic() - began)
+        return written
 
     async def _look_again(self) -> None:
         """An administrator may have mended what could not be read."""
@@ -139,19 +154,24 @@ class Compactor:
         for object_id in undated.settled:
             del own[object_id]
         plans = []
-        sets = plan_stream_sets(
-            own.values(),
-            streams,
-            now_ms=now_ms,
-            config=config,
-            alone=compacted | undated.streams,
-        )
+        sets = self._plan_sets(own.values(), streams, compacted | undated.streams)
         if sets is not None:
             plans.append(sets)
         is_pressing = len(state.objects) > config.objects_pressing
         for stream in streams:
             plans.extend(plan_merges(own, stream, config=config, is_pressing=is_pressing))
         return plans
+
+    def _plan_sets(
+        self, own: Collection[ObjectRow], streams: Sequence[StreamRow], alone: set[StreamId]
+    ) -> CompactionPlan | None:
+        """Over fewer inputs at a time, until it is within the budget."""
+        now_ms, config = self._clock.now_ms(), self._config.compaction
+        while True:
+            plan = plan_stream_sets(own, streams, now_ms=now_ms, config=config, alone=alone)
+            if plan is None or plan.length <= self._budget.bytes_max or len(plan.inputs) == 1:
+                return plan
+            config = replace(config, inputs_max=len(plan.inputs) // 2)
 
     async def _streams_in_own_objects(self) -> list[StreamId]:
         """Also those that moved to other brokers since: an object is replaced with all that lives in it, or not at all."""

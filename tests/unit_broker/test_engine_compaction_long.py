@@ -1,0 +1,91 @@
+"""Plans that take hours: the sweep retires the ids of their first outputs. Sizes and hours are scaled down."""
+
+import asyncio
+import dataclasses
+
+import pytest
+from automq_broker.engine.object_compaction import plan_budget, work
+from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.values import ObjectKind
+from twins.engine_world import ENGINE_CONFIG, Life, World
+from twins.memory_bucket import Faults
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_compaction import BATCH, VALUE, kinds, read_back, started
+
+HOUR_S = 60
+SETS = 240
+SET_BYTES = 3 * len(BATCH)
+CONFIG = dataclasses.replace(
+    ENGINE_CONFIG,
+    compaction=CompactionConfig(force_age_ms=10**12).within(2 * SET_BYTES),
+    compaction_interval_s=1e9,
+    delete_interval_s=HOUR_S / 10,
+    sweep_interval_s=HOUR_S / 10,
+    id_block_age_ms=2 * HOUR_S * 1000,
+)
+
+
+@pytest.fixture(autouse=True)
+def outputs_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(work, "HEDGED_BYTES_MAX", 0)
+
+
+async def backlog(life: Life, *, whole_s: float, sets: int = SETS) -> None:
+    """As many sets as their plan has outputs, and a bucket that takes `whole_s` to store those."""
+    partitions = await started(life)
+    for _ in range(sets):
+        await asyncio.gather(*(each.append(bytearray(BATCH)) for each in partitions))
+        await life.running.engine.uploader.upload_round()
+    life.bucket.faults = Faults(late_s=whole_s / sets)
+
+
+async def rounds(life: Life, count: int) -> list[int]:
+    return [await life.running.engine.compactor.compact() for _ in range(count)]
+
+
+def test_a_plan_that_outlasted_its_ids_is_followed_by_smaller_ones() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await backlog(life, whole_s=4 * HOUR_S)
+            assert await rounds(life, 4) == [0, 1, 1, 1]
+            assert ObjectKind.STREAM_SET not in kinds(life)
+            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * SETS)
+
+    run_virtual(scenario())
+
+
+def test_plans_begin_with_a_limit_and_grow_with_a_fast_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_budget, "_FIRST_BYTES", SETS // 4 * SET_BYTES)
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await backlog(life, whole_s=HOUR_S / 10)
+            assert await rounds(life, 1) == [1]
+            assert kinds(life).count(ObjectKind.STREAM_SET) == SETS * 3 // 4
+            assert await rounds(life, 2) == [1, 0]
+
+    run_virtual(scenario())
+
+
+def test_a_long_plan_does_not_begin_with_old_ids(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_budget, "_FIRST_BYTES", SETS * SET_BYTES)
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await backlog(life, whole_s=1.4 * HOUR_S)
+            await asyncio.sleep(0.95 * HOUR_S)
+            assert await rounds(life, 1) == [1]
+
+    run_virtual(scenario())
+
+
+def test_compaction_goes_on_after_a_small_plan_was_held_up_for_a_day() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await backlog(life, whole_s=24 * HOUR_S, sets=6)
+            assert await rounds(life, 1) == [0]
+            life.bucket.faults = Faults()
+            assert await rounds(life, 1) == [1]
+            assert ObjectKind.STREAM_SET not in kinds(life)
+
+    run_virtual(scenario())
