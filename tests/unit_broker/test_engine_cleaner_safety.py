@@ -150,6 +150,21 @@ def test_a_pass_that_delete_records_overtakes_has_not_failed(monkeypatch: pytest
     play(scenario)
 
 
+def test_a_pass_that_succeeds_makes_the_next_failure_a_first_one() -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        cleaner, bucket = life.running.engine.cleaner, life.bucket.store
+        for _ in range(3):
+            await store(life, partition, b"1", b"2")
+            key = data_key(max(life.control.state.objects))
+            whole = bucket.objects.pop(key).data
+            assert await cleaner.look() == 0
+            bucket.plant(key, whole)
+            await asyncio.sleep(61)
+            assert await cleaner.look() == 1
+
+    play(scenario)
+
+
 def test_a_consumer_that_keeps_up_sees_every_record() -> None:
     async def scenario(life: Life, partition: Partition) -> None:
         await store(life, partition, b"1", b"2")

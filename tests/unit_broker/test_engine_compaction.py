@@ -12,7 +12,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import NodeId, Offset
 from automq_broker.metadata.commands import CreateTopic, ForgetNode, NodeStopped
-from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.compaction import CompactionConfig, plan_apart
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.values import ObjectKind
 from automq_broker.settings import from_assignments, load_settings
@@ -201,6 +201,24 @@ def test_an_object_that_cannot_be_read_is_named_once_and_all_others_are_compacte
             await scenario()
 
     run_virtual(within_a_while())
+
+
+def test_ranges_on_both_sides_of_a_restored_object_are_joined_with_it_once_each() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=dataclasses.replace(FAR, force_age_ms=0))
+        async with World().life(config=config) as life:
+            written = await uploaded(life)
+            compactor = life.running.engine.compactor
+            life.bucket.faults = Faults(withheld=frozenset({data_key(sorted(life.control.state.objects)[3])}))
+            assert await compactor.compact() == 1
+            assert len(kinds(life)) == 2, "the new one has two ranges of each stream"
+            life.bucket.faults = Faults()
+            state = life.control.state
+            streams = [state.stream(each) for each in state.stream_ids()]
+            assert await compactor.carry_out(plan_apart(state.objects.values(), streams, (), FAR))
+            assert await read_back(life) == written
+
+    run_virtual(scenario())
 
 
 @pytest.mark.parametrize("moment_s", [0.5, 2.5, 4.5, 6.5, 8.5, 10.5])

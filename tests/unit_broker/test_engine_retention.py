@@ -9,7 +9,8 @@ import pytest
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
-from automq_broker.metadata.commands import CreateTopic, DeleteTopic
+from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -351,6 +352,23 @@ def test_old_records_leave_a_range_that_holds_new_ones_too() -> None:
             await asyncio.sleep(10 * MINUTE)
             assert starts([partition]) == [10]
             assert life.running.engine.cold.bytes_total == indexes, "no record is read for it"
+
+    run_virtual(scenario())
+
+
+def test_a_shorter_retention_reaches_into_a_range_at_the_next_look() -> None:
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(CONFIG_OF_A_MINUTE, block_size_bytes=2000)) as life:
+            (partition,) = await started(life, {"t": SEGMENTS})
+            for minutes in (180, 100, 1):
+                await write(partition, age_s=minutes * MINUTE)
+            await upload(life)
+            await asyncio.sleep(LOOK)
+            assert starts([partition]) == [0]
+            hour = {"retention.ms": "3600000"}
+            await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=hour))
+            await asyncio.sleep(LOOK)
+            assert starts([partition]) == [2]
 
     run_virtual(scenario())
 
