@@ -7,7 +7,7 @@ import pytest
 from automq_broker.groups.config import ConsumerGroupConfig, MigrationPolicy
 from automq_broker.groups.consumer.state import ConsumerGroup
 from automq_broker.groups.consumer.values import Beat
-from automq_broker.groups.embedded import write_assignment
+from automq_broker.groups.embedded import read_assignment, write_assignment
 from automq_broker.groups.group import Group
 from automq_broker.groups.values import (
     CommitRequest,
@@ -23,6 +23,8 @@ from twins.topic_facts import TopicFacts
 
 SUBSCRIPTION = b"\0\0\0\0\0\1\0\1a\xff\xff\xff\xff"
 """Of a consumer to topic `a`, in version 0."""
+OWNING = b"\0\1" + SUBSCRIPTION[2:] + b"\0\0\0\1\0\1a\0\0\0\1\0\0\0\0"
+"""Of a cooperative one that has partition 0, in version 1."""
 
 
 class Coordinator(Bench):
@@ -356,6 +358,24 @@ def test_an_id_whose_time_ran_out_during_a_refused_conversion_holds_up_no_rebala
     bench.holds, bench.refuses = False, None
     token = Bench.join(bench, member, protocols=protocols)
     assert not isinstance(token, int), "the only member waits for the whole rebalance timeout"
+
+
+@pytest.mark.parametrize("instance_id", [None, "i"])
+def test_a_fenced_classic_member_that_keeps_its_partitions_is_made_to_give_them_up(instance_id: str | None) -> None:
+    """kafka-python and static members of librdkafka answer a refused join with another one, and read on."""
+    bench = Coordinator()
+    bench.join("new")
+    owning = {"protocols": (Protocol("cooperative-sticky", OWNING),), "instance_id": instance_id}
+    assert Bench.join(bench, "fenced", **owning).error is E.UNKNOWN_MEMBER_ID
+    joined = Bench.join(bench, **owning)
+    assert joined.error is E.NONE
+    given = bench.sync(joined.member_id, joined.generation, instance_id=instance_id)
+    assert (given.error, read_assignment(given.assignment)) == (E.NONE, ({}, False))
+    assert bench.commit_as(joined.member_id, joined.generation, 0).error is E.UNKNOWN_MEMBER_ID
+    assert list(bench.coordinator.groups["g"].subscribers) == ["new"]
+    protocols = (Protocol("cooperative-sticky", SUBSCRIPTION),)
+    again = Bench.join(bench, joined.member_id, protocols=protocols, instance_id=instance_id)
+    assert bench.heartbeat(again.member_id, again.generation, instance_id=instance_id) is E.NONE
 
 
 def test_an_empty_group_is_what_its_next_member_makes_of_it() -> None:

@@ -37,6 +37,9 @@ from automq_broker.kernel.machines import Token
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.primitives import WireError
 
+_NO_GENERATION = 0
+"""Of a client that is to give up its partitions before it may be a member."""
+
 # --- JoinGroup ------------------------------------------------------------------------------------------------------
 
 
@@ -53,9 +56,14 @@ def _join(request: JoinRequest, sitting: ConsumerSitting) -> JoinAnswer:
     group = sitting.group
     subscription = _subscription(group, request)
     member_id = request.member_id or f"{request.instance_id or request.client_id}-{request.fresh_id}"
-    if request.member_id == NO_MEMBER_ID and request.instance_id is None and request.requires_known_member_id:
+    owns_something = any(subscription.owned.values())
+    is_stranger = request.member_id == NO_MEMBER_ID and request.instance_id not in group.static_members
+    if is_stranger and owns_something:
+        # It was fenced and reads on. Some clients repeat a refused join for ever, but all obey an empty assignment.
+        return _joined(request, member_id, _NO_GENERATION)
+    if is_stranger and request.instance_id is None and request.requires_known_member_id:
         return JoinAnswer(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id)
-    _let_in(sitting, request, member_id, owns_something=any(subscription.owned.values()))
+    _let_in(sitting, request, member_id, owns_something=owns_something)
     former = group.subscribers.get(member_id)
     subscriber = subscriber_of(Member.joining(request, member_id), subscription)
     is_new = former is None or former.topics != subscriber.topics or bool(former.pattern)
@@ -70,9 +78,13 @@ def _join(request: JoinRequest, sitting: ConsumerSitting) -> JoinAnswer:
     sitting.turn.arm(group, TimerKind.SESSION, request.session_timeout_ms, member_id)
     sitting.turn.arm(group, TimerKind.SYNC, request.rebalance_timeout_ms, member_id)
     leave_to_classic(sitting)  # a static member may have taken the place of the last one of the consumer protocol
+    return _joined(request, member_id, holding.epoch)
+
+
+def _joined(request: JoinRequest, member_id: str, generation: int) -> JoinAnswer:
     return JoinAnswer(
         member_id=member_id,
-        generation=holding.epoch,
+        generation=generation,
         protocol_type=CONSUMER_PROTOCOL_TYPE,
         protocol_name=request.protocols[0].name,
     )
@@ -119,6 +131,9 @@ def on_sync(turn: Turn, group: ConsumerGroup, request: SyncRequest, token: Token
 
 def _sync(request: SyncRequest, sitting: ConsumerSitting) -> SyncAnswer:
     group, member_id = sitting.group, request.member_id
+    if request.generation == _NO_GENERATION and member_id not in group.subscribers:
+        nothing = write_assignment({}, 0)
+        return SyncAnswer(protocol_type=CONSUMER_PROTOCOL_TYPE, protocol_name=request.protocol_name, assignment=nothing)
     side = _member_of(group, member_id, request.instance_id, request.generation)
     protocol = side.protocols[0]
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE) or request.protocol_name not in (
