@@ -314,6 +314,27 @@ def test_a_classic_group_is_converted_with_its_members_and_offsets() -> None:
     assert isinstance(bench.reloaded().groups["g"], Group)
 
 
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_coordinator_that_loads_a_group_just_turned_classic_goes_on_with_its_rebalance(is_silent: bool) -> None:
+    """The record does not name the member that went, so no session ends, and its partitions would stay unread."""
+    bench = Coordinator(session_timeout_ms=5000)
+    (member,) = bench.classic("one")
+    bench.join("new")
+    if is_silent:
+        bench.advance(5000)
+    else:
+        bench.beat("new", -1)
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    assert bench.heartbeat(member, 1) is E.REBALANCE_IN_PROGRESS
+    joined = Bench.join(bench, member, protocols=(Protocol("range", SUBSCRIPTION),))
+    assert joined.leader == member
+    bench.sync(member, joined.generation, assignments=((member, b"all"),))
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    assert bench.heartbeat(member, joined.generation) is E.NONE
+
+
 @pytest.mark.parametrize(
     ("policy", "protocol", "more", "error"),
     [

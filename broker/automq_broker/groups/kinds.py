@@ -157,6 +157,8 @@ def start_clocks(turn: Turn, group: AnyGroup) -> None:
         turn.heard_of(group, member)
     if len(group.members) > turn.config.group_max_size:
         rebalancing.prepare(turn, group)  # the limit was lowered: who rejoins last stays out
+    elif group.members and group.durable is not None and group.durable.leader is None:
+        rebalancing.prepare(turn, group)  # just turned classic: no session is left to end for the member that went
 
 
 def unload(turn: Turn, group: AnyGroup, error: ErrorCode) -> None:

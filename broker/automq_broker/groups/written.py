@@ -46,6 +46,7 @@ class GroupValue:
     generation: int
     protocol_name: str | None
     leader: str | None
+    """None with members: they are what is left of a consumer group, and have yet to share out all partitions."""
     state_ms: int
     members: tuple[MemberValue, ...] = ()
 

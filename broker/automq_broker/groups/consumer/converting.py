@@ -181,7 +181,7 @@ def _as_classic(sitting: ConsumerSitting) -> Group | None:
         version = version_of(member.metadata(draft.protocol_name))
         assignments[member.member_id] = write_assignment(by_name(held, turn.topics), version)
     classic = Group(group.group_id, turn.now.wall_ms, group.offsets, group.writes)
-    classic.load(draft.to_value(assignments))
+    classic.load(replace(draft.to_value(assignments), leader=None))
     for member_id, member in draft.members.items():
         classic.offer(classic.members[member_id], member.protocols)  # a record names only the chosen one
     return classic
