@@ -1,8 +1,14 @@
 """Classic groups told as stories, one client's or operator's experience per test."""
 
 import pytest
+from automq_broker.groups.embedded import write_assignment
 from automq_broker.groups.states import GroupState
 from automq_broker.groups.values import LeavingMember, OffsetDeleteRequest, Protocol
+from automq_broker.wire import codec
+from automq_broker.wire.apis.data_consumer_protocol import (
+    ConsumerProtocolSubscription,
+    ConsumerProtocolSubscriptionTopicPartition,
+)
 from automq_broker.wire.codes import ErrorCode as E
 from twins.group_log import Bench, durable_view
 
@@ -205,6 +211,33 @@ def test_14_a_static_member_that_returns_with_another_common_protocol_does_start
     bench.sync(old, 1, instance_id="i1", assignments=((old, b"mine"),))
     back = bench.join(instance_id="i1", protocols=(Protocol("roundrobin", b"only this"),))
     assert (back.generation, back.protocol_name) == (2, "roundrobin")
+
+
+def cooperative(topics: str, *owned: int) -> tuple[Protocol, ...]:
+    """What a consumer of one-letter topics offers that has these partitions of `a`."""
+    rows = [ConsumerProtocolSubscriptionTopicPartition(topic="a", partitions=list(owned))]
+    said = ConsumerProtocolSubscription(topics=list(topics), owned_partitions=rows)
+    return (Protocol("cooperative-sticky", b"\0\1" + codec.encode(said, 1)),)
+
+
+@pytest.mark.parametrize("is_reloaded", [False, True])
+@pytest.mark.parametrize(
+    ("owned", "topics", "rebalances"),
+    [((0,), "ba", False), ((0, 1), "ab", False), ((0, 1, 2), "ab", True), ((0,), "abc", True), ((0,), "a", True)],
+)
+def test_a_static_member_that_returns_with_other_topics_or_died_while_revoking_starts_a_rebalance(
+    owned: tuple[int, ...], topics: str, rebalances: bool, is_reloaded: bool
+) -> None:
+    """No other member would ask for one, so the new topic or the revoked partition would stay unread."""
+    bench = Bench()
+    token = bench.join(instance_id="i1", protocols=cooperative("ab", *owned))
+    bench.advance(1)
+    old = bench.answers[token].member_id
+    bench.sync(old, 1, instance_id="i1", assignments=((old, write_assignment({"a": frozenset({0, 1})}, 1)),))
+    if is_reloaded:
+        bench.coordinator = bench.reloaded()
+    back = bench.join(instance_id="i1", protocols=cooperative(topics))
+    assert (back.generation, back.skip_assignment) == ((2, False) if rebalances else (1, True))
 
 
 def test_15_a_static_member_that_leaves_its_process_keeps_its_place_through_a_rebalance_until_its_session_ends() -> (

@@ -4,6 +4,7 @@ Source: Kafka's classic group protocol; KIP-394 (member id first), KIP-345 (stat
 need not assign again).
 """
 
+from automq_broker.groups.embedded import read_assignment, read_subscription
 from automq_broker.groups.group import Group
 from automq_broker.groups.member import Member
 from automq_broker.groups.rebalancing import (
@@ -18,6 +19,7 @@ from automq_broker.groups.values import NO_MEMBER_ID, JoinAnswer, JoinRequest, S
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.machines import Token
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.primitives import WireError
 
 
 def on_join(turn: Turn, group: Group, request: JoinRequest, token: Token) -> None:
@@ -124,6 +126,7 @@ def _return_static(
     """A static member is back under a new id; a client that still uses the old id is fenced."""
     old_leader = group.leader or ""
     member = group.members[old_member_id]
+    former = member.metadata(group.protocol_name)
     turn.disarm(group, TimerKind.SESSION, old_member_id)
     turn.answer_join(group, member, JoinAnswer(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_member_id))
     turn.answer_sync(member, SyncAnswer(error=ErrorCode.FENCED_INSTANCE_ID))
@@ -132,7 +135,7 @@ def _return_static(
     _adopt(turn, group, member, request, token)
     turn.heard_of(group, member)
     match group.state:
-        case GroupState.STABLE if group.select_protocol() == group.protocol_name:
+        case GroupState.STABLE if group.select_protocol() == group.protocol_name and _still_fits(group, member, former):
             _keep_stable(turn, group, member, request, old_leader=old_leader)
         case GroupState.STABLE | GroupState.COMPLETING_REBALANCE:
             # While completing, the leader may be assigning to the old id already: only a new round is safe.
@@ -141,6 +144,23 @@ def _return_static(
             complete_if_all_joined(turn, group)
         case _:
             raise Bug(f"static member {request.instance_id} returned to group {group.group_id} while {group.state}")
+
+
+def _still_fits(group: Group, member: Member, former: bytes) -> bool:
+    """Whether the assignment is good for a static member's new life; `former` is the subscription it was made for.
+
+    Not if it names other topics now. Nor if it was told to revoke: a cooperative member asks for the round that hands those
+    partitions on, and the new life does not know of it. Kafka leaves them unread in both cases.
+    """
+    if not group.is_consumer_protocol:
+        return True
+    try:
+        before, now = read_subscription(former), read_subscription(member.metadata(group.protocol_name))
+        assigned, _ = read_assignment(member.assignment)
+    except WireError:
+        return True
+    was_revoking = any(indexes - assigned.get(topic, frozenset()) for topic, indexes in before.owned.items())
+    return now.topics == before.topics and not was_revoking
 
 
 def _keep_stable(turn: Turn, group: Group, member: Member, request: JoinRequest, *, old_leader: str) -> None:

@@ -1,4 +1,4 @@
-"""The topics inside a subscription of protocol type "consumer": the one place where member bytes are looked into.
+"""The topics inside a subscription of protocol type "consumer", read without decoding the rest.
 
 The format is Kafka's ConsumerProtocolSubscription; every version starts with version and topics, the rest is skipped.
 """
