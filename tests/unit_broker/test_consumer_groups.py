@@ -412,6 +412,75 @@ def test_an_empty_group_is_what_its_next_member_makes_of_it() -> None:
     assert bench.position(topic="a") == 7
 
 
+def mixed(**changes: Any) -> tuple[Coordinator, Any]:
+    """Member `new` has all of topic `a`; the answer is to a classic member that has joined, and has not synced."""
+    bench = Coordinator(TopicFacts(a=4, b=1))
+    bench.join("new")
+    said = {"protocols": (Protocol("range", SUBSCRIPTION),), "rebalance_timeout_ms": 3000, **changes}
+    return bench, Bench.join(bench, "old", **said)
+
+
+def test_a_classic_member_of_a_mixed_group_that_does_not_sync_is_fenced_before_its_session_ends() -> None:
+    bench, joined = mixed()
+    bench.advance(3000)
+    assert bench.heartbeat("old", joined.generation) is E.UNKNOWN_MEMBER_ID
+
+
+def test_a_classic_member_of_a_mixed_group_hears_of_added_partitions_and_is_fenced_unless_it_joins() -> None:
+    """Its heartbeats go on in a thread of their own while the application hangs."""
+    bench, joined = mixed()
+    bench.sync("old", joined.generation)
+    assert bench.heartbeat("old", joined.generation) is E.NONE
+    bench.topics.grow("a", 6)
+    for _ in range(3):
+        assert bench.heartbeat("old", joined.generation) is E.REBALANCE_IN_PROGRESS
+        bench.advance(1000)
+    assert bench.heartbeat("old", joined.generation) is E.UNKNOWN_MEMBER_ID
+
+
+def test_a_classic_member_of_a_mixed_group_may_change_to_a_topic_that_another_reads() -> None:
+    bench, _ = mixed()
+    bench.beat("new", 2, topics=frozenset({"a", "b"}))
+    before = Bench.join(bench, "old", protocols=(Protocol("range", SUBSCRIPTION),))
+    after = Bench.join(bench, "old", protocols=(Protocol("range", SUBSCRIPTION.replace(b"a", b"b")),))
+    assert after.generation > before.generation
+    assert bench.coordinator.groups["g"].targets["new"] == bench.parts(0, 1, 2, 3)
+
+
+def test_a_replaced_static_member_of_a_mixed_group_cannot_take_its_place_back() -> None:
+    bench, _ = mixed(instance_id="i")
+    said = {"protocols": (Protocol("range", SUBSCRIPTION),), "instance_id": "i"}
+    assert Bench.join(bench, **said).error is E.NONE
+    assert Bench.join(bench, "old", **said).error is E.FENCED_INSTANCE_ID
+
+
+def test_a_group_is_classic_again_when_its_last_new_member_comes_back_as_a_classic_one() -> None:
+    bench = Coordinator()
+    bench.join("new", instance_id="i")
+    Bench.join(bench, instance_id="i", protocols=(Protocol("range", SUBSCRIPTION),))
+    assert isinstance(bench.coordinator.groups["g"], Group)
+
+
+def test_classic_members_keep_their_latest_generation_and_all_assignors_when_the_group_turns_classic() -> None:
+    both = (Protocol("range", SUBSCRIPTION), Protocol("roundrobin", SUBSCRIPTION))
+    bench, _ = mixed(protocols=both)
+    latest = Bench.join(bench, "latest", protocols=both)
+    bench.beat("new", -1)
+    assert bench.commit_as("latest", latest.generation, 0).error is E.NONE
+    assert Bench.join(bench, protocols=both[1:]).error is E.MEMBER_ID_REQUIRED
+
+
+def test_a_member_that_does_not_let_go_is_also_fenced_by_the_next_coordinator() -> None:
+    bench = Coordinator()
+    bench.join("m1")
+    bench.join("m2")
+    bench.beat("m1", 2)
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    bench.advance(20_000)
+    assert bench.beat("m2", 3).assignment == bench.parts(0, 1, 2, 3)
+
+
 # --- the log --------------------------------------------------------------------------------------------------------
 
 
