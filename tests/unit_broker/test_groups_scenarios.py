@@ -11,6 +11,7 @@ from automq_broker.wire.apis.data_consumer_protocol import (
 )
 from automq_broker.wire.codes import ErrorCode as E
 from twins.group_log import Bench, durable_view
+from twins.topic_facts import TopicFacts
 
 
 def state_of(bench: Bench, group_id: str = "g") -> GroupState:
@@ -238,6 +239,25 @@ def test_a_static_member_that_returns_with_other_topics_or_died_while_revoking_s
         bench.coordinator = bench.reloaded()
     back = bench.join(instance_id="i1", protocols=cooperative(topics))
     assert (back.generation, back.skip_assignment) == ((2, False) if rebalances else (1, True))
+
+
+@pytest.mark.parametrize(
+    ("assignor", "partitions", "rebalances"), [("range", 2, False), ("range", 3, True), ("our-own", 3, False)]
+)
+def test_a_static_leader_that_was_away_while_a_topic_grew_assigns_anew(
+    assignor: str, partitions: int, rebalances: bool
+) -> None:
+    """An application's own assignor may leave partitions out on purpose. Topic `b` does not exist."""
+    bench = Bench(TopicFacts(a=2))
+    protocols = (Protocol(assignor, cooperative("ab")[0].metadata),)
+    tokens = [bench.join(instance_id=each, protocols=protocols) for each in ("i1", "i2")]
+    bench.advance(1)
+    ids = [bench.answers[token].member_id for token in tokens]
+    given = tuple((each, write_assignment({"a": frozenset({index})}, 1)) for index, each in enumerate(ids))
+    bench.sync(ids[0], 1, instance_id="i1", assignments=given)
+    bench.topics.grow("a", partitions)
+    bench.join(instance_id="i1", protocols=protocols)
+    assert state_of(bench) is (GroupState.PREPARING_REBALANCE if rebalances else GroupState.STABLE)
 
 
 def test_15_a_static_member_that_leaves_its_process_keeps_its_place_through_a_rebalance_until_its_session_ends() -> (

@@ -18,6 +18,12 @@ from automq_broker.wire.primitives import WireError
 _VERSION = struct.Struct(">h")
 _VERSION_MAX = 3
 
+KNOWN_ASSIGNORS = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
+"""They deal out every partition. What they add to an assignment serves the next one of theirs: no member misses it.
+
+librdkafka sends it always.
+"""
+
 ByName = Mapping[str, frozenset[int]]
 """Partitions by the name of their topic."""
 
@@ -66,4 +72,12 @@ def version_of(data: bytes) -> int:
     return min(version, _VERSION_MAX)
 
 
-__all__ = ["ByName", "Subscription", "read_assignment", "read_subscription", "version_of", "write_assignment"]
+__all__ = [
+    "KNOWN_ASSIGNORS",
+    "ByName",
+    "Subscription",
+    "read_assignment",
+    "read_subscription",
+    "version_of",
+    "write_assignment",
+]

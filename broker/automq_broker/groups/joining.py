@@ -4,7 +4,9 @@ Source: Kafka's classic group protocol; KIP-394 (member id first), KIP-345 (stat
 need not assign again).
 """
 
-from automq_broker.groups.embedded import read_assignment, read_subscription
+from collections import Counter
+
+from automq_broker.groups.embedded import KNOWN_ASSIGNORS, read_assignment, read_subscription
 from automq_broker.groups.group import Group
 from automq_broker.groups.member import Member
 from automq_broker.groups.rebalancing import (
@@ -135,7 +137,9 @@ def _return_static(
     _adopt(turn, group, member, request, token)
     turn.heard_of(group, member)
     match group.state:
-        case GroupState.STABLE if group.select_protocol() == group.protocol_name and _still_fits(group, member, former):
+        case GroupState.STABLE if group.select_protocol() == group.protocol_name and _still_fits(
+            turn, group, member, former
+        ):
             _keep_stable(turn, group, member, request, old_leader=old_leader)
         case GroupState.STABLE | GroupState.COMPLETING_REBALANCE:
             # While completing, the leader may be assigning to the old id already: only a new round is safe.
@@ -146,21 +150,36 @@ def _return_static(
             raise Bug(f"static member {request.instance_id} returned to group {group.group_id} while {group.state}")
 
 
-def _still_fits(group: Group, member: Member, former: bytes) -> bool:
+def _still_fits(turn: Turn, group: Group, member: Member, former: bytes) -> bool:
     """Whether the assignment is good for a static member's new life; `former` is the subscription it was made for.
 
     Not if it names other topics now. Nor if it was told to revoke: a cooperative member asks for the round that hands those
-    partitions on, and the new life does not know of it. Kafka leaves them unread in both cases.
+    partitions on, and the new life does not know of it. Nor if it leads, and missed that topics grew: no other member
+    watches them. Kafka leaves partitions unread in all three cases.
     """
     if not group.is_consumer_protocol:
         return True
     try:
         before, now = read_subscription(former), read_subscription(member.metadata(group.protocol_name))
         assigned, _ = read_assignment(member.assignment)
+        if group.leader == member.member_id and _has_unassigned(turn, group):
+            return False
     except WireError:
         return True
     was_revoking = any(indexes - assigned.get(topic, frozenset()) for topic, indexes in before.owned.items())
     return now.topics == before.topics and not was_revoking
+
+
+def _has_unassigned(turn: Turn, group: Group) -> bool:
+    """Whether a subscribed topic has more partitions than were dealt out; raises WireError."""
+    if group.protocol_name not in KNOWN_ASSIGNORS:
+        return False  # it may leave some out on purpose
+    dealt: Counter[str] = Counter()
+    for member in group.members.values():
+        assigned, _ = read_assignment(member.assignment)
+        dealt.update({name: len(indexes) for name, indexes in assigned.items()})
+    topics = ((name, turn.topics.find(name)) for name in group.subscribed or ())
+    return any(topic is not None and topic.partitions > dealt[name] for name, topic in topics)
 
 
 def _keep_stable(turn: Turn, group: Group, member: Member, request: JoinRequest, *, old_leader: str) -> None:

@@ -19,6 +19,7 @@ from automq_broker.groups.consumer.written import (
     TargetRecord,
 )
 from automq_broker.groups.embedded import (
+    KNOWN_ASSIGNORS,
     ByName,
     Subscription,
     read_assignment,
@@ -39,9 +40,6 @@ from automq_broker.groups.written import GroupRecord
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.primitives import WireError
-
-_KNOWN_ASSIGNORS = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
-"""What they add to an assignment serves the next one of theirs: no member misses it. librdkafka sends it always."""
 
 # --- up -------------------------------------------------------------------------------------------------------------
 
@@ -80,7 +78,7 @@ def _members(turn: Turn, classic: Group) -> dict[str, tuple[Subscriber, Partitio
     except WireError as error:
         text = f"Cannot upgrade the classic group {classic.group_id}: its members' bytes are not a consumer's: {error}."
         raise ClientFault(ErrorCode.GROUP_ID_NOT_FOUND, text) from error
-    if classic.protocol_name not in _KNOWN_ASSIGNORS and any(has_more for _, has_more in assignments.values()):
+    if classic.protocol_name not in KNOWN_ASSIGNORS and any(has_more for _, has_more in assignments.values()):
         text = f"Cannot upgrade the classic group {classic.group_id}: an assignor of its own gives members user data."
         raise ClientFault(ErrorCode.GROUP_ID_NOT_FOUND, text)
     held = _held(subscriptions, {member_id: partitions for member_id, (partitions, _) in assignments.items()})
