@@ -4,6 +4,7 @@ import pytest
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_mid_roll import image_of
 from unit_operator.test_kubernetes_no_machine import carry, carrying, fill_every_node, running, watermarked
+from unit_operator.test_kubernetes_orphans import orphan_all
 
 
 def bound(world: KubeWorld, least: int, most: int) -> None:
@@ -92,3 +93,73 @@ def test_it_takes_over_at_the_number_that_comes_with_the_change_of_mode() -> Non
     world.change(autoscaling={"mode": "Watermark", "minReplicas": 2}, brokers={"replicas": 4})
     world.settle(reconciler)
     assert (world.status["scaling"]["desired"], len(carrying(world))) == (4, 4)
+
+
+def grown() -> KubeWorld:
+    """Seven brokers at 64 %."""
+    world, reconciler = watermarked("abc", 3)
+    carry(world, reconciler, 4.5, minutes=7)
+    assert changes(world) == [(3, 5), (5, 7)]
+    return world
+
+
+def apply_anew(world: KubeWorld, **changed: object) -> None:
+    """The resource goes while no operator runs and leaves what it owned; the next one has no status."""
+    before = world.api.objects.pop(("AutoMQCluster", "shop", "orders"))
+    world.create(**before["spec"] | changed)
+
+
+@pytest.mark.parametrize("left", ["StatefulSets", "pods alone"])
+def test_a_resource_that_lost_its_status_goes_on_from_the_brokers_that_there_are(left: str) -> None:
+    world = grown()
+    apply_anew(world)
+    if left == "pods alone":
+        orphan_all(world)
+    for _ in range(8):
+        world.run(world.operator(), 1)
+        assert len(carrying(world)) == 7
+    assert world.status["scaling"]["desired"] == 7
+
+
+def test_also_if_it_is_applied_paused() -> None:
+    world = grown()
+    apply_anew(world, paused=True)
+    world.run(world.operator(), 3)
+    world.change(paused=False)
+    world.run(world.operator(), 8)
+    assert len(carrying(world)) == 7
+
+
+def test_and_within_its_bounds() -> None:
+    world = grown()
+    apply_anew(world, autoscaling=world.resource["spec"]["autoscaling"] | {"maxReplicas": 6})
+    world.run(world.operator(), 8)
+    assert (world.status["scaling"]["desired"], len(carrying(world))) == (6, 6)
+
+
+def test_but_not_in_mode_external() -> None:
+    world = grown()
+    apply_anew(world, autoscaling={"mode": "External"}, paused=True)
+    world.run(world.operator(), 3)
+    assert "desired" not in world.status["scaling"]
+
+
+def test_nor_where_the_brokers_have_ended() -> None:
+    world, _ = watermarked("abc", 3)
+    apply_anew(world, brokers={"replicas": 5})
+    for each in world.api.of("StatefulSet"):
+        each["spec"]["replicas"] = 0
+    world.settle(world.operator())
+    assert len(carrying(world)) == 5
+
+
+def test_nor_where_an_operator_was_cut_off_while_it_made_the_first_stateful_sets() -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 6}, autoscaling={"mode": "Watermark", "minReplicas": 2})
+    world.run(world.operator(), 2)
+    del world.status["scaling"]
+    world.api.remove(world.api.of("StatefulSet")[1])
+    for pod in world.api.of("Pod"):
+        world.api.remove(pod, is_forced=True)
+    world.settle(world.operator())
+    assert len(carrying(world)) == 6

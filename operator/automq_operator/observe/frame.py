@@ -93,6 +93,27 @@ def wanted_count(spec: AutoMQClusterSpec, memory: Memory) -> int:
     return min(max(count, scaling.min_replicas), scaling.max_replicas)
 
 
+def with_desired(look: Look, memory: Memory) -> Memory:
+    """Where the watermark's number is lost with the status, it goes on from the brokers that there are.
+
+    Raises UnreadableError.
+    """
+    spec = spec_of(look.resource)
+    if spec.autoscaling.mode != "Watermark" or memory.scaling.desired is not None:
+        return memory
+    # Nothing is remembered while a resource is paused, but its status tells. One that tells no number is of mode External.
+    told = look.resource.get("status", {}).get("scaling")
+    desired = _count_found(look, spec) if told is None else told.get("desired")
+    return replace(memory, scaling=replace(memory.scaling, desired=desired))
+
+
+def _count_found(look: Look, spec: AutoMQClusterSpec) -> int | None:
+    """None if there are no brokers, or just those of the first zones of a cluster that is being made."""
+    places = _places(look, bases_of(look, spec))
+    at_first = zones.spread(wanted_count(spec, Memory()), spec.zones)
+    return None if places.items() <= at_first.items() else sum(places.values()) or None
+
+
 def is_ending(resource: Object) -> bool:
     """Whether it was deleted."""
     return "deletionTimestamp" in resource["metadata"]
@@ -273,4 +294,5 @@ __all__ = [
     "memory_of",
     "spec_of",
     "wanted_count",
+    "with_desired",
 ]

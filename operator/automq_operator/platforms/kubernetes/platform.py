@@ -147,7 +147,7 @@ class KubernetesPlatform:
         self._turns.begin_round()
         memory = self._unwritten.over(seen.resource) if self._unwritten else frame.memory_of(seen.resource)
         seen = await self._with_proofs(self._with_end_overdue(seen), memory)
-        memory = replace(memory, scaling=replace(memory.scaling, samples=self._samples))
+        memory = frame.with_desired(seen, replace(memory, scaling=replace(memory.scaling, samples=self._samples)))
         installation = replace(self._installation, has_pod_monitors=await self._shared.has_kind(kube.POD_MONITOR))
         cluster = frame.cluster_of(seen, installation, memory)
         brokers, answering = brokers_of(seen.pods, seen.secret, self._connect, seen.nodes)
