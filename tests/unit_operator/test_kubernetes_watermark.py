@@ -163,3 +163,36 @@ def test_nor_where_an_operator_was_cut_off_while_it_made_the_first_stateful_sets
         world.api.remove(pod, is_forced=True)
     world.settle(world.operator())
     assert len(carrying(world)) == 6
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+def test_a_broker_that_keeps_crashing_does_not_keep_others_from_being_added(wal: str) -> None:
+    world, reconciler = watermarked("ab", 4, wal={"type": wal})
+    world.controllers.crashing = {"orders-broker-a-0"}
+    world.run(reconciler, 14, seconds=10.0)
+    assert (world.brokers[0].open, world.condition("ScalingLimited")["reason"]) == (0, "Busy")
+    carry(world, reconciler, 2.7, minutes=2)
+    assert changes(world) == [], "it may be back in a moment"
+    carry(world, reconciler, 2.7, minutes=6)
+    assert (changes(world), len(carrying(world)), world.harmed) == ([(4, 6)], 5, [])
+
+
+def test_nor_a_scale_in_from_its_end() -> None:
+    world, reconciler = running(brokers={"replicas": 4})
+    world.controllers.crashing = {"orders-broker-0"}
+    world.run(reconciler, 18, seconds=10.0)
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 20, seconds=15.0)
+    assert (len(world.api.of("Pod")), carrying(world), world.harmed) == (3, [1, 2], [])
+
+
+def test_but_feature_levels_wait_for_it_since_the_release_may_be_to_blame() -> None:
+    world, reconciler = running(featureUpgrades="Automatic")
+    world.controllers.crashing = {"orders-broker-0"}
+    world.run(reconciler, 18, seconds=10.0)
+    world.features_available = {"transaction.version": 2}
+    world.run(reconciler, 20, seconds=15.0)
+    assert world.features_available
+    world.controllers.crashing = set()
+    world.settle(reconciler)
+    assert not world.features_available

@@ -1,6 +1,7 @@
 """All planners together: failover before drain before rollout before scale. What is lower waits while what is higher works."""
 
 from dataclasses import replace
+from typing import Final
 
 from automq_operator.decide.configs import plan_configs
 from automq_operator.decide.cordons import with_cordons
@@ -14,9 +15,12 @@ from automq_operator.decide.objects import plan_objects, plan_retire
 from automq_operator.decide.rollout import lacks_only_machines, plan_rollout
 from automq_operator.decide.scale import plan_scale
 from automq_operator.decide.values import Deferral, Plan, Policy
+from automq_operator.decide.waits import elapsed
 from automq_operator.memory import Memory, Stage
 from automq_operator.steps import StartBroker, Step, node_of
 from automq_operator.world import World
+
+_REPLACEMENT_MAX_S: Final = 180.0
 
 
 def plan(world: World, now: float, policy: Policy) -> Plan:
@@ -30,7 +34,8 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     failover = plan_failover(world, now, policy.failover, policy.paused)
     if policy.failover.remembers_machines:
         failover = replace(failover, memory=with_machines(world, failover.memory))
-    busy = _why_busy(world, failover)
+    overdue = _overdue(world, failover.memory, now)
+    busy = _why_busy(world, failover, overdue)
     if not world.is_metadata_known:
         return merge((objects, failover, hosts), failover.memory)
     drain = plan_drain(world, failover.memory, busy, policy.paused)
@@ -40,7 +45,8 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     scale = plan_scale(world, rollout.memory, now, policy.scale, busy)
     configs = plan_configs(world, scale.memory)
     departed = plan_departed(world, policy.paused)
-    features = plan_features(world, busy)
+    # SAFETY: raised levels leave no way back to the release before, and this one may be why a broker does not start.
+    features = Plan() if overdue else plan_features(world, busy)
     retire = plan_retire(world) if policy.retires_volumes else Plan()
     plans = objects, failover, hosts, configs, drain, rollout, scale, departed, features, retire
     planned = merge(plans, configs.memory)
@@ -60,12 +66,23 @@ def merge(plans: tuple[Plan, ...], memory: Memory) -> Plan:
     return Plan(steps=tuple(steps), deferrals=tuple(deferrals), memory=memory)
 
 
-def _why_busy(world: World, failover: Plan) -> str | None:
+def _overdue(world: World, memory: Memory, now: float) -> set[int]:
+    """Brokers whose partitions others serve, and whose replacement has had its time: it may never start."""
+    late = {
+        each.key.node_id
+        for each in memory.recoveries
+        if each.stage is Stage.REPLACEMENT and elapsed(each.entered[-1][1], now) >= _REPLACEMENT_MAX_S
+    }
+    return late & {each.node_id for each in world.brokers if not each.partitions_open and not each.partitions_assigned}
+
+
+def _why_busy(world: World, failover: Plan, overdue: set[int]) -> str | None:
     """The recovery that everything else waits for, a suspicion included: it may become one at any moment.
 
-    One that only waits for a machine holds up nothing: it may be a scale-in that makes room for it.
+    One that only waits for a machine holds up nothing: it may be a scale-in that makes room for it. Nor does one
+    that is overdue: the others carry its load, and may need help.
     """
-    waits = {node_id for node_id, _ in world.unplaced}
+    waits = {node_id for node_id, _ in world.unplaced} | overdue
     under_way = [
         each
         for each in failover.memory.recoveries
