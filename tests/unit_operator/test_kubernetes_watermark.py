@@ -196,3 +196,16 @@ def test_but_feature_levels_wait_for_it_since_the_release_may_be_to_blame() -> N
     world.controllers.crashing = set()
     world.settle(reconciler)
     assert not world.features_available
+
+
+def test_a_dip_after_a_long_pause_is_not_taken_for_a_whole_window() -> None:
+    world = grown()
+    carry(world, reconciler := world.operator(), 4.5, minutes=2)
+    world.change(paused=True)
+    carry(world, reconciler, 4.5, minutes=10)
+    carry(world, reconciler, 1.0, minutes=1)
+    world.change(paused=False)
+    carry(world, reconciler, 1.0, minutes=3)
+    assert changes(world)[2:] == []
+    carry(world, reconciler, 1.0, minutes=3)
+    assert changes(world)[2:] == [(7, 6)]

@@ -16,6 +16,7 @@ from automq_operator.steps import ScaleTo
 from automq_operator.world import Status, World
 
 _SUBJECT = "scaling"
+_GAP_MAX_S = 120.0
 
 
 def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | None, busy: str | None) -> Plan:
@@ -80,9 +81,10 @@ def _emptied(world: World, memory: Memory) -> set[int]:
 def _within(samples: tuple[tuple[float, float], ...], now: float, window_s: float) -> tuple[tuple[float, float], ...]:
     """Those of the window, and the one before it: it shows that the window was seen from its beginning.
 
-    After the clock was set back they are not in the past, and a new window begins.
+    A new window begins after the clock was set back, and after a gap, as when the resource was paused: else the first sample
+    after it would count for the whole window.
     """
-    if samples and samples[-1][0] > now:
+    if samples and not 0 <= now - samples[-1][0] <= _GAP_MAX_S:
         return ()
     begin = sum(at <= now - window_s for at, _ in samples)
     return samples[max(begin - 1, 0) :]
