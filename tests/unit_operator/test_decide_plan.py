@@ -520,6 +520,13 @@ def test_missing_figures_and_recoveries_end_the_window() -> None:
     assert any(each.subject == "scaling" for each in stale.deferrals)
 
 
+def test_a_clock_that_is_set_back_ends_the_window_too() -> None:
+    twin = ClusterTwin.of(3)
+    watch(twin, 100, 0.6, 0.6, 0.6)
+    twin.now -= 60
+    assert len(plan(loaded(twin, 0.6, 0.6, 0.6), twin.now, SCALING).memory.scaling.samples) == 1
+
+
 def test_never_more_brokers_than_partitions_could_use() -> None:
     twin = ClusterTwin.of(3)
     world = replace(loaded(twin, 1.0, 1.0, 1.0), partitions=3)

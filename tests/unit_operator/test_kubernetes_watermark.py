@@ -209,3 +209,24 @@ def test_a_dip_after_a_long_pause_is_not_taken_for_a_whole_window() -> None:
     assert changes(world)[2:] == []
     carry(world, reconciler, 1.0, minutes=3)
     assert changes(world)[2:] == [(7, 6)]
+
+
+def test_a_broker_that_does_not_start_while_partitions_wait_for_it_still_holds_up_a_scale_in() -> None:
+    world, reconciler = running(brokers={"replicas": 4}, wal={"type": "S3"})
+    world.controllers.crashing = {"orders-broker-0"}
+    world.run(reconciler, 14, seconds=10.0)
+    world.brokers[0].assigned = 4
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 20, seconds=15.0)
+    assert carrying(world) == [1, 2, 3]
+
+
+def test_and_so_does_an_empty_one_that_is_only_suspected() -> None:
+    world, reconciler = running(brokers={"replicas": 4})
+    world.brokers[0].cordoned = True
+    world.run(reconciler, 1)
+    world.controllers.freeze_node(world.pod(0)["spec"]["nodeName"])
+    world.run(reconciler, 2)
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 20, seconds=15.0)
+    assert carrying(world) == [1, 2, 3]
