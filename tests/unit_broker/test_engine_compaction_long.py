@@ -7,6 +7,8 @@ import pytest
 from automq_broker.engine.object_compaction import plan_budget, work
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.objects.values import ObjectKind
+from automq_broker.wire import records
+from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
 from twins.virtual_time import run_virtual
@@ -47,7 +49,7 @@ def test_a_plan_that_outlasted_its_ids_is_followed_by_smaller_ones() -> None:
     async def scenario() -> None:
         async with World().life(config=CONFIG) as life:
             await backlog(life, whole_s=4 * HOUR_S)
-            assert await rounds(life, 4) == [0, 1, 1, 1]
+            assert await rounds(life, 5) == [0, 1, 1, 1, 1]
             assert ObjectKind.STREAM_SET not in kinds(life)
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * SETS)
 
@@ -87,5 +89,36 @@ def test_compaction_goes_on_after_a_small_plan_was_held_up_for_a_day() -> None:
             life.bucket.faults = Faults()
             assert await rounds(life, 1) == [1]
             assert ObjectKind.STREAM_SET not in kinds(life)
+
+    run_virtual(scenario())
+
+
+def test_quick_merges_do_not_bring_back_a_plan_that_outlasted_its_ids() -> None:
+    """One bucket for both: a plan that gathers small ranges needs many more requests for a byte than a merge."""
+    small = records.encode_batch([Record(timestamp=1, key=b"k", value=bytes(100))])
+    large = records.encode_batch([Record(timestamp=1, key=b"k", value=bytes(15 * len(small)))])
+    config = dataclasses.replace(
+        CONFIG,
+        compaction=CompactionConfig(force_age_ms=0).within(32 * len(small)),
+        compaction_concurrency=1,
+        id_block_age_ms=20 * HOUR_S * 1000,
+    )
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            busy, *quiet = await started(life, 257)
+            engine = life.running.engine
+            for _ in range(16):
+                await asyncio.gather(*(each.append(bytearray(small)) for each in quiet))
+                await engine.uploader.upload_round()
+            sets = set(life.control.state.objects)
+            life.bucket.faults = Faults(latency_s=(0.6, 0.6))
+            for _ in range(2):
+                assert sets <= set(life.control.state.objects)
+                for _ in range(2):
+                    await busy.append(bytearray(large))
+                    await engine.uploader.upload_round()
+                assert await engine.compactor.compact() >= 1, "the merge"
+            assert not sets <= set(life.control.state.objects)
 
     run_virtual(scenario())

@@ -1,5 +1,7 @@
 """How large a plan may be. Its outputs are committed together, and the sweep retires the ids of the first ones meanwhile."""
 
+import math
+
 from automq_broker.engine.config import EngineConfig
 
 _FIRST_BYTES = 96 << 30
@@ -24,16 +26,16 @@ class PlanBudget:
         return 4 * size_bytes > self.bytes_max
 
     def committed(self, size_bytes: int, took_s: float) -> None:
-        """It only raises the budget: small plans mostly wait for answers."""
-        self.bytes_max = max(self.bytes_max, self._in_time(size_bytes, took_s))
+        """It only raises the budget: small plans mostly wait for answers.
+
+        With twice the inputs each output takes twice the requests, so a plan of twice the size may take four times as long.
+        """
+        self.bytes_max = max(self.bytes_max, int(size_bytes * math.sqrt(self._time_s / max(took_s, 1.0))))
 
     def dropped(self, size_bytes: int, took_s: float) -> None:
         """One that took too long would be made again, and fail again, for ever."""
         if took_s > self._time_s:
-            self.bytes_max = max(self._bytes_min, self._in_time(size_bytes, took_s))
-
-    def _in_time(self, size_bytes: int, took_s: float) -> int:
-        return int(size_bytes * self._time_s / max(took_s, 1.0))
+            self.bytes_max = max(self._bytes_min, int(size_bytes * self._time_s / took_s))
 
 
 __all__ = ["PlanBudget"]
