@@ -14,7 +14,7 @@ from automq_broker.engine.object_compaction import reads, work
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import DeleteTopic
-from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.compaction import CompactionConfig, plan_apart
 from automq_broker.settings import from_assignments, load_settings
 from automq_broker.wire import records
 from automq_broker.wire.records import Record
@@ -96,6 +96,20 @@ def test_a_plan_many_times_the_budget_is_carried_out_within_it(faults: Faults) -
             assert sum(life.room_made) == life.running.engine.compactor.bytes_total
             life.bucket.faults = Faults()
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
+
+    run_virtual(scenario())
+
+
+def test_plans_side_by_side_share_the_budget() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await upload(life)
+            state, compactor = life.control.state, life.running.engine.compactor
+            rows, streams = list(state.objects.values()), [state.stream(each) for each in state.stream_ids()]
+            plans = [plan_apart(half, streams, (), CONFIG.compaction) for half in (rows[:6], rows[6:])]
+            held, life.bucket.faults = Held(life), Faults(latency_s=(0.5, 1.0))
+            assert await asyncio.gather(*map(compactor.carry_out, plans)) == [True, True]
+            assert BUDGET // 2 < held.peak <= BUDGET
 
     run_virtual(scenario())
 

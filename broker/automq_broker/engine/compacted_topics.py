@@ -20,6 +20,13 @@ class CompactedTopics:
 
     def among(self, streams: Iterable[StreamId]) -> set[StreamId]:
         """Those of these streams that are."""
+        return self._among(streams, self._is_compacted)
+
+    def cleaned_among(self, streams: Iterable[StreamId]) -> set[StreamId]:
+        """With the internal ones: all whose objects a log cleaner may replace."""
+        return self._among(streams, lambda topic: topic.is_internal or self._is_compacted(topic))
+
+    def _among(self, streams: Iterable[StreamId], is_wanted: Callable[[TopicRow], bool]) -> set[StreamId]:
         state = self._metadata.state
         known: dict[uuid.UUID, bool] = {}
         found = set()
@@ -28,7 +35,8 @@ class CompactedTopics:
             if head is None:
                 continue
             if head.topic_id not in known:
-                known[head.topic_id] = self._is_compacted(state.topic_by_id(head.topic_id))
+                topic = state.topic_by_id(head.topic_id)
+                known[head.topic_id] = topic is not None and is_wanted(topic)
             if known[head.topic_id]:
                 found.add(stream_id)
         return found
@@ -44,10 +52,8 @@ class CompactedTopics:
             return 0
         return max(int(self._config_of(topic, "segment.ms")), retention_ms // _SPANS_IN_RETENTION_MAX)
 
-    def _is_compacted(self, topic: TopicRow | None) -> bool:
-        if topic is None or topic.is_internal:
-            return False
-        return "compact" in self._config_of(topic, "cleanup.policy").split(",")
+    def _is_compacted(self, topic: TopicRow) -> bool:
+        return not topic.is_internal and "compact" in self._config_of(topic, "cleanup.policy").split(",")
 
 
 __all__ = ["CompactedTopics"]

@@ -245,7 +245,7 @@ class Uploader:
 
     def _waiting_stream(self, stream_id: StreamId, run: BatchRun) -> WaitingStream:
         partition = self._partition_of(stream_id)
-        is_compacted = partition is not None and partition.log.settings.is_compacted
+        is_compacted = partition is not None and (partition.log.settings.is_compacted or partition.is_internal)
         return WaitingStream(stream_id=stream_id, sizes=run.size, is_compacted=is_compacted)
 
     def _part(self, planned: PlannedPart, run: BatchRun) -> Part:

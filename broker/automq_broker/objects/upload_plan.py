@@ -24,7 +24,7 @@ STREAMS_MAX = 20_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaitingStream:
-    """What waits of one stream. `sizes` are its batches' bytes, in offset order."""
+    """What waits of one stream. `sizes` are its batches' bytes, in offset order; `is_compacted` also if it is internal."""
 
     stream_id: StreamId
     sizes: Sequence[int]

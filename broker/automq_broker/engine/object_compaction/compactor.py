@@ -1,9 +1,10 @@
 """Object compaction, round after round: what the plans propose now is carried out, one plan after the other."""
 
 import asyncio
+import contextlib
 import logging
 import random
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from automq_broker.engine.aborted import AbortedTransactions
@@ -57,7 +58,8 @@ class Compactor:
         self.compacted = compacted
         self._aside = SetAside(clock)
         self._budget = PlanBudget(config)
-        self._one_at_a_time = asyncio.Lock()
+        self._taken: dict[ObjectId, asyncio.Event] = {}
+        """The inputs of plans under way, each with the end of its plan."""
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
         self.reads = CompactionReads(
@@ -101,7 +103,7 @@ class Compactor:
     async def carry_out(self, plan: CompactionPlan) -> bool:
         """Whether it was committed; what was not is planned anew in the next round."""
         try:
-            async with self._one_at_a_time:
+            async with self._holding(plan.inputs):
                 written = await self._timed(plan)
         except NotMine as refusal:
             self._ids.give_up()
@@ -115,6 +117,19 @@ class Compactor:
         self.bytes_total += written
         log.info("compacted", extra={"plan": plan.reason, "inputs": len(plan.inputs), "bytes": written})
         return written > 0
+
+    @contextlib.asynccontextmanager
+    async def _holding(self, inputs: Sequence[ObjectId]) -> AsyncIterator[None]:
+        """A plan waits only for those with which it shares inputs: a log cleaner's cannot wait an hour for all."""
+        while shared := [each for each in inputs if each in self._taken]:
+            await self._taken[shared[0]].wait()
+        ended = asyncio.Event()
+        self._taken |= dict.fromkeys(inputs, ended)
+        try:
+            yield
+        finally:
+            self._taken = {each: end for each, end in self._taken.items() if end is not ended}
+            ended.set()
 
     async def _timed(self, plan: CompactionPlan) -> int:
         if self._budget.is_long(plan.length):
@@ -153,19 +168,30 @@ class Compactor:
         )
         for object_id in undated.settled:
             del own[object_id]
-        plans = []
-        sets = self._plan_sets(own.values(), streams, compacted | undated.streams)
-        if sets is not None:
-            plans.append(sets)
+        alone = compacted | undated.streams
+        plans = [plan for rows in self._kept_apart(own, streams) if (plan := self._plan_sets(rows, streams, alone))]
         is_pressing = len(state.objects) > config.objects_pressing
         for stream in streams:
             plans.extend(plan_merges(own, stream, config=config, is_pressing=is_pressing))
         return plans
 
+    def _kept_apart(
+        self, own: Mapping[ObjectId, ObjectRow], streams: Sequence[StreamRow]
+    ) -> tuple[list[ObjectRow], list[ObjectRow]]:
+        """Objects that a log cleaner may replace, and the others, whose long plan must neither hold it up nor be lost to it.
+
+        ORDER: the former first, while they are as they were planned.
+        """
+        cleaned = self.compacted.cleaned_among(stream.stream_id for stream in streams)
+        held = {span.object_id for stream in streams if stream.stream_id in cleaned for span in stream.ranges}
+        return [row for key, row in own.items() if key in held], [row for key, row in own.items() if key not in held]
+
     def _plan_sets(
         self, own: Collection[ObjectRow], streams: Sequence[StreamRow], alone: set[StreamId]
     ) -> CompactionPlan | None:
         """Over fewer inputs at a time, until it is within the budget."""
+        ids = {row.object_id for row in own}
+        streams = [stream for stream in streams if self._metadata.state.lies_in(stream.stream_id, ids)]
         now_ms, config = self._clock.now_ms(), self._config.compaction
         while True:
             plan = plan_stream_sets(own, streams, now_ms=now_ms, config=config, alone=alone)

@@ -43,7 +43,7 @@ class _Output:
 
 
 class CompactionWork:
-    """One plan at a time, and in memory no more than the largest output may have."""
+    """Plans take turns, a group of outputs at a time: in memory is no more than the largest output may have."""
 
     def __init__(
         self,
@@ -73,6 +73,7 @@ class CompactionWork:
         self._compacted = compacted
         self._node_id = node_id
         self._broker_epoch = broker_epoch
+        self._turn = asyncio.Lock()
         self.memory_bytes = 0
         """Of the outputs that are being read or written now."""
 
@@ -118,12 +119,13 @@ class CompactionWork:
         """Neighbours are read together; what was stored before an error stays of use."""
         waiting = iter(outputs)
         for group in self._reads.groups([output.planned for output in outputs]):
-            self.memory_bytes = sum(planned.length for planned in group)
-            self._make_room(self.memory_bytes)
-            try:
-                await self._write_group(list(islice(waiting, len(group))))
-            finally:
-                self.memory_bytes = 0
+            async with self._turn:
+                self.memory_bytes = sum(planned.length for planned in group)
+                self._make_room(self.memory_bytes)
+                try:
+                    await self._write_group(list(islice(waiting, len(group))))
+                finally:
+                    self.memory_bytes = 0
 
     async def _write_group(self, outputs: Sequence[_Output]) -> None:
         pieces = await self._reads.pieces([output.planned for output in outputs])
