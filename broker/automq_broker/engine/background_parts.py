@@ -52,6 +52,7 @@ class BackgroundParts(Parts):
             compacted=CompactedTopics(self.metadata, self.topics.config_of),
             ids=self.ids,
             make_room=self.outside.make_room,
+            workers=self.outside.workers,
             config=self.config,
             clock=self.outside.clock,
             rng=self.outside.rng,

@@ -4,14 +4,14 @@ import asyncio
 import contextlib
 import logging
 import random
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.plan_budget import PlanBudget
+from automq_broker.engine.object_compaction.planner import Planner
 from automq_broker.engine.object_compaction.reads import CompactionReads, Unreadable
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_compaction.work import CompactionWork
@@ -19,10 +19,10 @@ from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
-from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
-from automq_broker.objects.compaction import CompactionPlan, find_undated, plan_merges, plan_stream_sets
+from automq_broker.metadata.rows import NodeStatus, ObjectRow
+from automq_broker.objects.compaction import CompactionPlan
 from automq_broker.objects.values import ObjectKind
-from automq_broker.ports import Clock, Metadata
+from automq_broker.ports import Clock, Metadata, Workers
 
 log = logging.getLogger("automq.compact")
 
@@ -43,6 +43,7 @@ class Compactor:
         compacted: CompactedTopics,
         ids: ObjectIds,
         make_room: Callable[[int], None],
+        workers: Workers,
         config: EngineConfig,
         clock: Clock,
         rng: random.Random,
@@ -58,6 +59,9 @@ class Compactor:
         self.compacted = compacted
         self._aside = SetAside(clock)
         self._budget = PlanBudget(config)
+        self._planner = Planner(
+            metadata=metadata, compacted=compacted, workers=workers, config=config.compaction, clock=clock
+        )
         self._taken: dict[ObjectId, asyncio.Event] = {}
         """The inputs of plans under way, each with the end of its plan."""
         self.busy: set[StreamId] = set()
@@ -161,43 +165,7 @@ class Compactor:
         left_alone = self._aside.now(state.objects) | self._busy_objects()
         own = {key: row for key, row in state.objects.items() if self._is_own(row) and key not in left_alone}
         streams = [stream for each in written_to if (stream := state.stream(each)) is not None and stream.ranges]
-        now_ms, config = self._clock.now_ms(), self._config.compaction
-        compacted = self.compacted.among(stream.stream_id for stream in streams)
-        undated = find_undated(
-            own, streams, self.compacted.block_span_ms, compacted=compacted, now_ms=now_ms, config=config
-        )
-        for object_id in undated.settled:
-            del own[object_id]
-        alone = compacted | undated.streams
-        plans = [plan for rows in self._kept_apart(own, streams) if (plan := self._plan_sets(rows, streams, alone))]
-        is_pressing = len(state.objects) > config.objects_pressing
-        for stream in streams:
-            plans.extend(plan_merges(own, stream, config=config, is_pressing=is_pressing))
-        return plans
-
-    def _kept_apart(
-        self, own: Mapping[ObjectId, ObjectRow], streams: Sequence[StreamRow]
-    ) -> tuple[list[ObjectRow], list[ObjectRow]]:
-        """Objects that a log cleaner may replace, and the others, whose long plan must neither hold it up nor be lost to it.
-
-        ORDER: the former first, while they are as they were planned.
-        """
-        cleaned = self.compacted.cleaned_among(stream.stream_id for stream in streams)
-        held = {span.object_id for stream in streams if stream.stream_id in cleaned for span in stream.ranges}
-        return [row for key, row in own.items() if key in held], [row for key, row in own.items() if key not in held]
-
-    def _plan_sets(
-        self, own: Collection[ObjectRow], streams: Sequence[StreamRow], alone: set[StreamId]
-    ) -> CompactionPlan | None:
-        """Over fewer inputs at a time, until it is within the budget."""
-        ids = {row.object_id for row in own}
-        streams = [stream for stream in streams if self._metadata.state.lies_in(stream.stream_id, ids)]
-        now_ms, config = self._clock.now_ms(), self._config.compaction
-        while True:
-            plan = plan_stream_sets(own, streams, now_ms=now_ms, config=config, alone=alone)
-            if plan is None or plan.length <= self._budget.bytes_max or len(plan.inputs) == 1:
-                return plan
-            config = replace(config, inputs_max=len(plan.inputs) // 2)
+        return await self._planner.plans(own, streams, self._budget.bytes_max) if streams else []
 
     async def _streams_in_own_objects(self) -> list[StreamId]:
         """Also those that moved to other brokers since: an object is replaced with all that lives in it, or not at all."""

@@ -1,0 +1,94 @@
+"""The plans of one round of object compaction.
+
+COST: whatever walks ranges runs in a worker, on rows that are copies. A round takes seconds at 100 000 of them.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from automq_broker.engine.compacted_topics import CompactedTopics
+from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.metadata.rows import ObjectRow, StreamRow
+from automq_broker.objects.compaction import (
+    CompactionConfig,
+    CompactionPlan,
+    find_undated,
+    plan_merges,
+    plan_stream_sets,
+)
+from automq_broker.ports import Clock, Metadata, Workers
+
+_Objects = Mapping[ObjectId, ObjectRow]
+
+
+class Planner:
+    """The metadata may change meanwhile, as they may while a plan is carried out."""
+
+    def __init__(
+        self,
+        *,
+        metadata: Metadata,
+        compacted: CompactedTopics,
+        workers: Workers,
+        config: CompactionConfig,
+        clock: Clock,
+    ) -> None:
+        self._metadata = metadata
+        self._compacted = compacted
+        self._workers = workers
+        self._config = config
+        self._clock = clock
+
+    async def plans(self, own: _Objects, streams: Sequence[StreamRow], bytes_max: int) -> list[CompactionPlan]:
+        """Over `own` objects, in which `streams` lie; in the order in which they are to be carried out."""
+        compacted = self._compacted.among(stream.stream_id for stream in streams)
+        now_ms = self._clock.now_ms()
+        find = partial(find_undated, compacted=compacted, now_ms=now_ms, config=self._config)
+        undated = await self._workers.run(find, own, streams, self._spans_ms(streams).__getitem__)
+        own = {key: row for key, row in own.items() if key not in undated.settled}
+        plans = []
+        for some in filter(None, await self._kept_apart(own, streams)):
+            state, ids = self._metadata.state, set(some)
+            inside = [stream for stream in streams if state.lies_in(stream.stream_id, ids)]
+            plans += await self._workers.run(self._sets, some, inside, compacted | undated.streams, bytes_max, now_ms)
+        is_pressing = len(self._metadata.state.objects) > self._config.objects_pressing
+        return plans + await self._workers.run(self._merges, own, streams, is_pressing)
+
+    def _spans_ms(self, streams: Sequence[StreamRow]) -> dict[StreamId, int]:
+        """Looked up here, once for each topic: a worker must not read the metadata."""
+        one_of = {stream.topic_id: stream.stream_id for stream in streams}
+        of_topic = {topic_id: self._compacted.block_span_ms(stream_id) for topic_id, stream_id in one_of.items()}
+        return {stream.stream_id: of_topic[stream.topic_id] for stream in streams}
+
+    async def _kept_apart(self, own: _Objects, streams: Sequence[StreamRow]) -> tuple[_Objects, _Objects]:
+        """Objects that a log cleaner may replace, and the others, whose long plan must neither hold it up nor be lost to it.
+
+        ORDER: the former first, while they are as they were planned.
+        """
+        cleaned = self._compacted.cleaned_among(stream.stream_id for stream in streams)
+        held = await self._workers.run(_objects_of, [stream for stream in streams if stream.stream_id in cleaned])
+        others = {key: row for key, row in own.items() if key not in held}
+        return {key: row for key, row in own.items() if key in held}, others
+
+    def _sets(
+        self, own: _Objects, streams: Sequence[StreamRow], alone: set[StreamId], bytes_max: int, now_ms: int
+    ) -> list[CompactionPlan]:
+        """One plan or none: over fewer inputs at a time, until it is within `bytes_max`."""
+        config = self._config
+        while plan := plan_stream_sets(own.values(), streams, now_ms=now_ms, config=config, alone=alone):
+            if plan.length <= bytes_max or len(plan.inputs) == 1:
+                return [plan]
+            config = replace(config, inputs_max=len(plan.inputs) // 2)
+        return []
+
+    def _merges(self, own: _Objects, streams: Iterable[StreamRow], is_pressing: bool) -> list[CompactionPlan]:
+        merges = partial(plan_merges, own, config=self._config, is_pressing=is_pressing)
+        return [plan for stream in streams for plan in merges(stream)]
+
+
+def _objects_of(streams: Iterable[StreamRow]) -> set[ObjectId]:
+    return {span.object_id for stream in streams for span in stream.ranges}
+
+
+__all__ = ["Planner"]

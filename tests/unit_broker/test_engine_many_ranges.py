@@ -1,0 +1,52 @@
+"""Partitions that get a record every minute have a hundred small ranges each: who must not walk them all."""
+
+import asyncio
+import dataclasses
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from automq_broker.engine.partition import Partition
+from automq_broker.metadata import tables
+from automq_broker.objects.compaction import CompactionConfig
+from twins.engine_world import ENGINE_CONFIG, Life, World
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import opened, put, upload
+
+UPLOADS = 20
+CONFIG = dataclasses.replace(ENGINE_CONFIG, compaction=CompactionConfig(force_age_ms=10**12))
+
+
+async def trickled(life: Life) -> list[Partition]:
+    partitions = [*await opened(life, 3, "plain", cleanup_policy="delete"), *await opened(life, 3)]
+    for _ in range(UPLOADS):
+        await asyncio.gather(*(put(life, each, {b"k": b"v"}) for each in partitions))
+        await upload(life)
+    return partitions
+
+
+def test_object_compaction_looks_at_no_range_on_the_loop_while_it_plans(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It takes seconds at 100 000 ranges, in every round, and no client would be answered meanwhile."""
+    looked_at, places = Counter[str](), ["loop"]
+
+    def counted(*arguments: Any, make: Callable[..., Any] = tables._range_row) -> Any:
+        looked_at[places[-1]] += 1
+        return make(*arguments)
+
+    def in_worker(work: Callable[..., Any], *arguments: Any) -> Any:
+        places.append("worker")
+        result = work(*arguments)
+        places.pop()
+        return result
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await trickled(life)
+            workers = life.running.engine.outside.workers
+            monkeypatch.setattr(workers, "run", lambda *call, run=workers.run: run(in_worker, *call))
+            monkeypatch.setattr(tables, "_range_row", counted)
+            assert await life.running.engine.compactor.compact() == 0
+            assert list(looked_at) == ["worker"]
+
+    run_virtual(scenario())
