@@ -50,3 +50,17 @@ def test_object_compaction_looks_at_no_range_on_the_loop_while_it_plans(monkeypa
             assert list(looked_at) == ["worker"]
 
     run_virtual(scenario())
+
+
+def test_a_lookup_by_time_reads_one_index_and_one_block() -> None:
+    """Read-ahead would fetch both of every range behind it, for each partition of the request."""
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            partition, *_ = await trickled(life)
+            before = life.bucket.requests["get"]
+            found = await life.running.engine.timestamps.first_at_or_after(partition, 0)
+            await asyncio.sleep(1)
+            assert (found.offset, life.bucket.requests["get"] - before) == (0, 2)
+
+    run_virtual(scenario())

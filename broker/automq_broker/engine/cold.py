@@ -108,11 +108,19 @@ class ColdReader:
             with contextlib.suppress(_Lapsed):
                 return await self._read(stream_id, offset, max_bytes, reader)
 
-    async def _read(self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str) -> list[Piece]:
+    async def block(self, stream_id: StreamId, offset: Offset, reader: str) -> Piece:
+        """The one that holds `offset`, and nothing ahead: behind it may lie a hundred small ranges. Raises as `read`."""
+        while True:
+            with contextlib.suppress(_Lapsed):
+                return (await self._read(stream_id, offset, 1, reader, reads_ahead=False))[0]
+
+    async def _read(
+        self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str, *, reads_ahead: bool = True
+    ) -> list[Piece]:
         places = whole(await self._places(stream_id, offset, max_bytes), max_bytes)
         if not places:
             raise NotFound(f"no committed range of stream {stream_id} holds offset {offset}")
-        if any(not self._is_at_hand(row, entry) for row, entry in places):
+        if reads_ahead and any(not self._is_at_hand(row, entry) for row, entry in places):
             size = sum(entry.length for _, entry in places)
             wanted = self._readahead.missed(stream_id, reader, offset, self._spare_bytes)
             end = places[-1][1].last_offset + 1

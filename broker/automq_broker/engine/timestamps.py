@@ -171,11 +171,11 @@ class TimeLookup:
         return None
 
     async def _in_block(self, partition: Partition, span: RangeRow, entry: IndexEntry, timestamp: int) -> Found | None:
-        read = partial(self._cold.read, partition.stream_id, Offset(entry.first_offset), 1, "by time")
-        async with self._in_turn(read) as pieces:
-            if pieces[0].entry != entry:  # the blocks of its successor may be cut elsewhere
+        read = partial(self._cold.block, partition.stream_id, Offset(entry.first_offset), "by time")
+        async with self._in_turn(read) as piece:
+            if piece.entry != entry:  # the blocks of its successor may be cut elsewhere
                 raise _Moved(f"object {span.object_id} was replaced meanwhile")
-            block = memoryview(pieces[0].block)
+            block = memoryview(piece.block)
             for position, header in records.iter_headers(block):
                 if header.max_timestamp >= timestamp:
                     found = await self._in_batch(partition, block[position : position + header.size_bytes], timestamp)
