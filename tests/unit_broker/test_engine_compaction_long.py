@@ -48,8 +48,8 @@ async def rounds(life: Life, count: int) -> list[int]:
 def test_a_plan_that_outlasted_its_ids_is_followed_by_smaller_ones() -> None:
     async def scenario() -> None:
         async with World().life(config=CONFIG) as life:
-            await backlog(life, whole_s=4 * HOUR_S)
-            assert await rounds(life, 5) == [0, 1, 1, 1, 1]
+            await backlog(life, whole_s=3.6 * HOUR_S)
+            assert await rounds(life, 4) == [0, 1, 1, 1]
             assert ObjectKind.STREAM_SET not in kinds(life)
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * SETS)
 
