@@ -8,7 +8,8 @@ import pytest
 from automq_broker.engine.object_compaction import work
 from automq_broker.engine.partition import Partition
 from automq_broker.groups.placement import GROUPS_TOPIC
-from automq_broker.objects.compaction import CompactionConfig, plan_apart
+from automq_broker.objects.compaction import CompactionConfig, CompactionPlan, plan_apart
+from automq_broker.objects.values import ObjectKind
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
 from twins.virtual_time import run_virtual
@@ -85,9 +86,24 @@ def test_a_split_does_not_spoil_a_plan_that_has_taken_its_objects() -> None:
             whole = plan_apart(state.objects.values(), streams, (), CONFIG.compaction)
             plan = asyncio.create_task(engine.compactor.carry_out(whole))
             await asyncio.sleep(PUT_S / 2)
+            await engine.compactor.carry_out(CompactionPlan(inputs=(), outputs=(), reason="another that ends first"))
             await engine.cleaner.look()
             assert await plan
             assert {ranges_of(life, partition) for partition in plain} == {1}
             assert await engine.cleaner.look() == 2
+
+    run_virtual(scenario())
+
+
+def test_compacted_partitions_get_objects_of_their_own_before_the_long_plan_begins() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            _, compacted = await backlog(life)
+            plans = asyncio.create_task(life.running.engine.compactor.compact())
+            await asyncio.sleep(3 * PUT_S)
+            state = life.control.state
+            spans = [span for each in compacted for span in state.stream(each.stream_id).ranges]
+            assert [state.objects[span.object_id].kind for span in spans] == [ObjectKind.STREAM] * 2
+            assert await plans == 2
 
     run_virtual(scenario())

@@ -1,4 +1,4 @@
-"""Partitions that get a record every minute have a hundred small ranges each: who must not walk them all."""
+"""Partitions that get a record every minute have a hundred small ranges each: who must not walk them all, and who joins them."""
 
 import asyncio
 import dataclasses
@@ -10,6 +10,8 @@ import pytest
 from automq_broker.engine.partition import Partition
 from automq_broker.metadata import tables
 from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.values import ObjectKind
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_cleaner import opened, put, upload
@@ -62,5 +64,37 @@ def test_a_lookup_by_time_reads_one_index_and_one_block() -> None:
             found = await life.running.engine.timestamps.first_at_or_after(partition, 0)
             await asyncio.sleep(1)
             assert (found.offset, life.bucket.requests["get"] - before) == (0, 2)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("objects_pressing", "left"), [(4, 1), (5, 5)])
+def test_fewer_neighbours_are_merged_where_the_cluster_has_many_objects(objects_pressing: int, left: int) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(CONFIG, compaction=CompactionConfig(objects_pressing=objects_pressing))
+        async with World().life(config=config) as life:
+            (partition,) = await opened(life)
+            for _ in range(5):
+                await put(life, partition, {b"k": b"v"})
+                await upload(life)
+            await life.running.engine.compactor.compact()
+            assert len(life.control.state.objects) == left
+
+    run_virtual(scenario())
+
+
+def test_records_without_a_timestamp_get_objects_of_their_own_only_in_topics_where_they_expire() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(CONFIG, compaction=CompactionConfig(force_age_ms=0))
+        async with World().life(config=config) as life:
+            kept = await opened(life, 2, "kept", cleanup_policy="delete", retention_ms="-1")
+            expiring = await opened(life, 2, "expiring", cleanup_policy="delete")
+            for _ in range(UPLOADS):
+                for partition in (*kept, *expiring):
+                    await partition.append(encode_batch([Record(timestamp=-1, value=b"v")]))
+                await upload(life)
+            assert await life.running.engine.compactor.compact() == 1
+            kinds = Counter(row.kind for row in life.control.state.objects.values())
+            assert kinds == {ObjectKind.STREAM: 2, ObjectKind.STREAM_SET: 1}
 
     run_virtual(scenario())
