@@ -230,3 +230,24 @@ def test_and_so_does_an_empty_one_that_is_only_suspected() -> None:
     world.change(brokers={"replicas": 3})
     world.run(reconciler, 20, seconds=15.0)
     assert carrying(world) == [1, 2, 3]
+
+
+def test_a_broker_that_registers_before_each_crash_is_not_waited_for_anew_each_time() -> None:
+    world, reconciler = watermarked("a", 4)
+    bound(world, 3, 12)
+    world.controllers.crashing = crashing = {"orders-broker-a-0"}
+    world.run(reconciler, 14, seconds=10.0)
+    for _ in range(3):
+        # The kubelet's longest pause is over: the container runs, gets an epoch, and ends while it reads its log.
+        world.controllers.crashing = set()
+        world.controllers.step()
+        world.run(reconciler, 1)
+        assert world.brokers[0].status == "RECOVERING"
+        world.controllers.crashing = crashing
+        world.pass_time()
+        carry(world, reconciler, 0.3, minutes=5)
+    assert (changes(world), carrying(world), world.harmed) == ([(4, 3)], [1, 2], [])
+    assert len(world.status["recoveries"]) == 1
+    world.controllers.crashing = set()
+    world.settle(reconciler)
+    assert (world.status["recovering"], carrying(world)) == (0, [0, 1, 2])

@@ -107,6 +107,12 @@ def _is_starting(case: Case) -> bool:
     return is_well(case.world, case.instance) and case.broker is not None and case.broker.status is not Status.FENCED
 
 
+def _is_starting_again(case: Case) -> bool:
+    """The replacement runs anew after it had registered and ended: the fence is that of its last try, and no new failure."""
+    is_replaced = case.recovery is not None and case.recovery.stage is Stage.REPLACEMENT
+    return is_replaced and is_well(case.world, case.instance) and not case.has_open_partitions
+
+
 def _is_given_up(case: Case) -> bool:
     """It is not wanted, and nothing depends on it."""
     return is_down(case) and not case.may_start
@@ -144,6 +150,7 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
     (Stage.REPLACEMENT, is_down, start_clean),
     (Stage.DONE, _is_well, _nothing),
     (Stage.REPLACEMENT, _is_starting, _watch_start),
+    (Stage.REPLACEMENT, _is_starting_again, wait_for_proof),
     (Stage.SUSPECT, _always, wait_for_proof),
 )
 """Stage, when, what. None: no stage can be told."""
