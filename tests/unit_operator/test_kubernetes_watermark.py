@@ -251,3 +251,16 @@ def test_a_broker_that_registers_before_each_crash_is_not_waited_for_anew_each_t
     world.controllers.crashing = set()
     world.settle(reconciler)
     assert (world.status["recovering"], carrying(world)) == (0, [0, 1, 2])
+
+
+def test_a_scale_in_that_would_leave_only_a_crashing_broker_empties_none_of_the_others() -> None:
+    world, reconciler = running()
+    world.controllers.crashing = {"orders-broker-0"}
+    world.run(reconciler, 36, seconds=10.0)
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 10, seconds=10.0)
+    assert carrying(world) == [1, 2]
+    assert any("but broker 0 is being recovered" in each["reason"] for each in world.status["blocked"])
+    world.controllers.crashing = set()
+    world.settle(reconciler)
+    assert (len(world.api.of("Pod")), carrying(world), world.harmed) == (1, [0], [])

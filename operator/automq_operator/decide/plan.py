@@ -18,7 +18,7 @@ from automq_operator.decide.values import Deferral, Plan, Policy
 from automq_operator.decide.waits import elapsed
 from automq_operator.memory import Memory, Stage
 from automq_operator.steps import StartBroker, Step, node_of
-from automq_operator.world import World
+from automq_operator.world import Status, World
 
 _REPLACEMENT_MAX_S: Final = 180.0
 
@@ -67,7 +67,12 @@ def merge(plans: tuple[Plan, ...], memory: Memory) -> Plan:
 
 
 def _overdue(world: World, memory: Memory, now: float) -> set[int]:
-    """Brokers whose partitions others serve, and whose replacement has had its time: it may never start."""
+    """Brokers whose partitions others serve, and whose replacement has had its time: it may never start.
+
+    None while no wanted broker serves: a scale-in would pile all partitions on one, whose own drain never ends.
+    """
+    if not any(each.status is Status.ACTIVE and world.is_wanted(each.node_id) for each in world.brokers):
+        return set()
     late = {
         each.key.node_id
         for each in memory.recoveries
