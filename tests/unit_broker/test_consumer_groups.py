@@ -454,6 +454,24 @@ def test_a_replaced_static_member_of_a_mixed_group_cannot_take_its_place_back() 
     assert Bench.join(bench, "old", **said).error is E.FENCED_INSTANCE_ID
 
 
+def test_a_static_member_of_a_mixed_group_keeps_its_new_id_if_the_coordinator_moves_before_its_sync() -> None:
+    bench, _ = mixed(instance_id="i")
+    back = Bench.join(bench, protocols=(Protocol("range", SUBSCRIPTION),), instance_id="i")
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    assert bench.sync(back.member_id, back.generation, instance_id="i").error is E.NONE
+
+
+def test_the_return_of_a_static_member_does_not_hide_that_a_group_just_turned_classic_owes_a_rebalance() -> None:
+    bench, _ = mixed(instance_id="i")
+    bench.beat("new", -1)
+    back = Bench.join(bench, protocols=(Protocol("range", SUBSCRIPTION),), instance_id="i")
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    group = bench.coordinator.groups["g"]
+    assert (group.state, list(group.members)) == ("PreparingRebalance", [back.member_id])
+
+
 def test_a_group_is_classic_again_when_its_last_new_member_comes_back_as_a_classic_one() -> None:
     bench = Coordinator()
     bench.join("new", instance_id="i")

@@ -260,6 +260,87 @@ def test_a_static_leader_that_was_away_while_a_topic_grew_assigns_anew(
     assert state_of(bench) is (GroupState.PREPARING_REBALANCE if rebalances else GroupState.STABLE)
 
 
+def static_pair() -> tuple[Bench, str]:
+    """A stable group of the instances `i1`, which leads, and `i2`; with the member id of `i1`."""
+    bench = Bench()
+    tokens = [bench.join(instance_id=each, protocols=cooperative("a")) for each in ("i1", "i2")]
+    bench.advance(1)
+    for each in tokens:
+        bench.sync(bench.answers[each].member_id, 1)
+    return bench, bench.answers[tokens[0]].member_id
+
+
+@pytest.mark.parametrize("cause", ["other topics", "during a rebalance", "after it was removed"])
+def test_a_static_member_that_returns_into_a_rebalance_is_not_fenced_by_the_next_coordinator(cause: str) -> None:
+    """The log would name its former id until the leader has assigned, and a fenced consumer ends for good."""
+    bench, leader = static_pair()
+    if cause == "during a rebalance":
+        bench.join(instance_id="i3", protocols=cooperative("a"))
+    elif cause == "after it was removed":
+        bench.leave(LeavingMember("", "i2"))
+    said = {"instance_id": "i2", "protocols": cooperative("ab" if cause == "other topics" else "a")}
+    token = bench.join(**said)
+    bench.join(leader, instance_id="i1", protocols=cooperative("a"))
+    back = bench.answers[token]
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    assert bench.sync(back.member_id, back.generation, instance_id="i2").error is E.ILLEGAL_GENERATION
+    bench.join(back.member_id, **said)
+    assert state_of(bench) is (GroupState.PREPARING_REBALANCE if cause == "other topics" else GroupState.STABLE)
+
+
+@pytest.mark.parametrize("refusal", [None, E.NOT_COORDINATOR])
+def test_a_static_member_hears_its_new_id_only_once_the_log_has_it(refusal: E | None) -> None:
+    bench, leader = static_pair()
+    bench.holds = True
+    token = bench.join(instance_id="i2", protocols=cooperative("ab"))
+    assert bench.join(leader, instance_id="i1", protocols=cooperative("a")).generation == 2
+    for _ in range(3):  # longer than its session
+        bench.heartbeat(leader, 2)
+        bench.advance(5000)
+    assert token not in bench.answers
+    bench.refuses = refusal
+    bench.let_go()
+    back = bench.answers[token]
+    assert (back.error, bool(back.member_id)) == (refusal or E.NONE, refusal is None)
+    for _ in range(2):  # it has died, and is still watched
+        assert bench.heartbeat(leader, 2) is E.NONE
+        bench.advance(5000)
+    assert bench.heartbeat(leader, 2) is E.REBALANCE_IN_PROGRESS
+
+
+def test_a_static_member_whose_new_id_waits_for_the_log_takes_part_in_a_rebalance_that_overtakes_it() -> None:
+    bench, leader = static_pair()
+    bench.holds = True
+    token = bench.join(instance_id="i2", protocols=cooperative("ab"))
+    bench.join(leader, instance_id="i1", protocols=cooperative("a"))
+    bench.join(instance_id="i3", protocols=cooperative("a"))
+    bench.let_go()
+    assert token not in bench.answers
+    bench.join(leader, instance_id="i1", protocols=cooperative("a"))
+    assert bench.answers[token].generation == 3
+
+
+def test_a_static_member_does_not_hear_its_new_id_because_that_of_its_former_life_became_durable() -> None:
+    bench, leader = static_pair()
+    bench.holds = True
+    for topics in ("ab", "abc"):
+        token = bench.join(instance_id="i2", protocols=cooperative(topics))
+        bench.join(leader, instance_id="i1", protocols=cooperative("a"))
+    bench.let_go(1)
+    assert token not in bench.answers
+    bench.let_go()
+    assert bench.answers[token].member_id in bench.reloaded().groups["g"].members
+
+
+def test_a_static_leader_that_returns_into_a_rebalance_still_leads_at_the_next_coordinator() -> None:
+    bench, _ = static_pair()
+    other = bench.coordinator.groups["g"].static_members["i2"]
+    token = bench.join(instance_id="i1", protocols=cooperative("ab"))
+    bench.join(other, instance_id="i2", protocols=cooperative("a"))
+    assert bench.reloaded().groups["g"].durable.leader == bench.answers[token].member_id
+
+
 def test_15_a_static_member_that_leaves_its_process_keeps_its_place_through_a_rebalance_until_its_session_ends() -> (
     None
 ):

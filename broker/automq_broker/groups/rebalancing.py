@@ -1,6 +1,7 @@
 """The rebalance itself: all members join again, the join phase closes, assignments are handed out, members are lost."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from automq_broker.groups.group import Group
 from automq_broker.groups.member import Member
@@ -98,12 +99,46 @@ def complete(turn: Turn, group: Group) -> None:
         # No request waits for this record. If it is refused, the old generation comes back on a reload and times out.
         turn.append_group(group, group.to_value({}))
         return
+    renamed = _new_ids(group)
+    waiting = set(renamed.values())
     for member in group.members.values():
-        turn.answer_join(group, member, current_generation(group, member))
+        if member.member_id not in waiting:
+            turn.answer_join(group, member, current_generation(group, member))
         turn.heard_of(group, member)
         member.is_new = False
         group.pending_syncs.add(member.member_id)
     turn.arm(group, TimerKind.SYNC, group.rebalance_timeout_ms)
+    if renamed:
+        _store_new_ids(turn, group, renamed)
+
+
+def _new_ids(group: Group) -> dict[str, str]:
+    """Of static members that the log knows by another id, by that id."""
+    rows = () if group.durable is None else group.durable.members
+    present = {row.member_id: group.static_members.get(row.instance_id) for row in rows if row.instance_id is not None}
+    return {former: now for former, now in present.items() if now is not None and now != former}
+
+
+def _store_new_ids(turn: Turn, group: Group, renamed: Mapping[str, str]) -> None:
+    """Write the last durable generation again with these ids, and only then answer their joins.
+
+    ORDER: the next coordinator fences an id that the log does not have for its instance, and that ends a consumer for good.
+    """
+    generation, durable = group.generation, group.durable
+    assert durable is not None
+
+    def stored(turn: Turn, fault: ErrorCode) -> None:
+        if group.state is not GroupState.COMPLETING_REBALANCE or group.generation != generation:
+            return  # a rebalance overtook the write, and answers these joins
+        for member_id in renamed.values():
+            member = group.members[member_id]
+            answer = current_generation(group, member) if fault is ErrorCode.NONE else JoinAnswer(error=fault)
+            if turn.answer_join(group, member, answer):
+                turn.heard_of(group, member)
+
+    members = tuple(replace(row, member_id=renamed.get(row.member_id, row.member_id)) for row in durable.members)
+    leader = durable.leader and renamed.get(durable.leader, durable.leader)
+    turn.append_group(group, replace(durable, leader=leader, members=members), stored)
 
 
 def current_generation(group: Group, member: Member, *, skip_assignment: bool = False) -> JoinAnswer:
