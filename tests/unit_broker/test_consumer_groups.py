@@ -390,8 +390,9 @@ def test_a_fenced_classic_member_that_keeps_its_partitions_is_made_to_give_them_
     assert Bench.join(bench, "fenced", **owning).error is E.UNKNOWN_MEMBER_ID
     joined = Bench.join(bench, **owning)
     assert joined.error is E.NONE
-    given = bench.sync(joined.member_id, joined.generation, instance_id=instance_id)
+    given = bench.sync(joined.member_id, joined.generation, instance_id=instance_id, protocol_name=joined.protocol_name)
     assert (given.error, read_assignment(given.assignment)) == (E.NONE, ({}, False))
+    assert given.protocol_name == "cooperative-sticky"
     assert bench.commit_as(joined.member_id, joined.generation, 0).error is E.UNKNOWN_MEMBER_ID
     assert list(bench.coordinator.groups["g"].subscribers) == ["new"]
     protocols = (Protocol("cooperative-sticky", SUBSCRIPTION),)
@@ -470,6 +471,18 @@ def test_the_return_of_a_static_member_does_not_hide_that_a_group_just_turned_cl
     bench.run(bench.coordinator.on_loaded(bench.now))
     group = bench.coordinator.groups["g"]
     assert (group.state, list(group.members)) == ("PreparingRebalance", [back.member_id])
+
+
+def test_a_static_member_of_a_mixed_group_that_forgot_only_its_id_keeps_its_place() -> None:
+    bench, _ = mixed(instance_id="i")
+    back = Bench.join(bench, protocols=(Protocol("range", OWNING),), instance_id="i")
+    assert bench.heartbeat(back.member_id, back.generation, instance_id="i") is E.NONE
+
+
+def test_a_sync_of_another_generation_or_of_a_fenced_member_of_a_mixed_group_gets_no_empty_assignment() -> None:
+    bench, joined = mixed()
+    assert bench.sync("old", 0).error is E.ILLEGAL_GENERATION
+    assert bench.sync("fenced", joined.generation).error is E.UNKNOWN_MEMBER_ID
 
 
 def test_a_group_is_classic_again_when_its_last_new_member_comes_back_as_a_classic_one() -> None:

@@ -341,6 +341,31 @@ def test_a_static_leader_that_returns_into_a_rebalance_still_leads_at_the_next_c
     assert bench.reloaded().groups["g"].durable.leader == bench.answers[token].member_id
 
 
+def test_a_static_follower_returns_without_a_rebalance_although_partitions_are_not_dealt_out() -> None:
+    """The leader watches the topics, and may not be allowed to see this one."""
+    bench, _ = static_pair()
+    bench.topics.create("a", 2)
+    assert bench.join(instance_id="i2", protocols=cooperative("a")).generation == 1
+
+
+def test_the_bytes_of_a_static_member_that_is_no_consumer_are_not_taken_for_a_subscription() -> None:
+    bench = Bench()
+    said = {"instance_id": "i1", "protocol_type": "other"}
+    token = bench.join(protocols=cooperative("a"), **said)
+    bench.advance(1)
+    bench.sync(bench.answers[token].member_id, 1)
+    assert bench.join(protocols=cooperative("b"), **said).generation == 1
+
+
+def test_an_empty_group_is_loaded_without_a_rebalance() -> None:
+    """Its record names no leader either; a new generation would begin the retention of its offsets anew."""
+    bench = Bench()
+    bench.leave(LeavingMember(*bench.stable("one")))
+    bench.coordinator = bench.reloaded()
+    bench.run(bench.coordinator.on_loaded(bench.now))
+    assert state_of(bench) is GroupState.EMPTY
+
+
 def test_15_a_static_member_that_leaves_its_process_keeps_its_place_through_a_rebalance_until_its_session_ends() -> (
     None
 ):
