@@ -348,6 +348,15 @@ def test_a_static_follower_returns_without_a_rebalance_although_partitions_are_n
     assert bench.join(instance_id="i2", protocols=cooperative("a")).generation == 1
 
 
+@pytest.mark.parametrize("may_see", [False, True])
+def test_a_static_leader_rebalances_for_no_topic_that_it_may_not_see(may_see: bool) -> None:
+    """It would leave the topic out again, and so at each of its restarts."""
+    bench, _ = static_pair()
+    bench.topics.create("a", 2)
+    bench.join(instance_id="i1", protocols=cooperative("a"), may_see=lambda _: may_see)
+    assert state_of(bench) is (GroupState.PREPARING_REBALANCE if may_see else GroupState.STABLE)
+
+
 def test_the_bytes_of_a_static_member_that_is_no_consumer_are_not_taken_for_a_subscription() -> None:
     bench = Bench()
     said = {"instance_id": "i1", "protocol_type": "other"}

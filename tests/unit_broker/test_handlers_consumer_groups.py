@@ -9,11 +9,13 @@ from automq_broker.assembly.handlers import join_coordinators
 from automq_broker.assembly.topic_facts import TopicFacts
 from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoordinators
 from automq_broker.groups.placement import GROUPS_TOPIC
-from automq_broker.handlers import consumer_groups, groups_admin
+from automq_broker.handlers import consumer_groups, groups, groups_admin
 from automq_broker.handlers.access import Operation, Resource
 from automq_broker.handlers.api_versions import handle as api_versions
 from automq_broker.metadata.commands import CreateTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.wire.apis.k11_join_group import JoinGroupRequest, JoinGroupRequestProtocol
+from automq_broker.wire.apis.k14_sync_group import SyncGroupRequest
 from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.apis.k68_consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -190,5 +192,22 @@ def test_a_topic_that_is_only_in_a_target_assignment_needs_the_right_too() -> No
         assert [row.topic_name for row in member.target_assignment.topic_partitions] == ["secret"]
         (hidden,) = await harness.describe("g", context=harness.context(allows=lambda _, name: name != "secret"))
         assert (hidden.error_code, hidden.members) == (E.TOPIC_AUTHORIZATION_FAILED, [])
+
+    with_harness(work)
+
+
+def test_a_static_leader_of_a_classic_group_rebalances_for_a_topic_only_once_it_may_see_it() -> None:
+    offered = JoinGroupRequestProtocol(name="range", metadata=b"\0\0\0\0\0\1\0\6secret\xff\xff\xff\xff")
+    join = JoinGroupRequest(
+        group_id="g", group_instance_id="i", session_timeout_ms=10_000, protocol_type="consumer", protocols=[offered]
+    )
+
+    async def work(harness: Harness) -> None:
+        blind = harness.context(9, lambda _, name: name != "secret")
+        first = await waited(groups.join_group(join, blind))
+        sync = SyncGroupRequest(group_id="g", member_id=first.member_id, generation_id=1)
+        assert (await waited(groups.sync_group(sync, harness.context(3)))).error_code == E.NONE
+        assert (await waited(groups.join_group(join, blind))).generation_id == 1
+        assert (await waited(groups.join_group(join, harness.context(9, lambda *_: True)))).generation_id == 2
 
     with_harness(work)

@@ -5,6 +5,7 @@ need not assign again).
 """
 
 from collections import Counter
+from collections.abc import Callable
 
 from automq_broker.groups.embedded import KNOWN_ASSIGNORS, read_assignment, read_subscription
 from automq_broker.groups.group import Group
@@ -138,7 +139,7 @@ def _return_static(
     turn.heard_of(group, member)
     match group.state:
         case GroupState.STABLE if group.select_protocol() == group.protocol_name and _still_fits(
-            turn, group, member, former
+            turn, group, member, former, request.may_see
         ):
             _keep_stable(turn, group, member, request, old_leader=old_leader)
         case GroupState.STABLE | GroupState.COMPLETING_REBALANCE:
@@ -150,7 +151,7 @@ def _return_static(
             raise Bug(f"static member {request.instance_id} returned to group {group.group_id} while {group.state}")
 
 
-def _still_fits(turn: Turn, group: Group, member: Member, former: bytes) -> bool:
+def _still_fits(turn: Turn, group: Group, member: Member, former: bytes, may_see: Callable[[str], bool]) -> bool:
     """Whether the assignment is good for a static member's new life; `former` is the subscription it was made for.
 
     Not if it names other topics now. Nor if it was told to revoke: a cooperative member asks for the round that hands those
@@ -162,7 +163,7 @@ def _still_fits(turn: Turn, group: Group, member: Member, former: bytes) -> bool
     try:
         before, now = read_subscription(former), read_subscription(member.metadata(group.protocol_name))
         assigned, _ = read_assignment(member.assignment)
-        if group.leader == member.member_id and _has_unassigned(turn, group):
+        if group.leader == member.member_id and _has_unassigned(turn, group, may_see):
             return False
     except WireError:
         return True
@@ -170,8 +171,8 @@ def _still_fits(turn: Turn, group: Group, member: Member, former: bytes) -> bool
     return now.topics == before.topics and not was_revoking
 
 
-def _has_unassigned(turn: Turn, group: Group) -> bool:
-    """Whether a subscribed topic has more partitions than were dealt out; raises WireError."""
+def _has_unassigned(turn: Turn, group: Group, may_see: Callable[[str], bool]) -> bool:
+    """Whether a subscribed topic that the leader may see has more partitions than were dealt out; raises WireError."""
     if group.protocol_name not in KNOWN_ASSIGNORS:
         return False  # it may leave some out on purpose
     dealt: Counter[str] = Counter()
@@ -179,7 +180,7 @@ def _has_unassigned(turn: Turn, group: Group) -> bool:
         assigned, _ = read_assignment(member.assignment)
         dealt.update({name: len(indexes) for name, indexes in assigned.items()})
     topics = ((name, turn.topics.find(name)) for name in group.subscribed or ())
-    return any(topic is not None and topic.partitions > dealt[name] for name, topic in topics)
+    return any(topic is not None and topic.partitions > dealt[name] and may_see(name) for name, topic in topics)
 
 
 def _keep_stable(turn: Turn, group: Group, member: Member, request: JoinRequest, *, old_leader: str) -> None:

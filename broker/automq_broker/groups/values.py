@@ -4,6 +4,7 @@ All values are immutable. Bytes (subscriptions, assignments) are opaque copies t
 """
 
 import uuid
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from automq_broker.groups.modern.values import ModernAnswer
@@ -38,6 +39,8 @@ class JoinRequest:
     can_skip_assignment: bool = True
     """Version 9 and later: a static leader that returns to a stable group is told not to assign again (KIP-814)."""
     reason: str = ""
+    may_see: Callable[[str], bool] = lambda _: True
+    """Whether the client may know of a topic: as a leader it deals out no other."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from automq_broker.groups import values
-from automq_broker.handlers.access import Operation, group_named
+from automq_broker.handlers.access import Operation, group_named, topic_named
 from automq_broker.handlers.groups_admin import delete_groups, describe_groups, list_groups
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k11_join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
@@ -84,6 +84,7 @@ def _join(request: JoinGroupRequest, context: "RequestContext", fresh_id: str) -
         requires_known_member_id=version >= _MEMBER_ID_FIRST_FROM,
         can_skip_assignment=version >= _SKIP_ASSIGNMENT_FROM,
         reason=request.reason or "",
+        may_see=lambda name: context.would_allow(Operation.DESCRIBE, topic_named(name)),
     )
 
 
