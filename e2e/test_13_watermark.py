@@ -25,6 +25,7 @@ WATERMARK: dict[str, Any] = {
 }
 """A network so slow that the clients can fill it; they move about 1 megabit per second through each of three brokers."""
 PRESSING_RATE = 1500.0
+FORGET_STATUS = '[{"op": "replace", "path": "/status", "value": {}}]'
 
 
 def test_a_cluster_grows_above_the_high_mark_and_shrinks_below_the_low_one(
@@ -39,6 +40,11 @@ def test_a_cluster_grows_above_the_high_mark_and_shrinks_below_the_low_one(
     waiting.until(lambda: share(kubectl, before) >= 3, "the new broker has its share", seconds=budgets.WATERMARK_SHARE)
     took = time.monotonic() - began
     figure("high mark crossed -> the new broker carries its share", took, most=budgets.WATERMARK_SHARE)
+
+    # As after a restore from a backup: the number is found again in the StatefulSets.
+    kubectl.run("patch", "amq", "orders", "--subresource=status", "--type=json", "-p", FORGET_STATUS)
+    waiting.until(lambda: wanted(kubectl) is not None, "the status is back", seconds=budgets.WATERMARK_SHARE)
+    assert wanted(kubectl) == 4
 
     clients.ease()
     began = time.monotonic()
