@@ -107,3 +107,18 @@ def test_compacted_partitions_get_objects_of_their_own_before_the_long_plan_begi
             assert await plans == 2
 
     run_virtual(scenario())
+
+
+def test_a_split_whose_objects_a_plan_has_replaced_does_not_wait_for_the_next_plan() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await backlog(life)
+            engine, loop = life.running.engine, asyncio.get_running_loop()
+            plans = asyncio.create_task(engine.compactor.compact())
+            await asyncio.sleep(PUT_S / 4)
+            began = loop.time()
+            assert await engine.cleaner.look() == 2
+            assert loop.time() - began < 6 * PUT_S
+            assert await plans == 2
+
+    run_virtual(scenario())

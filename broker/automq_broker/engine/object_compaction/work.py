@@ -85,6 +85,7 @@ class CompactionWork:
         for _ in range(_PASSES_MAX):
             count_before = len(outputs)
             outputs = self._renewed(outputs, lost)
+            self._check_not_replaced(plan.inputs, outputs)
             missing = [output for output in outputs if output.row is None]
             if refusal is not None and not missing and len(outputs) == count_before:
                 break  # nothing has changed that could explain the refusal
@@ -110,6 +111,14 @@ class CompactionWork:
             if planned is not None:
                 now.append(output if planned is output.planned else _Output(planned))
         return now
+
+    def _check_not_replaced(self, inputs: Iterable[ObjectId], outputs: Iterable[_Output]) -> None:
+        """Raises NotMine if live ranges have left their inputs: each pass would wait for its turn only to fail again."""
+        live = self._metadata.state.objects
+        if gone := {each for each in inputs if each not in live}:
+            for piece in (piece for output in outputs for one in output.planned.slices for piece in one.pieces):
+                if piece.object_id in gone:
+                    raise NotMine(f"object {piece.object_id} was replaced")
 
     def _live_from(self, stream_id: StreamId, offset: Offset) -> Offset:
         found = self._metadata.state.ranges_from(stream_id, offset, 1)
