@@ -21,6 +21,7 @@ from sim.history import History, Violation
 from sim.truth import Truth
 
 if TYPE_CHECKING:
+    from sim.machine import Machine
     from sim.member import AdopterProcess, Member
 
 
@@ -46,7 +47,7 @@ class ClusterChecker(Checker):
         """A failed write, a volume that was taken away, or an epoch that is gone may end a process; nothing else."""
         if process.device.is_pulled or (isinstance(failure, Fenced) and self._is_overtaken(process)):
             return
-        if isinstance(failure, Refused) and self._has_wrong_log(process):
+        if isinstance(failure, Refused) and (self._has_wrong_log(process) or _is_old_snapshot_replaced(host, failure)):
             self.wrong_logs_refused += 1
             return
         if isinstance(failure, Refused) and self._looked_too_early(process):
@@ -147,6 +148,11 @@ class ClusterChecker(Checker):
         if node is None or node.incarnation != process.incarnation:
             return True
         return node.broker_epoch != node.incarnation_epoch
+
+
+def _is_old_snapshot_replaced(host: "Machine", refusal: Refused) -> bool:
+    """A node registers on any log while nothing depends on its own, but cannot tell an old one from old metadata."""
+    return "ends a leader epoch earlier" in str(refusal) and host.replace_old_snapshot()
 
 
 __all__ = ["ClusterChecker"]

@@ -6,6 +6,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from automq_broker.kernel.errors import AutomqError
+from automq_broker.kernel.ids import NodeId
 from automq_broker.ports import WalWriteFailed
 from automq_operator.world import Instance, InstanceState, Proof
 from twins.engine_world import Fate
@@ -38,6 +39,7 @@ class Machine:
         self.volume = _log_of(world, node_id)
         self.bucket_faults = Faults(latency_s=options.world.bucket_latency_s)
         self._own = self.volume
+        self._snapshots: list[Volume] = []
         self._next: Volume | BulkLog | None = None
         self.process: Member | None = None
         self._stopping: Member | None = None
@@ -112,8 +114,22 @@ class Machine:
 
     def mistake_volume(self, other: Volume) -> None:
         """The platform takes another volume for the node's own, from when that is free until `find_volume`."""
+        if any(other.platter):
+            self._snapshots.append(other)
         self._next = other
         self.volume_is_free()
+
+    def replace_old_snapshot(self) -> bool:
+        """What people are told to do where a node without open partitions refuses one: it gets an empty volume.
+
+        False unless it runs on a snapshot that it was given by mistake.
+        """
+        old = next((each for each in self._snapshots if each is self.volume), None)
+        if old is None or self._world.truth.state.open_streams_of(NodeId(self.node_id)):
+            return False
+        self._next = old.another(f"{old.handle}-empty", bytes(len(old.platter)))
+        self.volume_is_free()
+        return True
 
     def find_volume(self) -> None:
         """The node's own volume is there again, unless it started on the other one, rightly, since nothing was open."""
