@@ -95,7 +95,9 @@ class ColdReader:
         self._index_loading: dict[ObjectId, asyncio.Task[dict[StreamId, StreamEntries]]] = {}
         self.bytes_total = 0
 
-    async def read(self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str) -> list[Piece]:
+    async def read(
+        self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str, *, reads_ahead: bool = True
+    ) -> list[Piece]:
         """Committed blocks in offset order, from the one that holds `offset` on, until `max_bytes` are about reached.
 
         At least one block, and no last one that would have to be cut if what comes before it is half of `max_bytes`: the
@@ -106,16 +108,14 @@ class ColdReader:
         """
         while True:
             with contextlib.suppress(_Lapsed):
-                return await self._read(stream_id, offset, max_bytes, reader)
+                return await self._read(stream_id, offset, max_bytes, reader, reads_ahead=reads_ahead)
 
     async def block(self, stream_id: StreamId, offset: Offset, reader: str) -> Piece:
         """The one that holds `offset`, and nothing ahead: behind it may lie a hundred small ranges. Raises as `read`."""
-        while True:
-            with contextlib.suppress(_Lapsed):
-                return (await self._read(stream_id, offset, 1, reader, reads_ahead=False))[0]
+        return (await self.read(stream_id, offset, 1, reader, reads_ahead=False))[0]
 
     async def _read(
-        self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str, *, reads_ahead: bool = True
+        self, stream_id: StreamId, offset: Offset, max_bytes: int, reader: str, *, reads_ahead: bool
     ) -> list[Piece]:
         places = whole(await self._places(stream_id, offset, max_bytes), max_bytes)
         if not places:
