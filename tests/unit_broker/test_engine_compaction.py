@@ -85,7 +85,7 @@ def test_what_outputs_share_is_read_once_and_many_objects_at_a_time() -> None:
             assert await life.running.engine.compactor.compact() == 1
             assert kinds(life) == [ObjectKind.STREAM] * 3
             asked = life.bucket.requests["get"] - before
-            assert asked == ROUNDS * 2 + 3, "data and index of every input, and the producers' state of every output"
+            assert asked == ROUNDS * 2 + 1, "data and index of every input, and the producers' state of all outputs"
             assert asyncio.get_running_loop().time() - began < asked, "not one after the other"
 
     run_virtual(scenario())
@@ -105,8 +105,42 @@ def test_each_index_is_read_once_although_the_cache_cannot_hold_them_all() -> No
                 await life.running.engine.uploader.upload_round()
             before = life.bucket.requests["get"]
             assert await life.running.engine.compactor.compact() == 1
-            assert life.bucket.requests["get"] - before == ROUNDS * 2 + partitions
+            assert life.bucket.requests["get"] - before == ROUNDS * 2 + 1
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
+
+    run_virtual(scenario())
+
+
+def test_groups_of_outputs_share_what_was_read_of_the_indexes() -> None:
+    partitions, limits = 40, CompactionConfig(force_age_ms=0).within(ROUNDS * len(BATCH))
+
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, index_cache_entries=partitions * (ROUNDS - 1))
+        async with World().life(config=config) as life:
+            opened = await started(life, partitions)
+            for _ in range(ROUNDS):
+                await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
+                await life.running.engine.uploader.upload_round()
+            before = life.bucket.requests["get"]
+            assert await life.running.engine.compactor.compact() == 1
+            of_indexes = life.bucket.requests["get"] - before - partitions * (ROUNDS + 2)
+            assert of_indexes == 5 * ROUNDS, "a quarter of the cache holds notes for nine of the forty groups"
+            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
+
+    run_virtual(scenario())
+
+
+def test_outputs_are_stored_two_at_a_time() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, compaction=dataclasses.replace(FAR, own_bytes=len(BATCH)))
+        async with World().life(config=config) as life:
+            opened = await started(life, 6)
+            await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
+            await life.running.engine.uploader.upload_round()
+            life.bucket.faults, began = Faults(late_s=1.0), asyncio.get_running_loop().time()
+            assert await life.running.engine.compactor.compact() == 1
+            assert kinds(life) == [ObjectKind.STREAM] * 6
+            assert round(asyncio.get_running_loop().time() - began) == 3
 
     run_virtual(scenario())
 

@@ -38,7 +38,7 @@ async def backlog(life: Life, *, whole_s: float, sets: int = SETS) -> None:
     for _ in range(sets):
         await asyncio.gather(*(each.append(bytearray(BATCH)) for each in partitions))
         await life.running.engine.uploader.upload_round()
-    life.bucket.faults = Faults(late_s=whole_s / sets)
+    life.bucket.faults = Faults(late_s=whole_s / (sets / work._PUTS))
 
 
 async def rounds(life: Life, count: int) -> list[int]:

@@ -108,14 +108,16 @@ def plan_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int, bytes_ma
         gap_bytes_max //= 16
 
 
-def plan_checkpoint_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int) -> list[PlannedRead]:
-    """Those that bring the checkpoints of all pieces but the last of each slice: what was aborted there must not be lost."""
+def plan_checkpoint_reads(
+    outputs: Iterable[PlannedObject], *, of_all_pieces: bool, gap_bytes_max: int
+) -> list[PlannedRead]:
+    """Those that bring the checkpoint of each slice's last piece, or of all: what was aborted there must not be lost."""
     return _near_ones_joined(
         (
             (piece.object_id, piece.checkpoint_position, piece.checkpoint_length)
             for output in outputs
             for planned in output.slices
-            for piece in planned.pieces[:-1]
+            for piece in (planned.pieces if of_all_pieces else planned.pieces[-1:])
             if piece.checkpoint_length
         ),
         gap_bytes_max,

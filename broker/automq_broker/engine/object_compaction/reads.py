@@ -14,6 +14,8 @@ from automq_broker.engine.aborted import AbortedTransactions, has_transactions, 
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.object_compaction.groups import Group, Index, groups_of
+from automq_broker.engine.object_compaction.side_by_side import all_of
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
@@ -31,7 +33,9 @@ from automq_broker.store.damage import Damage, read_intact
 from automq_broker.store.retries import Backoff
 
 T = TypeVar("T")
-_Index = Mapping[StreamId, Sequence[IndexEntry]]
+
+_NOTES_OF_CACHE = 4
+"""Notes on indexes have a quarter as many entries as the cache of indexes."""
 
 _SURE_READS = 8
 """So often the store must withhold an object, with pauses in between, while it hands out another one."""
@@ -57,7 +61,7 @@ class Unreadable(AutomqError):
 class Pieces:
     """The bytes of some outputs' pieces, and where in their objects they lie."""
 
-    def __init__(self, bodies: Mapping[PlannedRead, Buffer], indexes: Mapping[ObjectId, _Index]) -> None:
+    def __init__(self, bodies: Mapping[PlannedRead, Buffer], indexes: Mapping[ObjectId, Index]) -> None:
         self._indexes = indexes
         self._found: dict[ObjectId, list[tuple[PlannedRead, Buffer]]] = {}
         for read, body in bodies.items():
@@ -109,30 +113,30 @@ class CompactionReads:
         self._cold = cold
         self._aborted = aborted
         self._compacted = compacted
+        self._config = config
         self._limits = config.compaction
         self._lane = asyncio.Semaphore(config.compaction_concurrency)
 
-    def groups(self, outputs: Sequence[PlannedObject]) -> Iterator[list[PlannedObject]]:
+    def groups(self, outputs: Iterable[PlannedObject]) -> Iterator[Group]:
         """Neighbours that are read together: no more bytes than the largest output may have."""
-        group: list[PlannedObject] = []
-        for output in outputs:
-            if group and sum(one.length for one in group) + output.length > self._limits.object_bytes_max:
-                yield group
-                group = []
-            group.append(output)
-        if group:
-            yield group
+        return groups_of(
+            outputs,
+            bytes_max=self._limits.object_bytes_max,
+            entries_max=self._config.index_cache_entries // _NOTES_OF_CACHE,
+            block_bytes=self._config.block_size_bytes,
+        )
 
-    async def pieces(self, group: Sequence[PlannedObject]) -> Pieces:
+    async def pieces(self, group: Group) -> Pieces:
         """Everything that the outputs of a group are made of; their length is what it takes of memory."""
-        reads = plan_reads(group, gap_bytes_max=self._limits.gap_bytes_max, bytes_max=self._limits.object_bytes_max)
-        streams = {one.stream_id for output in group for one in output.slices}
-        if has_transactions(self._metadata.state) or self._compacted.among(streams):
-            reads += plan_checkpoint_reads(group, gap_bytes_max=self._limits.gap_bytes_max)
+        outputs, gap = group.outputs, self._limits.gap_bytes_max
+        streams = {one.stream_id for output in outputs for one in output.slices}
+        hands_on = has_transactions(self._metadata.state) or bool(self._compacted.among(streams))
+        reads = plan_reads(outputs, gap_bytes_max=gap, bytes_max=self._limits.object_bytes_max)
+        reads += plan_checkpoint_reads(outputs, of_all_pieces=hands_on, gap_bytes_max=gap if hands_on else 0)
         lost: dict[ObjectId, str] = {}
         bodies: dict[PlannedRead, Buffer] = {}
         try:
-            await _all_of(
+            await all_of(
                 [asyncio.create_task(self._get(read, bodies, lost), name=f"get {read.object_id}") for read in reads]
             )
             if lost:
@@ -141,22 +145,19 @@ class CompactionReads:
         finally:
             bodies.clear()  # COST: an error keeps this frame until the next collection
 
-    async def _indexes(self, group: Sequence[PlannedObject]) -> dict[ObjectId, _Index]:
+    async def _indexes(self, group: Group) -> Mapping[ObjectId, Index]:
         """What the inputs' indexes say of the group's streams.
 
         COST: an input at a time. Stream by stream, each piece would take a GET once the cache cannot hold all indexes.
         """
-        wanted: dict[ObjectId, set[StreamId]] = {}
-        for one in (one for output in group for one in output.slices):
-            for piece in one.pieces:
-                wanted.setdefault(piece.object_id, set()).add(piece.stream_id)
-        found = {}
-        for object_id, streams in wanted.items():
-            found[object_id] = await self._from_index(object_id, partial(self._index_of, streams))
-            await asyncio.sleep(0)
+        wanted, found = group.notes.wanted, group.notes.found
+        for object_id in group.inputs:
+            if object_id not in found:
+                found[object_id] = await self._from_index(object_id, partial(self._index_of, wanted[object_id]))
+                await asyncio.sleep(0)
         return found
 
-    async def _index_of(self, streams: Iterable[StreamId], row: ObjectRow) -> _Index:
+    async def _index_of(self, streams: Iterable[StreamId], row: ObjectRow) -> Index:
         return {each: await self._cold.entries(row, each) for each in streams}
 
     async def batches(self, piece: RangeView, pieces: Pieces) -> list[Batch]:
@@ -211,7 +212,8 @@ class CompactionReads:
     async def checkpoint(self, pieces: Sequence[RangeView], read: Pieces) -> bytes:
         """What stands behind the last piece is the state behind the whole slice; each tells what was aborted in it."""
         earlier = [(piece, data) for piece in pieces[:-1] if (data := read.checkpoint(piece)) is not None]
-        return await self.joined_checkpoint(pieces[-1], earlier, forgotten=await self._forgotten(pieces))
+        last, forgotten = pieces[-1], await self._forgotten(pieces)
+        return await self.joined_checkpoint(last, earlier, forgotten=forgotten, at_hand=read.checkpoint(last))
 
     async def _forgotten(self, pieces: Sequence[RangeView]) -> list[Aborted]:
         """SAFETY: the seams between these are lost to readers, and so is that behind them unless a new epoch marks it."""
@@ -243,11 +245,12 @@ class CompactionReads:
         compacted_to: int = 0,
         without: Container[int] = (),
         forgotten: Iterable[Aborted] = (),
+        at_hand: Buffer | None = None,
     ) -> bytes:
         """The checkpoint of a range that ends with `last` and holds those before it, whose own are `earlier`.
 
         `compacted_to`: see `log.checkpoint`; `without` are markers that are not there any more; `forgotten` are aborts
-        of which no checkpoint tells.
+        of which no checkpoint tells; `at_hand` is that of `last`, if it was read already.
         """
         aborted = list(forgotten)
         for piece, told in earlier:
@@ -259,7 +262,7 @@ class CompactionReads:
             aborted += its_aborted
             compacted_to = max(compacted_to, its_mark)
         with self.blaming(last.object_id):
-            data = await self._stored_checkpoint(last.object_id, last) if last.checkpoint_length else b""
+            data = await self._stored_checkpoint(last.object_id, last, at_hand) if last.checkpoint_length else b""
             if not (aborted or compacted_to or without):
                 return data
             data = data or encode(last.end, {})
@@ -267,11 +270,13 @@ class CompactionReads:
             left = [each for each in once_each(aborted) if each.marker_offset not in without]
             return retold(data, left, max(compacted_to, decode_compacted(data)))
 
-    async def _stored_checkpoint(self, object_id: ObjectId, piece: RangeView | SliceIndex) -> bytes:
+    async def _stored_checkpoint(
+        self, object_id: ObjectId, piece: RangeView | SliceIndex, at_hand: Buffer | None = None
+    ) -> bytes:
         """The bytes as they are stored: damage in transit would go into the new object, and the sound one be deleted."""
         key, start, damage = keys.data_key(object_id), piece.checkpoint_position, Damage()
         while True:
-            data = bytes(await self._handed_out(key, start, start + piece.checkpoint_length))
+            data, at_hand = bytes(at_hand or await self._handed_out(key, start, start + piece.checkpoint_length)), None
             try:
                 decode_compacted(data)
             except (Corrupt, Refused) as error:
@@ -348,21 +353,6 @@ def _within(piece: RangeView, entries: Iterable[IndexEntry]) -> list[IndexEntry]
 def _carried_on(checkpoint: Buffer) -> tuple[list[Aborted], int]:
     """What a range's checkpoint hands on to that of a longer one: aborts, and how far the log is compacted."""
     return decode_aborted(checkpoint)[1], decode_compacted(checkpoint)
-
-
-async def _all_of(tasks: Sequence["asyncio.Task[None]"]) -> None:
-    """The first error ends the others. Not a task group: that raises errors in the place of a stop's cancellation."""
-    if not tasks:
-        return
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-    for task in tasks:
-        if not task.cancelled():
-            task.result()
 
 
 __all__ = ["HEDGED_BYTES_MAX", "PATIENCE_S", "CompactionReads", "Pieces", "Unreadable"]

@@ -8,15 +8,17 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.object_compaction.groups import Group
 from automq_broker.engine.object_compaction.reads import HEDGED_BYTES_MAX, CompactionReads, Pieces, Unreadable
 from automq_broker.engine.object_compaction.set_aside import SetAside
+from automq_broker.engine.object_compaction.side_by_side import all_of
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
 from automq_broker.engine.upload_objects import object_row
@@ -32,6 +34,9 @@ _PASSES_MAX = 20
 """Over the outputs of one plan; each writes less than the one before, unless ranges expire faster than they are written."""
 
 _LOOK_AGAIN_S = 30.0
+
+_PUTS = 2
+"""At once. One connection is slower than a busy broker's uploads; more would take the line from them."""
 
 
 @dataclass(slots=True)
@@ -129,16 +134,22 @@ class CompactionWork:
         waiting = iter(outputs)
         for group in self._reads.groups([output.planned for output in outputs]):
             async with self._turn:
-                self.memory_bytes = sum(planned.length for planned in group)
+                self.memory_bytes = sum(planned.length for planned in group.outputs)
                 self._make_room(self.memory_bytes)
                 try:
-                    await self._write_group(list(islice(waiting, len(group))))
+                    await self._write_group(group, list(islice(waiting, len(group.outputs))))
                 finally:
                     self.memory_bytes = 0
 
-    async def _write_group(self, outputs: Sequence[_Output]) -> None:
-        pieces = await self._reads.pieces([output.planned for output in outputs])
-        for output, object_id in zip(outputs, await self._ids.take(len(outputs)), strict=True):
+    async def _write_group(self, group: Group, outputs: Sequence[_Output]) -> None:
+        pieces = await self._reads.pieces(group)
+        waiting = zip(outputs, await self._ids.take(len(outputs)), strict=True)
+        await all_of(
+            [asyncio.create_task(self._write_each(waiting, pieces), name="compaction's PUTs") for _ in range(_PUTS)]
+        )
+
+    async def _write_each(self, waiting: Iterator[tuple[_Output, ObjectId]], pieces: Pieces) -> None:
+        for output, object_id in waiting:
             output.row = await self._write_while_live(output.planned, object_id, pieces)
 
     async def _write_while_live(self, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
@@ -159,6 +170,7 @@ class CompactionWork:
             raise NotMine("records were deleted while their object waited for the bucket") from None
         finally:
             watcher.cancel()
+            del limit, watcher  # COST: they refer to this task, its error to this frame, and that to what was read
 
     async def _replace(self, inputs: Iterable[ObjectId], rows: Sequence[ObjectRow]) -> None:
         live = self._metadata.state.objects

@@ -1,0 +1,69 @@
+"""Which outputs of a plan are read and written together, and what is kept of the inputs' indexes for those that follow."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.objects.compaction import PlannedObject
+from automq_broker.objects.objects import IndexEntry
+from automq_broker.objects.views import RangeView
+
+Index = Mapping[StreamId, Sequence[IndexEntry]]
+
+
+@dataclass(slots=True)
+class IndexNotes:
+    """Shared by neighbouring groups. COST: once the cache cannot hold all indexes, each group would read all of them again."""
+
+    wanted: dict[ObjectId, set[StreamId]] = field(default_factory=dict)
+    found: dict[ObjectId, Index] = field(default_factory=dict)
+
+
+class Group(NamedTuple):
+    """Outputs that are in memory at the same time."""
+
+    outputs: list[PlannedObject]
+    notes: IndexNotes
+
+    @property
+    def inputs(self) -> list[ObjectId]:
+        """Each once."""
+        return list(dict.fromkeys(piece.object_id for piece in _pieces(self.outputs)))
+
+
+def groups_of(
+    outputs: Iterable[PlannedObject], *, bytes_max: int, entries_max: int, block_bytes: int
+) -> Iterator[Group]:
+    """Each has `bytes_max` at most, or one output. Notes are shared until they have about `entries_max` blocks."""
+    sharing: list[Group] = []
+    notes, entries = IndexNotes(), 0
+    for some in _packed(outputs, bytes_max):
+        sharing.append(Group(some, notes))
+        for piece in _pieces(some):
+            notes.wanted.setdefault(piece.object_id, set()).add(piece.stream_id)
+            entries += 1 + piece.length // block_bytes
+        if entries >= entries_max:
+            yield from sharing
+            sharing, notes, entries = [], IndexNotes(), 0
+    yield from sharing
+
+
+def _packed(outputs: Iterable[PlannedObject], bytes_max: int) -> Iterator[list[PlannedObject]]:
+    some: list[PlannedObject] = []
+    size = 0
+    for output in outputs:
+        if some and size + output.length > bytes_max:
+            yield some
+            some, size = [], 0
+        some.append(output)
+        size += output.length
+    if some:
+        yield some
+
+
+def _pieces(outputs: Iterable[PlannedObject]) -> Iterator[RangeView]:
+    return (piece for output in outputs for one in output.slices for piece in one.pieces)
+
+
+__all__ = ["Group", "Index", "IndexNotes", "groups_of"]
