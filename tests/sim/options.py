@@ -111,6 +111,8 @@ def expand(seed: int, minutes: float = 3.0) -> Options:
     engine, control = with_its_room(_engine(rng), seed), _control(rng)
     budgets = Budgets(tail_cache_bytes=_size(rng, 8, 1024), block_cache_bytes=_size(rng, 4, 256))
     cleaning = InternalCleaningConfig(dirty_bytes_max=_size(rng, 1, 64) // 4, interval_s=20.0)
+    crowded = Random(f"crowds {seed}").choice((12, 60, engine.compaction.ranges_crowded))
+    engine = replace(engine, compaction=replace(engine.compaction, ranges_crowded=crowded))
     return Options(
         seed=seed,
         minutes=minutes,

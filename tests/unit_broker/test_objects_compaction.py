@@ -6,6 +6,7 @@ from random import Random
 from automq_broker.objects.compaction import (
     CompactionConfig,
     plan_apart,
+    plan_crowded,
     plan_merges,
     plan_reads,
     plan_stream_sets,
@@ -334,6 +335,110 @@ def test_old_shared_objects_that_nothing_can_be_done_about_hide_nothing_newer():
     plan = plan_stream_sets(world.objects.values(), world.views(), now_ms=world.now_ms, config=small)
     assert plan is not None
     assert len(plan.inputs) == 8
+
+
+CROWDED = CompactionConfig(ranges_crowded=3 * 8 * 10)
+
+
+def waves(world, count, size=KIB, streams=range(10)):
+    for _ in range(count):
+        world.now_ms += 1
+        world.upload(dict.fromkeys(streams, size))
+
+
+def crowded(world, config=CROWDED, *, alone=(), bytes_max=1 << 40):
+    return list(plan_crowded(world.objects.values(), world.views(), config=config, alone=alone, bytes_max=bytes_max))
+
+
+def test_sets_are_joined_once_they_are_crowded_and_the_newest_wait_for_more():
+    world = World()
+    waves(world, 23)
+    assert crowded(world) == []
+    waves(world, 4)
+    assert [plan.inputs for plan in crowded(world)] == [tuple(range(first, first + 8)) for first in (1, 9, 17)]
+
+
+def test_the_finest_crowd_goes_first_wherever_its_sets_lie_in_time():
+    world = World()
+    for _ in range(24):
+        waves(world, 1, size=64 * KIB, streams=range(10, 20))
+        waves(world, 1)
+    for size in (KIB, 64 * KIB):
+        plans = crowded(world)
+        assert [plan.length for plan in plans] == [80 * size] * 3
+        for plan in plans:
+            world.apply(plan)
+    assert crowded(world) == []
+
+
+def test_uploads_on_both_sides_of_a_power_of_two_are_one_crowd():
+    world = World()
+    for _ in range(12):
+        waves(world, 1, size=2 * KIB - 1)
+        waves(world, 1, size=2 * KIB)
+    assert [len(plan.inputs) for plan in crowded(world)] == [8] * 3
+
+
+def test_what_was_joined_is_not_written_again_with_the_next_uploads():
+    world = World()
+    for _ in range(5):
+        waves(world, 20, size=KIB // 2)
+        while plans := crowded(world):
+            assert {plan.length for plan in plans} == {40 * KIB}
+            for plan in plans:
+                world.apply(plan)
+    assert world.written > 1.7 * 500 * KIB
+
+
+def test_small_uploads_between_those_of_a_crowd_are_joined_with_them():
+    world = World()
+    for _ in range(24):
+        waves(world, 1, size=64 * KIB)
+        waves(world, 1)
+    assert [len(plan.inputs) for plan in crowded(world)] == [8] * 6
+
+
+def test_a_crowd_is_not_written_again_for_little_and_hides_no_other():
+    world = World()
+    waves(world, 3, streams=range(80))
+    assert crowded(world) == []
+    waves(world, 8)
+    assert [plan.inputs for plan in crowded(world)] == [tuple(range(4, 12))]
+
+
+def test_joins_of_a_crowd_keep_their_limits():
+    world = World()
+    waves(world, 24)
+    assert [len(plan.inputs) for plan in crowded(world, bytes_max=50 * KIB)] == [5]
+    assert [len(plan.inputs) for plan in crowded(world, replace(CROWDED, inputs_max=6))] == [6] * 4
+    plan, *_ = crowded(world, replace(CROWDED, object_bytes_max=32 * KIB))
+    assert [output.length for output in plan.outputs] == [16 * KIB] * 5, "two fit into memory together"
+
+
+def test_of_a_crowd_only_records_without_timestamps_get_their_own_objects():
+    world = World()
+    waves(world, 24)
+    world.streams[1] = [replace(one, max_timestamp=-1) for one in world.streams[1]]
+    plan, *_ = crowded(world, alone={1, 2})
+    assert sorted([part.stream_id for part in output.slices] for output in plan.outputs) == [[0, *range(2, 10)], [1]]
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.integers(0, 2**32))
+def test_joins_of_crowds_lose_nothing_and_come_to_an_end(seed):
+    random, world = Random(seed), World()
+    config = replace(small, ranges_crowded=random.choice((12, 40, 90)))
+    for _ in range(random.randrange(60)):
+        waves(world, 1, size=random.choice((1, 2, 9)), streams=random.sample(range(4), random.randrange(2, 5)))
+        if random.random() < 0.1:
+            world.expire(random.choice(sorted(world.streams)), random.randrange(3))
+    before = cover(world)
+    while plans := crowded(world, config, bytes_max=random.choice((30, 1000))):
+        count = sum(map(len, world.streams.values()))
+        for plan in plans:
+            world.apply(plan)
+        assert sum(map(len, world.streams.values())) < count
+    assert cover(world) == before
 
 
 def left_of(output, *, starts=None, lost=()):

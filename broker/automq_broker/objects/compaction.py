@@ -5,11 +5,15 @@ objects of its own between them) gets large objects of its own, the rest moves o
 stream objects of one stream that lie side by side. Both take whole live objects as inputs, cover every live range of
 them exactly once, and join ranges only where one ends at the offset at which the next begins.
 
+`plan_crowded` goes before both where uploads make ranges faster than streams gather: waves of 1000 partitions would
+have a million by then, in every broker's memory, and each output would take 1000 GETs.
+
 Why the price is bounded (bytes written again per byte produced):
 - Stream sets are taken apart when at least half of their bytes go to own objects. The other half is written again for
   it, so each byte that leaves pays for at most one that stays: 2 in all.
 - Without that, sets of two hours' age are joined only where the result's ranges are on average 4 times larger than
   those of any input. A range that starts at 64 KiB can do so five times before it reaches 64 MiB; in practice once.
+- Crowded sets are joined only where a quarter of their ranges is left, or less.
 - Half-dead sets of that age are written again, and younger ones of which less than a sixteenth lives; what they free is
   more than what is written.
 - Stream objects are joined only when no input is larger than all others together, so an object at least doubles.
@@ -38,7 +42,7 @@ from automq_broker.objects.compaction_plan import (
     renewed,
     slice_of,
 )
-from automq_broker.objects.compaction_sets import plan_apart, plan_stream_sets
+from automq_broker.objects.compaction_sets import plan_apart, plan_crowded, plan_stream_sets
 from automq_broker.objects.compaction_undated import find_undated
 
 __all__ = [
@@ -50,6 +54,7 @@ __all__ = [
     "find_undated",
     "plan_apart",
     "plan_checkpoint_reads",
+    "plan_crowded",
     "plan_merges",
     "plan_reads",
     "plan_stream_sets",

@@ -29,6 +29,8 @@ class CompactionConfig:
     """Small stream objects side by side that are joined although they do not reach `own_bytes`."""
     inputs_max: int = 4000
     """Objects that one plan may take."""
+    ranges_crowded: int = 300_000
+    """So many ranges of a like size in stream sets are joined at once. 1000 partitions at 50 MB/s gather with fewer."""
     gap_bytes_max: int = 64 * 1024
     """Bytes between two pieces of one object that are rather read than asked around."""
 

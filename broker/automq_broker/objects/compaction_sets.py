@@ -1,8 +1,8 @@
 """When and how stream-set objects are taken apart or joined; compaction.py says at what price."""
 
 from array import array
-from collections.abc import Container, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from automq_broker.kernel.ids import ObjectId, StreamId
@@ -27,6 +27,8 @@ _INDEX: Final = (1 << _HALF) - 1
 
 _HOLLOW_RATIO: Final = 16
 _HOLLOW_BYTES_MIN: Final = 256 * 1024
+
+_PLANS_OF_CROWD: Final = 3
 
 
 @dataclass(slots=True)
@@ -83,6 +85,59 @@ def plan_stream_sets(
         if plan is not None or first + config.inputs_max >= len(sets):
             return plan
     return None
+
+
+def plan_crowded(
+    objects: Iterable[ObjectView],
+    streams: Sequence[StreamView],
+    *,
+    config: CompactionConfig,
+    alone: Container[StreamId],
+    bytes_max: int,
+) -> Iterator[CompactionPlan]:
+    """Joins of the finest sets that have `ranges_crowded` ranges together, whatever their age; `bytes_max` in all.
+
+    The plans are independent of each other. COST: each is made when it is asked for, since its pieces take memory.
+    """
+    ordered = sorted(streams, key=lambda one: one.stream_id)
+    in_halves = replace(config, object_bytes_max=config.object_bytes_max // 2)  # two are stored at a time
+    for crowd in _crowds(_live_sets(objects, ordered, config.own_bytes), config):
+        size = 0
+        for some in _shares(crowd, config, bytes_max):
+            runs = _runs(some, ordered)
+            count = sum(map(len, runs))
+            if count < 4 * len(runs):
+                continue
+            reason = f"{len(some)} stream sets with {count} small ranges"
+            yield _plan_of_runs(some, runs, in_halves, _undated_among(runs, alone), reason)
+            size += sum(one.live_bytes for one in some)
+            if size >= bytes_max:
+                break
+        if size:
+            return
+
+
+def _crowds(sets: Sequence[_Set], config: CompactionConfig) -> Iterator[list[_Set]]:
+    """Sets whose ranges are alike within a factor of 4, the finest first; with all finer ones, which would cut their runs.
+
+    They need not be neighbours in time: what is joined is stored between the uploads that come meanwhile.
+    """
+    for ceiling in sorted({2 << int(one.mean).bit_length() for one in sets}):
+        below = [one for one in sets if one.mean < ceiling]
+        if sum(len(one.places) for one in below if 4 * one.mean >= ceiling) >= config.ranges_crowded:
+            yield below
+
+
+def _shares(crowd: Iterable[_Set], config: CompactionConfig, bytes_max: int) -> Iterator[list[_Set]]:
+    """What one plan takes, oldest first; the rest waits for more."""
+    some: list[_Set] = []
+    count = size = 0
+    for one in crowd:
+        some.append(one)
+        count, size = count + len(one.places), size + one.live_bytes
+        if _PLANS_OF_CROWD * count >= config.ranges_crowded or size >= bytes_max or len(some) >= config.inputs_max:
+            yield some
+            some, count, size = [], 0, 0
 
 
 def plan_apart(
@@ -182,11 +237,14 @@ def _plan_half_dead(
     chosen = [one for one in sets if one.is_hollow or (one.shrinks_by(2) and one.is_old(now_ms, config))]
     if not any(one.is_old(now_ms, config) for one in chosen):
         # COST: beside a topic with a short retention, each compacted stream would take a PUT in every round.
-        runs = _runs(chosen, streams)
-        alone = {run[0].stream_id for run in runs if run[0].stream_id in alone and any(map(is_undated, run))}
+        alone = _undated_among(_runs(chosen, streams), alone)
     return (
         _plan_of(chosen, streams, config, alone, f"{len(chosen)} stream sets more than half dead") if chosen else None
     )
+
+
+def _undated_among(runs: Iterable[Sequence[RangeView]], streams: Container[StreamId]) -> set[StreamId]:
+    return {run[0].stream_id for run in runs if run[0].stream_id in streams and any(map(is_undated, run))}
 
 
 def _tier(one: _Set) -> int:
@@ -218,9 +276,19 @@ def _plan_of(
     alone: Container[StreamId],
     reason: str,
 ) -> CompactionPlan:
+    return _plan_of_runs(sets, _runs(sets, streams), config, alone, reason)
+
+
+def _plan_of_runs(
+    sets: Sequence[_Set],
+    runs: Iterable[Sequence[RangeView]],
+    config: CompactionConfig,
+    alone: Container[StreamId],
+    reason: str,
+) -> CompactionPlan:
     own: list[PlannedObject] = []
     shared: list[PlannedSlice] = []
-    for run in _runs(sets, streams):
+    for run in runs:
         objects, rest = _cut_own(run, config)
         own.extend(objects)
         if rest and run[0].stream_id in alone:
@@ -252,4 +320,4 @@ def _cut_own(run: Sequence[RangeView], config: CompactionConfig) -> tuple[list[P
     return [object_of([slice_of(cut)]) for cut in cuts], rest
 
 
-__all__ = ["plan_apart", "plan_stream_sets"]
+__all__ = ["plan_apart", "plan_crowded", "plan_stream_sets"]

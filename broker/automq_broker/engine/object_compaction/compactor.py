@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import math
 import random
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
@@ -19,7 +20,7 @@ from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
-from automq_broker.metadata.rows import NodeStatus, ObjectRow
+from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
 from automq_broker.objects.compaction import CompactionPlan
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata, Workers
@@ -28,6 +29,9 @@ log = logging.getLogger("automq.compact")
 
 _LOOKED_AT_ONCE = 1000
 """Streams looked at between two turns of the loop."""
+
+_BRIEF_S = 3600.0
+"""So long after sets were crowded, all plans are brief."""
 
 
 class Compactor:
@@ -59,6 +63,7 @@ class Compactor:
         self.compacted = compacted
         self._aside = SetAside(clock)
         self._budget = PlanBudget(config)
+        self._brief_until = -math.inf
         self._planner = Planner(
             metadata=metadata, compacted=compacted, workers=workers, config=config.compaction, clock=clock
         )
@@ -100,9 +105,22 @@ class Compactor:
         """One round; returns how many plans were committed."""
         await self._look_again()
         done = 0
-        for plan in await self._plans():
+        while joined := await self._join_crowds():
+            done += joined
+        for plan in await self._planner.plans(*await self._own(), self._bytes_max()):
             done += await self.carry_out(plan)
         return done
+
+    async def _join_crowds(self) -> int:
+        done = 0
+        async for plan in self._planner.of_crowds(*await self._own(), self._budget.bytes_brief):
+            done += await self.carry_out(plan)
+            self._brief_until = self._clock.monotonic() + _BRIEF_S
+        return done
+
+    def _bytes_max(self) -> int:
+        """Where sets get crowded, a plan of an hour would let millions of ranges pile up behind it."""
+        return self._budget.bytes_brief if self._clock.monotonic() < self._brief_until else self._budget.bytes_max
 
     async def carry_out(self, plan: CompactionPlan) -> bool:
         """Whether it was committed; what was not is planned anew in the next round."""
@@ -159,13 +177,14 @@ class Compactor:
             else:
                 self._aside.mended(object_id)
 
-    async def _plans(self) -> list[CompactionPlan]:
+    async def _own(self) -> tuple[dict[ObjectId, ObjectRow], list[StreamRow]]:
+        """The objects that may be taken, and the streams that lie in them."""
         written_to = await self._streams_in_own_objects()
         state = self._metadata.state
         left_alone = self._aside.now(state.objects) | self._busy_objects()
         own = {key: row for key, row in state.objects.items() if self._is_own(row) and key not in left_alone}
         streams = [stream for each in written_to if (stream := state.stream(each)) is not None and stream.ranges]
-        return await self._planner.plans(own, streams, self._budget.bytes_max) if streams else []
+        return own, streams
 
     async def _streams_in_own_objects(self) -> list[StreamId]:
         """Also those that moved to other brokers since: an object is replaced with all that lives in it, or not at all."""

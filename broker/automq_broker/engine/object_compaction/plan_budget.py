@@ -12,6 +12,8 @@ _SHARE_OF_LIFE = 0.75
 _OBJECTS_MIN = 32
 """An outage says nothing of the bucket's speed, and only a plan that is carried out corrects the budget."""
 
+_OBJECTS_BRIEF = 256
+
 
 class PlanBudget:
     """`bytes_max`: what the bucket has been seen to read and write again while a block of ids lives."""
@@ -19,7 +21,13 @@ class PlanBudget:
     def __init__(self, config: EngineConfig) -> None:
         self._time_s = _SHARE_OF_LIFE * config.id_block_age_ms / 1000
         self._bytes_min = _OBJECTS_MIN * config.compaction.object_bytes_max
+        self._bytes_brief = _OBJECTS_BRIEF * config.compaction.object_bytes_max
         self.bytes_max = _FIRST_BYTES
+
+    @property
+    def bytes_brief(self) -> int:
+        """What takes some minutes."""
+        return min(self._bytes_brief, self.bytes_max)
 
     def is_long(self, size_bytes: int) -> bool:
         """Whether such a plan may outlast a block of ids that is half used up."""

@@ -3,9 +3,10 @@
 COST: whatever walks ranges runs in a worker, on rows that are copies. A round takes seconds at 100 000 of them.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.kernel.ids import ObjectId, StreamId
@@ -14,12 +15,21 @@ from automq_broker.objects.compaction import (
     CompactionConfig,
     CompactionPlan,
     find_undated,
+    plan_crowded,
     plan_merges,
     plan_stream_sets,
 )
 from automq_broker.ports import Clock, Metadata, Workers
 
 _Objects = Mapping[ObjectId, ObjectRow]
+
+
+class _Survey(NamedTuple):
+    own: _Objects
+    """Without those that stay as they are."""
+    apart: list[tuple[_Objects, list[StreamRow]]]
+    """The same in parts that share no plan, each with the streams that lie in it."""
+    alone: set[StreamId]
 
 
 class Planner:
@@ -42,18 +52,38 @@ class Planner:
 
     async def plans(self, own: _Objects, streams: Sequence[StreamRow], bytes_max: int) -> list[CompactionPlan]:
         """Over `own` objects, in which `streams` lie; in the order in which they are to be carried out."""
+        if not streams:
+            return []
+        now_ms, plans = self._clock.now_ms(), []
+        survey = await self._survey(own, streams)
+        for some, inside in survey.apart:
+            plans += await self._workers.run(self._sets, some, inside, survey.alone, bytes_max, now_ms)
+        is_pressing = len(self._metadata.state.objects) > self._config.objects_pressing
+        return plans + await self._workers.run(self._merges, survey.own, streams, is_pressing)
+
+    async def of_crowds(
+        self, own: _Objects, streams: Sequence[StreamRow], bytes_max: int
+    ) -> AsyncIterator[CompactionPlan]:
+        """See `plan_crowded`; each is made once the one before it has been carried out."""
+        if sum(len(stream.ranges) for stream in streams) < self._config.ranges_crowded:
+            return
+        survey = await self._survey(own, streams)
+        for some, inside in survey.apart:
+            plans = plan_crowded(some.values(), inside, config=self._config, alone=survey.alone, bytes_max=bytes_max)
+            while plan := await self._workers.run(next, plans, None):
+                yield plan
+
+    async def _survey(self, own: _Objects, streams: Sequence[StreamRow]) -> _Survey:
         compacted = self._compacted.among(stream.stream_id for stream in streams)
-        now_ms = self._clock.now_ms()
-        find = partial(find_undated, compacted=compacted, now_ms=now_ms, config=self._config)
+        find = partial(find_undated, compacted=compacted, now_ms=self._clock.now_ms(), config=self._config)
         undated = await self._workers.run(find, own, streams, self._spans_ms(streams).__getitem__)
         own = {key: row for key, row in own.items() if key not in undated.settled}
-        plans = []
-        for some in filter(None, await self._kept_apart(own, streams)):
-            state, ids = self._metadata.state, set(some)
-            inside = [stream for stream in streams if state.lies_in(stream.stream_id, ids)]
-            plans += await self._workers.run(self._sets, some, inside, compacted | undated.streams, bytes_max, now_ms)
-        is_pressing = len(self._metadata.state.objects) > self._config.objects_pressing
-        return plans + await self._workers.run(self._merges, own, streams, is_pressing)
+        apart = [(some, self._inside(set(some), streams)) for some in await self._kept_apart(own, streams) if some]
+        return _Survey(own, apart, compacted | undated.streams)
+
+    def _inside(self, object_ids: set[ObjectId], streams: Iterable[StreamRow]) -> list[StreamRow]:
+        state = self._metadata.state
+        return [stream for stream in streams if state.lies_in(stream.stream_id, object_ids)]
 
     def _spans_ms(self, streams: Sequence[StreamRow]) -> dict[StreamId, int]:
         """Looked up here, once for each topic: a worker must not read the metadata."""

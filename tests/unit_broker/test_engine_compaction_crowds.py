@@ -1,0 +1,107 @@
+"""Uploads of many partitions make ranges faster than a partition gathers an object. Sizes and counts are scaled down."""
+
+import asyncio
+import dataclasses
+
+import pytest
+from automq_broker.engine.object_compaction import plan_budget
+from automq_broker.engine.partition import Partition
+from automq_broker.kernel.ids import Offset
+from automq_broker.objects.compaction import CompactionConfig
+from automq_broker.objects.keys import data_key
+from automq_broker.objects.values import ObjectKind
+from twins.engine_world import ENGINE_CONFIG, Life, World
+from twins.memory_bucket import Faults
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_compaction import BATCH, VALUE, kinds, read_back, started
+
+PARTITIONS = 40
+CROWDED = 3 * 8 * PARTITIONS
+"""A plan joins eight waves."""
+
+WAVE_BYTES = PARTITIONS * len(BATCH)
+CONFIG = dataclasses.replace(
+    ENGINE_CONFIG,
+    compaction=CompactionConfig(ranges_crowded=CROWDED).within(2 * WAVE_BYTES),
+    compaction_interval_s=1e9,
+)
+
+
+async def waves(life: Life, partitions: list[Partition], count: int, every_s: float = 0.0) -> None:
+    for _ in range(count):
+        await asyncio.gather(*(each.append(bytearray(BATCH)) for each in partitions))
+        await asyncio.gather(life.running.engine.uploader.upload_round(), asyncio.sleep(every_s))
+
+
+def ranges(life: Life) -> int:
+    state = life.control.state
+    return sum(len(state.stream(each).ranges) for each in state.stream_ids())
+
+
+def test_ranges_do_not_pile_up_where_gathering_is_slower_than_the_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gathering takes a GET for each wave, 4 s for every two. A join takes a fifth of those GETs."""
+    monkeypatch.setattr(plan_budget, "_OBJECTS_BRIEF", 16)
+    config = dataclasses.replace(CONFIG, compaction_interval_s=30, compaction_concurrency=1)
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            partitions = await started(life, PARTITIONS)
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            for _ in range(24):
+                await waves(life, partitions, 10, every_s=1.0)
+                assert ranges(life) < 4 * CROWDED
+            life.bucket.faults = Faults()
+            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * 240)
+
+    run_virtual(scenario())
+
+
+def test_a_round_goes_on_while_uploads_crowd_the_sets_anew() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            partitions = await started(life, PARTITIONS)
+            await waves(life, partitions, 24)
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            round_ = asyncio.ensure_future(life.running.engine.compactor.compact())
+            await waves(life, partitions, 24)
+            assert not round_.done()
+            assert await round_ == 3 + 3 + 1, "the joins of both, and then the partitions have gathered enough"
+            assert set(kinds(life)) == {ObjectKind.STREAM}
+
+    run_virtual(scenario())
+
+
+def test_plans_are_brief_for_an_hour_after_sets_were_crowded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_budget, "_OBJECTS_BRIEF", 16)
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await waves(life, await started(life, PARTITIONS), 48)
+            compactor = life.running.engine.compactor
+            assert await compactor.compact() == 4
+            await asyncio.sleep(3500)
+            assert await compactor.compact() == 0
+            await asyncio.sleep(200)
+            assert await compactor.compact() == 1
+            assert set(kinds(life)) == {ObjectKind.STREAM}
+
+    run_virtual(scenario())
+
+
+def test_later_joins_of_a_round_leave_out_what_was_deleted_or_lost_meanwhile() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            partitions = await started(life, PARTITIONS)
+            await waves(life, partitions, 24)
+            lost = sorted(life.control.state.objects)[10]
+            kept = life.bucket.store.objects.pop(data_key(lost))
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            round_ = asyncio.ensure_future(life.running.engine.compactor.compact())
+            await asyncio.sleep(0.5)
+            await partitions[0].trim(Offset(20))
+            assert await round_ == 3
+            assert ranges(life) == 1 + 5 * (PARTITIONS - 1)
+            life.bucket.store.objects[data_key(lost)] = kept
+            assert await read_back(life) == {0: [VALUE] * 4, 1: [VALUE] * 24, 2: [VALUE] * 24}
+
+    run_virtual(scenario())
