@@ -333,6 +333,47 @@ def test_a_static_member_does_not_hear_its_new_id_because_that_of_its_former_lif
     assert bench.answers[token].member_id in bench.reloaded().groups["g"].members
 
 
+@pytest.mark.parametrize("is_first", [True, False], ids=["of the group", "of the member"])
+@pytest.mark.parametrize("refusal", [None, E.COORDINATOR_NOT_AVAILABLE])
+def test_a_static_member_that_restarts_while_its_first_assignment_is_written_is_not_fenced_by_the_next_coordinator(
+    is_first: bool, refusal: E | None
+) -> None:
+    bench = Bench() if is_first else static_pair()[0]
+
+    def join_all() -> int:
+        token: int = bench.join(instance_id="new", protocols=cooperative("a"))
+        for instance, other in list(bench.coordinator.groups["g"].static_members.items()):
+            if instance != "new":
+                bench.join(other, instance_id=instance, protocols=cooperative("a"))
+        return token
+
+    token = join_all()
+    bench.advance(1)
+    bench.holds = True
+    bench.sync(bench.answers[token].leader, bench.answers[token].generation)
+    token = join_all()
+    assert isinstance(token, int), "answered while its former id was on its way to the log"
+    assert token not in bench.answers
+    bench.refuses = refusal
+    bench.let_go(1)
+    assert token not in bench.answers
+    bench.refuses = None
+    bench.let_go()
+    assert bench.reloaded().groups["g"].member_fault(bench.answers[token].member_id, "new") is E.NONE
+
+
+def test_a_new_id_waits_for_the_log_also_behind_a_record_without_members_which_may_be_refused() -> None:
+    bench, _ = static_pair()
+    bench.holds = True
+    bench.leave(LeavingMember("", "i1"), LeavingMember("", "i2"))
+    token = bench.join(instance_id="i2", protocols=cooperative("a"))
+    bench.advance(1)
+    assert token not in bench.answers
+    bench.let_go()
+    assert bench.answers[token].error is E.NONE
+    assert not bench.reloaded().groups["g"].members, "those that were removed stay so"
+
+
 def test_a_static_leader_that_returns_into_a_rebalance_still_leads_at_the_next_coordinator() -> None:
     bench, _ = static_pair()
     other = bench.coordinator.groups["g"].static_members["i2"]

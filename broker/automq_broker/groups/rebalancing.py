@@ -8,6 +8,7 @@ from automq_broker.groups.member import Member
 from automq_broker.groups.states import GroupState
 from automq_broker.groups.turn import TimerKind, Turn
 from automq_broker.groups.values import JoinAnswer, SyncAnswer
+from automq_broker.groups.written import GroupValue
 from automq_broker.wire.codes import ErrorCode
 
 _PATIENCE_MS_MIN = 1000
@@ -112,20 +113,24 @@ def complete(turn: Turn, group: Group) -> None:
         _store_new_ids(turn, group, renamed)
 
 
+def _written(group: Group) -> list[GroupValue]:
+    """What the next coordinator may find, the oldest first: each write that is on its way may arrive or be refused."""
+    return [each for each in (group.durable, *group.writes.generations()) if each is not None]
+
+
 def _new_ids(group: Group) -> dict[str, str]:
-    """Of static members that the log knows by another id, by that id."""
-    rows = () if group.durable is None else group.durable.members
+    """Of static members that the log knows or may come to know by another id, by that id."""
+    rows = (row for each in _written(group) for row in each.members)
     present = {row.member_id: group.static_members.get(row.instance_id) for row in rows if row.instance_id is not None}
     return {former: now for former, now in present.items() if now is not None and now != former}
 
 
 def _store_new_ids(turn: Turn, group: Group, renamed: Mapping[str, str]) -> None:
-    """Write the last durable generation again with these ids, and only then answer their joins.
+    """Write the last written generation again with these ids, and only then answer their joins.
 
     ORDER: the next coordinator fences an id that the log does not have for its instance, and that ends a consumer for good.
     """
-    generation, durable = group.generation, group.durable
-    assert durable is not None
+    generation, last = group.generation, _written(group)[-1]
 
     def stored(turn: Turn, fault: ErrorCode) -> None:
         if group.state is not GroupState.COMPLETING_REBALANCE or group.generation != generation:
@@ -136,9 +141,9 @@ def _store_new_ids(turn: Turn, group: Group, renamed: Mapping[str, str]) -> None
             if turn.answer_join(group, member, answer):
                 turn.heard_of(group, member)
 
-    members = tuple(replace(row, member_id=renamed.get(row.member_id, row.member_id)) for row in durable.members)
-    leader = durable.leader and renamed.get(durable.leader, durable.leader)
-    turn.append_group(group, replace(durable, leader=leader, members=members), stored)
+    members = tuple(replace(row, member_id=renamed.get(row.member_id, row.member_id)) for row in last.members)
+    leader = last.leader and renamed.get(last.leader, last.leader)
+    turn.append_group(group, replace(last, leader=leader, members=members), stored)
 
 
 def current_generation(group: Group, member: Member, *, skip_assignment: bool = False) -> JoinAnswer:

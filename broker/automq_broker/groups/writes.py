@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from automq_broker.groups.written import OffsetRecord, Record
+from automq_broker.groups.written import GroupRecord, GroupValue, OffsetRecord, Record
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -47,6 +47,11 @@ class WritesUnderWay:
         """The positions that are on their way."""
         for records in self._records.values():
             yield from (each for each in records if isinstance(each, OffsetRecord) and each.value is not None)
+
+    def generations(self) -> Iterator[GroupValue]:
+        """The generations of a classic group that are on their way, the oldest first."""
+        for records in self._records.values():
+            yield from (each.value for each in records if isinstance(each, GroupRecord) and each.value is not None)
 
     def postpone(self, resume: Callable[[Any], None], refuse: Callable[[Any, ErrorCode], None]) -> None:
         """Let something wait until all that was asked for so far has ended."""
