@@ -69,6 +69,33 @@ def test_a_scale_in_that_makes_room_does_not_wait_for_the_broker_that_lacks_it()
     assert world.condition("Ready")["status"] == "True"
 
 
+def test_also_where_that_broker_is_the_only_one_to_stay() -> None:
+    world, reconciler = running()
+    world.controllers.full = EVERYWHERE
+    world.api.remove(world.pod(0))
+    world.run(reconciler, 20, seconds=5.0)
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 10, seconds=5.0)
+    assert (len(world.api.of("Pod")), carrying(world)) == (2, [1])
+    world.controllers.full = set()
+    world.settle(reconciler)
+    assert (len(world.api.of("Pod")), carrying(world), world.harmed) == (1, [0], [])
+
+
+@pytest.mark.parametrize("then", ["a", "b"])
+def test_a_move_to_a_zone_without_machines_empties_no_broker(then: str) -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a"])
+    world.settle(reconciler := world.operator())
+    world.change(zones=["typo"])
+    world.run(reconciler, 10, seconds=10.0)
+    assert carrying(world) == [0, 1, 2]
+    assert any("no broker that is to stay serves" in each["reason"] for each in world.status["blocked"])
+    world.change(zones=[then])
+    world.settle(reconciler)
+    assert ([world.brokers[each].rack for each in carrying(world)], world.harmed) == ([then] * 3, [])
+
+
 def test_a_broker_that_waits_for_a_machine_while_a_rollout_halts_comes_back_as_it_was() -> None:
     world, reconciler = running()
     world.controllers.missing_images = {"automq/broker:nowhere"}

@@ -27,6 +27,7 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
     drains |= {each.node_id for each in world.brokers if is_ours(each, memory)} - (
         {memory.rolling} if is_rolling else set()
     )
+    stand_ins = _stand_ins(world)
     for broker in world.brokers:
         reason, is_urgent = _why_it_leaves(world, broker)
         if not reason:
@@ -36,8 +37,9 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
                 Deferral(subject=f"broker {broker.node_id}", gate="paused", reason=f"{reason}, but paused")
             )
             continue
-        if busy and not is_urgent:
-            deferrals.append(Deferral(subject=f"broker {broker.node_id}", gate="busy", reason=f"{reason}, but {busy}"))
+        wait = busy or ("no broker that is to stay serves" if broker.node_id in stand_ins else None)
+        if wait and not is_urgent:
+            deferrals.append(Deferral(subject=f"broker {broker.node_id}", gate="busy", reason=f"{reason}, but {wait}"))
             continue
         drains.add(broker.node_id)
         steps.extend(_empty_then_stop(world, broker, reason))
@@ -55,6 +57,17 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
             steps.append(uncordon(broker, "it was drained by the operator and has ended"))
     drains &= {broker.node_id for broker in world.brokers}
     return Plan(steps=tuple(steps), deferrals=tuple(deferrals), memory=replace(memory, drains=tuple(sorted(drains))))
+
+
+def _stand_ins(world: World) -> list[int]:
+    """While no wanted broker serves, as many others serve on: drains would pile all partitions on one, and never end.
+
+    The lowest, since places go from the top, and the end of the rest may make room for those that are wanted.
+    """
+    active = [each for each in world.brokers if each.status is Status.ACTIVE]
+    if any(world.is_wanted(each.node_id) for each in active):
+        return []
+    return sorted(each.node_id for each in active if not each.is_cordoned)[: len(world.slots)]
 
 
 def _lacks_target(world: World, paused: frozenset[int]) -> bool:
