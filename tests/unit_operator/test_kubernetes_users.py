@@ -211,6 +211,23 @@ def test_where_nobody_has_to_log_in_a_user_says_so() -> None:
     assert not kafka.meta.state.configs(ResourceType.BROKER, credentials.STORED_AS), "no password that no Secret holds"
 
 
+@pytest.mark.parametrize(
+    ("listener", "reason"),
+    [
+        ({"authentication": ["ScramSha512"]}, "NoListener"),
+        ({"authentication": ["ScramSha512"], "clientAuthentication": "Tls"}, "NoListener"),
+        ({"clientAuthentication": "Tls"}, "AsWanted"),
+    ],
+)
+def test_a_certificate_from_elsewhere_needs_a_listener_that_takes_its_name(listener: Object, reason: str) -> None:
+    kafka = Users(listeners=[{"name": "secure", "tls": True} | listener], security=CLOSED["security"])
+    kafka.apply("app", username="CN=app", authentication={"type": "Certificate"}, allow=READS)
+    kafka.reconcile()
+    assert kafka.told("app")[1] == reason
+    assert ("clientAuthentication: Tls" in kafka.told("app")[2]) == (reason == "NoListener")
+    assert kafka.may("CN=app", Operation.READ, "orders-eu")
+
+
 def test_two_hundred_users_at_rest_cost_no_write_and_hardly_a_question(kafka: Users) -> None:
     for number in range(200):
         kafka.apply(f"u{number}", allow=READS, quotas={"producerByteRate": "10Mi"})

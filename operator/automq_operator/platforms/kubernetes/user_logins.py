@@ -24,6 +24,7 @@ from automq_operator.shapes.config import mechanism, protocol
 from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
 
 _SALT_BYTES: Final = 24
+_BY_CERTIFICATE: Final = ("Tls", "Certificate")
 _REFUSALS: Final = (ForbiddenError, InvalidError)
 """What a quota, an admission policy or `immutable: true` make of a write of one Secret."""
 
@@ -90,11 +91,10 @@ class Logins:
     ) -> tuple[Verdict | Postponed, admin.WantedUser]:
         """Its Secret is written, and what the cluster is to be told of it. Raises NotOursError or KubeError."""
         kind, rights = user.spec.authentication.type, acts.wanted(user.uid, user.about, user.spec)
-        if kind == "Certificate":
-            return _well(cluster, "logs in by a certificate"), rights
-        if kind == "OAuth":
+        if kind in ("Certificate", "OAuth"):
+            how = "logs in by a token" if kind == "OAuth" else "logs in by a certificate"
             is_taken = _listener(cluster, user.spec) is not None
-            return (_well(cluster, "logs in by a token") if is_taken else _no_listener(cluster, user.spec)), rights
+            return (_well(cluster, how) if is_taken else _no_listener(cluster, user.spec)), rights
         user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
         verdict: Verdict | Postponed
@@ -236,7 +236,7 @@ def _no_listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Verdict:
         why = f"the AutoMQCluster's listener {user.listener} takes no such login: see spec.listener"
     elif user.listener is not None:
         why = f"the AutoMQCluster has no listener {user.listener!r}, only {', '.join(known)}: see spec.listener"
-    elif user.authentication.type == "Tls":
+    elif user.authentication.type in _BY_CERTIFICATE:
         why = "no listener of the AutoMQCluster has clientAuthentication: Tls and no other authentication"
     else:
         why = "no listener of the AutoMQCluster takes such a login: set listeners[].authentication"
@@ -244,7 +244,7 @@ def _no_listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Verdict:
 
 
 def _takes(listener: Listener, kind: str) -> bool:
-    if kind == "Tls":
+    if kind in _BY_CERTIFICATE:
         return listener.client_authentication == "Tls" and not listener.authentication
     ways = {kind} if kind == "OAuth" else {kind, "Plain"}
     return bool(ways & set(listener.authentication or ()))
