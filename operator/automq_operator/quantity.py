@@ -9,7 +9,8 @@ from kubernetes.utils.quantity import parse_quantity
 _UNIT: Final = r"([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?"
 PATTERN: Final = rf"^\+?([0-9]+\.?[0-9]*|\.[0-9]+){_UNIT}$"
 """What an API server takes for the amount of a resource; the library's parser alone takes more."""
-ABOVE_ZERO: Final = rf"^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*){_UNIT}$"
+BYTES: Final = r"^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$"
+"""Above zero, and in no unit below a byte: 10m is a hundredth of one, and a typing error for 10M."""
 
 _MOST: Final = Decimal((1 << 63) - 1)
 """Kubernetes takes what is larger for this."""
@@ -28,4 +29,4 @@ def size_bytes(quantity: object) -> int:
     return int(parse(quantity).to_integral_value(ROUND_CEILING))
 
 
-__all__ = ["ABOVE_ZERO", "PATTERN", "parse", "size_bytes"]
+__all__ = ["BYTES", "PATTERN", "parse", "size_bytes"]

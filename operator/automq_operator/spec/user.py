@@ -1,6 +1,7 @@
 """The AutoMQUser resource: a user of a cluster of its namespace, which the label automq.io/cluster names."""
 
 import ipaddress
+import re
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import AfterValidator, Field
@@ -34,6 +35,8 @@ def _rate(given: object) -> int:
     rate = quantity.size_bytes(given)
     if not 0 < float(rate) <= _RATE_MAX:  # brokers are told a float, which rounds up
         raise ValueError(f"quotas: a rate is above 0 and below 8Ei, not {given}; leave it out for no limit")
+    if not re.match(quantity.BYTES, str(given)):
+        raise ValueError(f"quotas: {given} counts fractions of a byte; megabytes are written as 10M or 10Mi")
     return rate
 
 
@@ -50,7 +53,7 @@ def _host(given: str) -> str:
 Rate = Annotated[
     Any,
     AfterValidator(_rate),
-    Field(json_schema_extra={"x-kubernetes-int-or-string": True, "pattern": quantity.ABOVE_ZERO, "minimum": 1}),
+    Field(json_schema_extra={"x-kubernetes-int-or-string": True, "pattern": quantity.BYTES, "minimum": 1}),
 ]
 Host = Annotated[str, Field(max_length=64, json_schema_extra={"pattern": _HOST}), AfterValidator(_host)]
 
@@ -112,9 +115,9 @@ class Quotas(Part):
     """What the user may use of each broker; who uses more is slowed down."""
 
     producer_byte_rate: Rate | None = None
-    """Bytes a second that are produced, as 10Mi."""
+    """Bytes a second that are produced, as 10Mi or 10M; 10m is refused."""
     consumer_byte_rate: Rate | None = None
-    """Bytes a second that are fetched, as 10Mi."""
+    """Bytes a second that are fetched, as 10Mi or 10M; 10m is refused."""
     request_percentage: Annotated[float, Field(ge=0.01, le=100_000)] | None = None
     """Time of the broker's threads that requests take; 100 is one thread."""
     controller_mutation_rate: Annotated[float, Field(ge=0.01)] | None = None
