@@ -374,6 +374,14 @@ def test_a_new_id_waits_for_the_log_also_behind_a_record_without_members_which_m
     assert not bench.reloaded().groups["g"].members, "those that were removed stay so"
 
 
+def test_a_rebalance_after_a_static_member_has_gone_writes_no_new_id_for_it() -> None:
+    bench, leader = static_pair()
+    bench.leave(LeavingMember("", "i2"))
+    written = len(bench.log)
+    assert bench.join(leader, instance_id="i1", protocols=cooperative("a")).generation == 2
+    assert len(bench.log) == written
+
+
 def test_a_static_leader_that_returns_into_a_rebalance_still_leads_at_the_next_coordinator() -> None:
     bench, _ = static_pair()
     other = bench.coordinator.groups["g"].static_members["i2"]

@@ -208,6 +208,7 @@ def test_a_static_leader_of_a_classic_group_rebalances_for_a_topic_only_once_it_
         sync = SyncGroupRequest(group_id="g", member_id=first.member_id, generation_id=1)
         assert (await waited(groups.sync_group(sync, harness.context(3)))).error_code == E.NONE
         assert (await waited(groups.join_group(join, blind))).generation_id == 1
-        assert (await waited(groups.join_group(join, harness.context(9, lambda *_: True)))).generation_id == 2
+        seeing = harness.context(9, lambda operation, name: name != "secret" or operation is Operation.DESCRIBE)
+        assert (await waited(groups.join_group(join, seeing))).generation_id == 2
 
     with_harness(work)

@@ -6,7 +6,7 @@ import pytest
 from automq_operator.decide.failover import plan_failover
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy
-from automq_operator.memory import Memory, Stage
+from automq_operator.memory import Memory, Recovery, RecoveryKey, Stage
 from automq_operator.steps import (
     DESTRUCTIVE,
     ConfirmDrained,
@@ -451,3 +451,28 @@ def test_no_adopter_is_created_once_the_proof_behind_a_granted_takeover_is_gone(
     planned = tick(twin)
     assert planned.steps == ()
     assert "no proof" in {each.gate for each in planned.deferrals}
+
+
+@pytest.mark.parametrize(
+    ("stage", "state", "partitions", "expected"),
+    [
+        (Stage.REPLACEMENT, InstanceState.RUNNING, 0, Stage.REPLACEMENT),
+        (Stage.REPLACEMENT, InstanceState.RUNNING, 1, Stage.SUSPECT),
+        (Stage.REPLACEMENT, InstanceState.SILENT, 0, Stage.SUSPECT),
+        (Stage.SUSPECT, InstanceState.RUNNING, 0, Stage.SUSPECT),
+    ],
+)
+def test_a_fenced_broker_is_a_suspect_unless_it_is_an_empty_replacement_that_runs(
+    stage: Stage, state: InstanceState, partitions: int, expected: Stage
+) -> None:
+    twin = ClusterTwin.of(3)
+    world = twin.world()
+    broker = replace(world.brokers[0], status=Status.FENCED, partitions_open=partitions)
+    key = RecoveryKey(node_id=broker.node_id, broker_epoch=broker.broker_epoch, volume=broker.volume)
+    world = replace(
+        world,
+        brokers=(broker, *world.brokers[1:]),
+        instances=(replace(world.instances[0], state=state), *world.instances[1:]),
+        memory=Memory(recoveries=(Recovery(key=key, began_at=twin.now, entered=((stage, twin.now),)),)),
+    )
+    assert [each.stage for each in plan_failover(world, twin.now, LOCAL).memory.recoveries] == [expected]
