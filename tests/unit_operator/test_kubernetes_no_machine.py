@@ -83,17 +83,31 @@ def test_also_where_that_broker_is_the_only_one_to_stay() -> None:
 
 
 @pytest.mark.parametrize("then", ["a", "b"])
-def test_a_move_to_a_zone_without_machines_empties_no_broker(then: str) -> None:
+def test_a_move_to_a_zone_without_machines_empties_one_broker_only(then: str) -> None:
     world = KubeWorld.of(nodes=6, zones=("a", "b"))
     world.create(zones=["a"])
     world.settle(reconciler := world.operator())
     world.change(zones=["typo"])
     world.run(reconciler, 10, seconds=10.0)
-    assert carrying(world) == [0, 1, 2]
+    assert carrying(world) == [0, 1]
     assert any("no broker that is to stay serves" in each["reason"] for each in world.status["blocked"])
     world.change(zones=[then])
     world.settle(reconciler)
     assert ([world.brokers[each].rack for each in carrying(world)], world.harmed) == ([then] * 3, [])
+
+
+def test_a_move_into_a_zone_that_gets_machines_only_as_old_brokers_go_comes_to_an_end() -> None:
+    """As under a quota of the namespace, or a limit of the node pools."""
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a"])
+    world.settle(reconciler := world.operator())
+    world.change(zones=["b"])
+    nodes = {each["metadata"]["name"] for each in world.api.of("Node")}
+    for _ in range(60):
+        placed = [pod for pod in world.api.of("Pod") if pod["spec"].get("nodeName")]
+        world.controllers.full = nodes if len(placed) >= 3 else set()
+        world.run(reconciler, 1, seconds=5.0)
+    assert ([world.brokers[each].rack for each in carrying(world)], world.harmed) == (["b"] * 3, [])
 
 
 def test_a_broker_that_waits_for_a_machine_while_a_rollout_halts_comes_back_as_it_was() -> None:

@@ -60,14 +60,14 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
 
 
 def _stand_ins(world: World) -> list[int]:
-    """While no wanted broker serves, as many others serve on: drains would pile all partitions on one, and never end.
+    """While no wanted broker serves, others serve on: drains would pile all partitions on one, and never end.
 
-    The lowest, since places go from the top, and the end of the rest may make room for those that are wanted.
+    One less than are wanted, so that one's end may make the room that those lack; the lowest, since places go from the top.
     """
     active = [each for each in world.brokers if each.status is Status.ACTIVE]
     if any(world.is_wanted(each.node_id) for each in active):
         return []
-    return sorted(each.node_id for each in active if not each.is_cordoned)[: len(world.slots)]
+    return sorted(each.node_id for each in active if not each.is_cordoned)[: max(1, len(world.slots) - 1)]
 
 
 def _lacks_target(world: World, paused: frozenset[int]) -> bool:
