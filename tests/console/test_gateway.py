@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestServer as Server
+from automq_broker.admin.http import AdminServer, Response
 from automq_broker.console.assets import ROOT
 from automq_operator import names
 from automq_operator.gateway.app import application
@@ -19,6 +20,7 @@ from console.visiting import Visit
 from playwright.sync_api import Page, expect
 from twins.broker_process import BrokerProcess
 from twins.kube_api import KubeTwin
+from twins.stalled_browser import ANSWER_BYTES, stall_until_cut_off
 
 
 def pod(cluster: str, node_id: int, *, namespace: str = "shop", ready: str = "True", ip: str = "127.0.0.1") -> Any:
@@ -131,6 +133,21 @@ def test_an_api_server_that_hangs_holds_up_one_request() -> None:
         assert not first.done()
         assert second.result() == {"orders": ["127.0.0.1"]}
 
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("length", [0, 60_000], ids=["in the answer", "in the question"])
+def test_a_browser_that_freezes_is_cut_off(monkeypatch: pytest.MonkeyPatch, length: int) -> None:
+    async def scenario() -> None:
+        api = KubeTwin()
+        api.put(pod("orders", 0))
+        broker = AdminServer({}, host="127.0.0.1", port=0, console=lambda _: Response(body=bytes(ANSWER_BYTES)))
+        head = b"POST /orders/console/api/records HTTP/1.1\r\nHost: kafka\r\nContent-Length: %d\r\n\r\n" % length
+        async with Server(application(Directory(api, "shop"), await broker.start())) as server:
+            await stall_until_cut_off(server.port, head)
+        await broker.stop()
+
+    monkeypatch.setattr("automq_operator.gateway.app._BROWSER_S", 0.1)
     asyncio.run(scenario())
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from automq_broker.admin.http import AdminServer, Request, Response, json_response, text
 from automq_broker.kernel.errors import Refused
+from twins.stalled_browser import ANSWER_BYTES, stall_until_cut_off
 
 
 async def _later(request: Request) -> Response:
@@ -24,6 +25,7 @@ ROUTES = {
     ("GET", "/later"): _later,
     ("POST", "/later"): _later,
     ("GET", "/fails"): _fails,
+    ("GET", "/large"): lambda _: Response(body=bytes(ANSWER_BYTES)),
 }
 
 
@@ -110,6 +112,24 @@ def test_too_many_connections_are_closed_and_the_others_go_on() -> None:
         await asyncio.sleep(0.05)
         assert _status(await _ask(port, b"GET /ok HTTP/1.0\r\n\r\n")) == 200
 
+    _with_server(scenario)
+
+
+def test_a_peer_that_never_takes_its_answer_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("automq_broker.admin.http._REQUEST_S", 0.1)
+    monkeypatch.setattr("automq_broker.admin.http._IDLE_S", 0.5)
+    _with_server(lambda port: stall_until_cut_off(port, b"GET /large HTTP/1.0\r\n\r\n"))
+
+
+def test_a_slow_peer_gets_its_whole_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(port: int) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"GET /large HTTP/1.1\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        assert len(await reader.read()) == ANSWER_BYTES
+        writer.close()
+
+    monkeypatch.setattr("automq_broker.admin.http._REQUEST_S", 0)
     _with_server(scenario)
 
 

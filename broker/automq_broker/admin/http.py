@@ -121,6 +121,7 @@ class AdminServer:
         self._port = port
         self._server: asyncio.Server | None = None
         self._open: set[asyncio.Task[None]] = set()
+        self._closing: set[asyncio.Task[None]] = set()
 
     async def start(self) -> int:
         """Listen; returns the port. Raises Refused if it is taken."""
@@ -148,9 +149,10 @@ class AdminServer:
         """Close everything at once; answers under way are cut off."""
         if self._server is not None:
             self._server.close()
-        for task in self._open:
+        tasks = self._open | self._closing
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*self._open, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
         if self._server is not None:
             await self._server.wait_closed()
 
@@ -162,12 +164,28 @@ class AdminServer:
         try:
             if len(self._open) <= _CONNECTIONS_MAX:
                 await self._converse(reader, writer)
-        except (OSError, EOFError, asyncio.CancelledError):
-            # The peer left, was too slow, or the server stops: no client is there to be told.
-            pass
+        except (OSError, EOFError):
+            pass  # The peer left or was too slow: no client is there to be told.
+        except asyncio.CancelledError:
+            writer.transport.abort()  # the server stops
         finally:
             self._open.discard(task)
-            writer.close()
+            await self._close(task, writer)
+
+    async def _close(self, task: asyncio.Task[None], writer: asyncio.StreamWriter) -> None:
+        """A slow peer gets time for the rest of its answer. A frozen one would keep that and the socket for ever."""
+        is_sending = not writer.is_closing() and writer.transport.get_write_buffer_size() > 0
+        writer.close()
+        if not is_sending:
+            return
+        self._closing.add(task)
+        try:
+            async with asyncio.timeout(_IDLE_S):
+                await writer.wait_closed()
+        except (OSError, asyncio.CancelledError):
+            writer.transport.abort()
+        finally:
+            self._closing.discard(task)
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         is_kept = True

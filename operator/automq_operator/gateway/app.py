@@ -1,11 +1,14 @@
 """Passes /CLUSTER/console/ on to a broker of that cluster, and nothing else of its admin listener."""
 
+import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 from typing import Final
 
 import aiohttp
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from automq_broker.contract import admin
 
 from automq_operator import names
@@ -21,6 +24,8 @@ _HOP_HEADERS: Final = frozenset({"connection", "content-length", "transfer-encod
 _CONNECTIONS_PER_BROKER: Final = 16
 """A quarter of what an admin listener takes: probes and the operator must always find a connection."""
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=30, sock_connect=2)
+_BROWSER_S: Final = 60.0
+"""To send a question, and to take an answer."""
 _BROKERS_TRIED: Final = 3
 _NO_PODS: Final = "the gateway cannot list the pods of its namespace; its log says why"
 
@@ -28,7 +33,7 @@ _NO_PODS: Final = "the gateway cannot list the pods of its namespace; its log sa
 def application(directory: Directory, admin_port: int = names.ADMIN_PORT) -> web.Application:
     """The gateway's routes."""
     gateway = _Gateway(directory, admin_port)
-    app = web.Application(client_max_size=admin.BODY_BYTES_MAX)
+    app = web.Application(client_max_size=admin.BODY_BYTES_MAX, middlewares=[_impatient])
     app.cleanup_ctx.append(gateway.connections)
     app.router.add_get("/", gateway.index)
     app.router.add_get("/healthz", _health)
@@ -37,6 +42,31 @@ def application(directory: Directory, admin_port: int = names.ADMIN_PORT) -> web
     for method in ("GET", "POST"):
         app.router.add_route(method, f"{_CLUSTER}/console/{_FILE}", gateway.forward)
     return app
+
+
+@web.middleware
+async def _impatient(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """aiohttp itself waits for ever for a browser that froze, and holds its socket and its answer."""
+    response: web.StreamResponse = web.Response(status=HTTPStatus.REQUEST_TIMEOUT)
+    with contextlib.suppress(ConnectionError):  # it has left
+        async with _or_cut_off(request):
+            await request.read()
+        response = await handler(request)
+        async with _or_cut_off(request):
+            await response.prepare(request)
+            await response.write_eof()
+    return response
+
+
+@contextlib.asynccontextmanager
+async def _or_cut_off(request: web.Request) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(_BROWSER_S):
+            yield
+    except TimeoutError as error:
+        if request.transport is not None:
+            request.transport.abort()
+        raise ConnectionAbortedError from error
 
 
 class _Gateway:
