@@ -12,6 +12,7 @@ from automq_broker.console.kafka.client import Client, Target
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.records import Record, encode_batch
 from clients.differential.world import BASE_TIME_MS, World, batch
 
 Fault = tuple[str, Callable[[Any], Any], ErrorCode]
@@ -75,6 +76,21 @@ def test_a_search_keeps_its_position_in_a_partition_that_moves(world: World, top
     for fault, start in ((FETCH_MOVED, 5), (OFFSETS_MOVED, 1)):
         step = ask(world, "records", fault, topic=topic, ranges=[(0, start, 8)])
         assert (step["records"], step["ranges"]) == ([], [(0, start, 8)])
+
+
+def test_a_record_too_large_to_fetch_is_named_and_skipped(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("automq_broker.console.kafka.connection._FRAME_BYTES_MAX", 1 << 20)
+    name = world.topic(partitions=2, configs={"retention.ms": "-1", "max.message.bytes": "4000000"})
+    world.append(name, encode_batch([Record(timestamp=BASE_TIME_MS, key=None, value=bytes(2 << 20), headers=[])]), 0)
+    for partition in (0, 1):
+        world.append(name, batch(1), partition)
+    ranges, shown, notes = [(1, 0, 1), (0, 0, 2)], [], []
+    while ranges:
+        step = ask(world, "records", topic=name, ranges=ranges)
+        ranges, notes = step["ranges"], notes + step["notes"]
+        shown += [(record["partition"], record["offset"]) for record in step["records"]]
+    assert shown == [(1, 0), (0, 1)]
+    assert notes == ["offset 0 of partition 0 cannot be shown: its batch is too large to be fetched"]
 
 
 def test_a_time_is_the_first_record_from_then_on_or_the_end(world: World, topic: str) -> None:

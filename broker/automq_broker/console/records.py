@@ -7,7 +7,7 @@ from typing import Any, Final
 from pydantic import Field
 
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
-from automq_broker.console.kafka.connection import Address, checked
+from automq_broker.console.kafka.connection import Address, TooLarge, checked
 from automq_broker.console.kafka.offsets import EARLIEST, list_offsets
 from automq_broker.console.scan import Filter, Scan
 from automq_broker.console.schemas.process import DecodingProcess
@@ -38,7 +38,12 @@ async def read(client: Client, asked: Read, decoding: DecodingProcess | None = N
         if scan.is_spent:
             break
         out_of_range: dict[TopicPartition, Address] = {}
-        for row in await _fetch(client, address, asked.topic, ranges):
+        rows = await _fetch_what_fits(client, address, asked.topic, ranges)
+        if rows is None:
+            index, (start, end) = next(iter(ranges.items()))
+            scan.stop(f"offset {start} of partition {index} cannot be shown: its batch is too large to be fetched")
+            left[index] = start + 1, end
+        for row in rows or ():
             start, end = ranges[row.partition_index]
             if row.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 out_of_range[TopicPartition(asked.topic, row.partition_index)] = address
@@ -63,6 +68,17 @@ def _by_leader(metadata: Any, topic: str, ranges: _Ranges) -> dict[Address, _Ran
             raise Retry(f"partition {index} has no leader")
         found.setdefault(address, {})[index] = offsets
     return found
+
+
+async def _fetch_what_fits(client: Client, address: Address, topic: str, ranges: _Ranges) -> list[Any] | None:
+    """None if the next batch of the first range is too large: brokers send one batch whole, whatever was asked for."""
+    try:
+        return await _fetch(client, address, topic, ranges)
+    except Retry as error:
+        if not isinstance(error.__cause__, TooLarge):
+            raise
+    first, *others = ranges
+    return await _fetch_what_fits(client, address, topic, {first: ranges[first]}) if others else None
 
 
 async def _fetch(client: Client, address: Address, topic: str, ranges: Mapping[int, tuple[int, int]]) -> list[Any]:

@@ -14,7 +14,7 @@ Address = tuple[str, int]
 
 _CLIENT_ID: Final = "automq-console"
 _VERSIONS: Final = {
-    "Produce": 9, "Fetch": 12, "ListOffsets": 6, "Metadata": 9, "OffsetCommit": 8, "OffsetFetch": 8, "FindCoordinator": 3,
+    "Produce": 9, "Fetch": 12, "ListOffsets": 6, "Metadata": 10, "OffsetCommit": 8, "OffsetFetch": 8, "FindCoordinator": 3,
     "DescribeGroups": 5, "ListGroups": 5, "SaslHandshake": 1, "CreateTopics": 5, "DeleteTopics": 5, "DescribeConfigs": 4,
     "SaslAuthenticate": 2, "CreatePartitions": 2, "IncrementalAlterConfigs": 1, "DescribeCluster": 0,
     "ConsumerGroupDescribe": 0, "ShareGroupDescribe": 1, "StreamsGroupDescribe": 0, "DescribeShareGroupOffsets": 1,
@@ -27,6 +27,10 @@ _REQUESTS: Final = {
 _FRAME_BYTES_MAX: Final = 32 << 20
 _ON_LOOP_BYTES_MAX: Final = 16 << 10
 """Larger answers are decoded in a thread: the loop may be a broker's."""
+
+
+class TooLarge(WireError):
+    """The broker's answer is larger than the console reads."""
 
 
 class Connection:
@@ -54,7 +58,7 @@ class Connection:
         self._writer.write(encode_request(key, version, self._correlation_id, _CLIENT_ID, request))
         size = int.from_bytes(await self._reader.readexactly(4))
         if size > _FRAME_BYTES_MAX:
-            raise WireError(f"an answer of {size} bytes; the console reads at most {_FRAME_BYTES_MAX}")
+            raise TooLarge(f"an answer of {size} bytes; the console reads at most {_FRAME_BYTES_MAX}")
         frame = memoryview(await self._reader.readexactly(size))
         if size > _ON_LOOP_BYTES_MAX:
             return (await asyncio.to_thread(decode_response, key, version, frame))[1]
