@@ -53,3 +53,32 @@ def test_the_tail_shows_a_hot_partition_whole_and_added_ones(page: Page, lone: B
     admin.create_partitions([NewPartitions("skewed", 10)])["skewed"].result(30)
     send(lone, "skewed", [(0, 2)] * 100 + [(partition, 2) for partition in range(1, 10)])
     assert sorted(found(page, 109)) == [*([0, n] for n in range(1, 101)), *([n, 1] for n in range(1, 9)), [9, 0]]
+
+
+def test_the_tail_follows_a_topic_that_was_created_anew(page: Page, lone: BrokerProcess, visit: Visit) -> None:
+    visit.ask("create-topic", topic="anew", partitions=2, configs={"retention.ms": "-1"})
+    send(lone, "anew", [(0, 1)] * 9 + [(1, 1)])
+    begin(page, lone, "anew", "live")
+    page.evaluate("Object.defineProperty(document, 'hidden', {value: true, configurable: true})")
+    visit.ask("delete-topic", topic="anew")
+    visit.ask("create-topic", topic="anew", partitions=2, configs={"retention.ms": "-1"})
+    send(lone, "anew", [(0, 2), (1, 2), (1, 2)])
+    page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
+    assert sorted(found(page, 3)) == [[0, 0], [1, 0], [1, 1]]
+
+
+@pytest.mark.parametrize("call", ["partitions", "records"])
+def test_the_tail_outlasts_lost_calls_and_misses_nothing(
+    page: Page, lone: BrokerProcess, visit: Visit, call: str
+) -> None:
+    topic = f"lost-{call}"
+    visit.ask("create-topic", topic=topic, partitions=1, configs={"retention.ms": "-1"})
+    begin(page, lone, topic, "live")
+    page.route(f"**/api/{call}", lambda route: route.abort())
+    with page.expect_event("requestfailed"):
+        send(lone, topic, [(0, 1)])
+    wait_until(lambda: page.evaluate("search.failure?.message.startsWith('no contact')"), 20, "it is told")
+    send(lone, topic, [(0, 2)])
+    page.unroute_all()
+    assert found(page, 2) == [[0, 1], [0, 0]]
+    wait_until(lambda: page.evaluate("!search.failure"), 20, "the failure is gone")

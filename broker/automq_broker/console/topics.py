@@ -79,7 +79,8 @@ async def partitions(client: Client, asked: Partitions) -> Json:
             "at_time": ends.get(key) if timed.get(key) == -1 else timed.get(key),
         }
 
-    return {"partitions": [described(row) for row in metadata.topics[0].partitions]}
+    topic = metadata.topics[0]
+    return {"topic_id": str(topic.topic_id), "partitions": [described(row) for row in topic.partitions]}
 
 
 async def configs(client: Client, asked: AboutTopic) -> Json:

@@ -1,7 +1,7 @@
 // Walks a topic in windows of offsets, backwards, forwards or along its end, and holds a bounded number of records.
 import { call } from "./api.js";
 import { count } from "./format.js";
-import { pause } from "./poll.js";
+import { pause, POLL_MS } from "./poll.js";
 
 const PAGE = 50;
 const HELD_MAX = 1000;
@@ -16,6 +16,8 @@ export class Search {
   notes = new Set();
   scanned = 0;
   skipped = 0;
+  failure = null; // why the tail's last round failed; it goes on trying
+  #topicId = null;
   #unread = null; // of each partition, the offsets that no window has taken: {partition, start, end}
   #firstCount = null; // of partitions, when the search began
   #window = []; // the rest of the present window: [partition, start, end]
@@ -31,7 +33,7 @@ export class Search {
 
   /** Finds the next page, or follows the end until `signal` aborts. */
   async run(signal, changed) {
-    this.#unread ??= (await this.#bounds(signal)).map((row) => ({ ...row, start: this.#startOf(row) }));
+    this.#unread ??= (await this.#bounds(signal, changed)).map((row) => ({ ...row, start: this.#startOf(row) }));
     await (this.from === "live" ? this.#follow(signal, changed) : this.#page(signal, changed));
   }
 
@@ -48,20 +50,42 @@ export class Search {
   }
 
   async #follow(signal, changed) {
-    const width = Object.values(this.filter).some(Boolean) ? WINDOW_MAX / 4 : PAGE * 4;
     while (!signal.aborted) {
-      await pause(Math.max(TAIL_MS, this.#unread.length * 10), signal);
-      this.#extend(await this.#bounds(signal));
-      const share = this.#share(width);
-      for (const row of this.#unread) {
-        const behind = Math.max(0, row.end - row.start - share);
-        this.skipped += behind;
-        row.start += behind;
-      }
-      this.records = this.records.slice(0, HELD_MAX / 2);
-      if (this.#window.length === 0) this.#takeWindow(width);
-      await this.#readWindow(signal, changed);
+      await pause(Math.max(this.failure ? POLL_MS : TAIL_MS, this.#unread.length * 10), signal);
+      const failure = await this.#catchUp(signal, changed).catch((error) => error);
+      if (signal.aborted) return;
+      if (failure) this.#putWindowBack();
+      if (!failure && !this.failure) continue;
+      this.failure = failure;
+      changed();
     }
+  }
+
+  async #catchUp(signal, changed) {
+    const width = Object.values(this.filter).some(Boolean) ? WINDOW_MAX / 4 : PAGE * 4;
+    this.#extend(await this.#bounds(signal, changed));
+    const share = this.#share(width);
+    for (const row of this.#unread) {
+      const behind = Math.max(0, row.end - row.start - share);
+      this.skipped += behind;
+      row.start += behind;
+    }
+    this.records = this.records.slice(0, HELD_MAX / 2);
+    if (this.#window.length === 0) this.#takeWindow(width);
+    await this.#readWindow(signal, changed);
+  }
+
+  /** Each partition's rest waits until a leader tells its end again, so that one without any holds up no other. */
+  #putWindowBack() {
+    const starts = new Map(this.#window.splice(0));
+    for (const row of this.#unread) row.end = row.start = starts.get(row.partition) ?? row.start;
+  }
+
+  /** Offsets of the deleted topic mean nothing in this one: all its partitions count as gained. */
+  #beginAnew(changed) {
+    [this.records, this.#unread, this.#window, this.#firstCount] = [[], [], [], 0];
+    this.notes.add("the topic was deleted and created anew: these are the new one's records");
+    changed();
   }
 
   /** A partition that the topic gained is read from its start, one that had no leader from now on. */
@@ -73,8 +97,11 @@ export class Search {
     }
   }
 
-  async #bounds(signal) {
-    const { partitions } = await call("partitions", { topic: this.topic, time_ms: this.time }, signal);
+  async #bounds(signal, changed) {
+    const { topic_id, partitions } = await call("partitions", { topic: this.topic, time_ms: this.time }, signal);
+    // A broker of an earlier release tells no id.
+    if (this.#unread && this.#topicId && topic_id && topic_id !== this.#topicId) this.#beginAnew(changed);
+    this.#topicId = topic_id ?? this.#topicId;
     this.#firstCount ??= partitions.length;
     const chosen = partitions.filter((row) => this.partition === null || row.partition === this.partition);
     if (chosen.length === 0) throw new Error(`the topic has the partitions 0 to ${partitions.length - 1}`);

@@ -35,13 +35,15 @@ export function Records({ topic, sent }) {
     number("Size", (record) => record.value?.size, bytes),
   ];
   const skipped = search.skipped ? `, ${count(search.skipped)} skipped to keep up` : "";
-  const progress = html`${isLive && isRunning && html`<${Badge} tone="good">Live<//>`}
+  const failure = isRunning ? search.failure : error;
+  const badge = html`<${Badge} tone=${failure ? "bad" : "good"}>${failure ? "Trying again" : "Live"}<//>`;
+  const progress = html`${isLive && isRunning && badge}
     <span>${count(search.scanned)} scanned${skipped}</span>
     <button disabled=${!(isRunning || isLive || search.hasMore)} onClick=${isRunning ? stop : run}>
       ${isRunning ? "Stop" : "Read on"}
     </button>`;
   return html`<${Card}><${Query} query=${query} onQuery=${setQuery} /><//>
-    <${Failure} error=${error} />
+    <${Failure} error=${failure} />
     ${[...search.notes].slice(-NOTES_SHOWN).map((note) => html`<${Note} text=${note} />`)}
     <${Card} title=${plural(search.records.length, "record")} aside=${progress}>
       <${Table} key=${query} label="Records" columns=${columns} rows=${search.records}
