@@ -162,6 +162,33 @@ def test_a_tls_record_that_is_damaged_in_the_middle_of_a_body_is_an_outage(s3, t
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("is_cut", [False, True], ids=["trickles", "is cut"])
+def test_a_body_that_never_gets_whole_is_an_outage_and_gives_its_connection_up(s3, monkeypatch, is_cut):
+    monkeypatch.setattr("automq_broker.adapters.s3_answers._BODY_S", 30 if is_cut else 0.1)
+
+    async def scenario():
+        ended = asyncio.Event()
+
+        async def answer(reader, writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b'HTTP/1.1 200 OK\r\nETag: "e"\r\nContent-Length: 1000\r\n\r\nx')
+            while not (is_cut or reader.at_eof() or writer.is_closing()):
+                writer.write(b"x")
+                await asyncio.sleep(0.02)
+            writer.close()
+            ended.set()
+
+        async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+            endpoint = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            bucket = open_s3_bucket(parse_bucket_uri(s3.uri(endpoint=endpoint)))
+            with pytest.raises(BucketUnavailable, match="broke off" if is_cut else "trickles"):
+                await bucket.get_with_etag("k")
+            await ended.wait()
+            await bucket.close()
+
+    asyncio.run(scenario())
+
+
 def test_a_404_without_a_word_is_believed_when_the_listing_agrees(s3, bucket):
     async def scenario():
         await bucket.put("there", [b"x"])

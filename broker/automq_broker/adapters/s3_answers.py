@@ -5,12 +5,16 @@ for "nothing there", either would have a new cluster made over an old one's obje
 that states it, and where that field is missing the call has failed and is tried again.
 """
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
 from automq_broker.adapters.s3_errors import Answer, family
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.ports import BucketDenied, BucketUnavailable, KeysKept, ObjectStat
+
+_BODY_S = 30.0
+_CHUNK_BYTES = 64 * 1024
 
 
 def said(answer: Mapping[str, Any], name: str, subject: str) -> Any:
@@ -19,6 +23,24 @@ def said(answer: Mapping[str, Any], name: str, subject: str) -> Any:
     if value is None or value == "":
         raise BucketUnavailable(f"{subject}: the answer has no {name}: it is not a store's, or only a part of one")
     return value
+
+
+def body_of(answer: Mapping[str, Any], subject: str) -> bytes:
+    """The body of a small object; raises BucketUnavailable where it is cut or takes too long.
+
+    boto3's timeout is one for each byte. Answers that trickle would take one thread after the other and keep it for hours.
+    """
+    deadline = time.monotonic() + _BODY_S
+    chunks = []
+    with answer["Body"] as stream:
+        while chunk := stream.read1(_CHUNK_BYTES):
+            if time.monotonic() > deadline:
+                raise BucketUnavailable(f"{subject}: the answer trickles, and was not whole after {_BODY_S:g} s")
+            chunks.append(chunk)
+    body = b"".join(chunks)
+    if len(body) != answer.get("ContentLength", len(body)):  # boto3 checks this only where it reads itself
+        raise BucketUnavailable(f"{subject}: the answer broke off after {len(body)} bytes")
+    return body
 
 
 def stat_of(key: str, found: Mapping[str, Any], size_name: str, subject: str) -> ObjectStat:
@@ -62,4 +84,4 @@ def check_deleted(answer: Mapping[str, Any], prefix: str = "") -> None:
         raise KeysKept(str(next(iter(denied.values()))), frozenset(denied))
 
 
-__all__ = ["check_deleted", "page_of", "rest_of", "said", "stat_of"]
+__all__ = ["body_of", "check_deleted", "page_of", "rest_of", "said", "stat_of"]

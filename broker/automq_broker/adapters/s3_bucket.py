@@ -22,7 +22,7 @@ from typing import Any
 import obstore
 
 from automq_broker.adapters.bucket_threads import OBJECT_LANES, BucketThreads, Lanes
-from automq_broker.adapters.s3_answers import check_deleted, page_of, rest_of, said, stat_of
+from automq_broker.adapters.s3_answers import body_of, check_deleted, page_of, rest_of, said, stat_of
 from automq_broker.adapters.s3_clients import CONTENT_TYPE, S3Clients, make_clients
 from automq_broker.adapters.s3_errors import SentElsewhere, UnnamedNotFound, translated
 from automq_broker.adapters.s3_lifecycle import read_warnings
@@ -148,7 +148,7 @@ class S3Bucket:
         subject = f"get {key}"
         with self._absence_checked(key), self._asked(subject):
             answer = self._control.get_object(Bucket=self.location.bucket, Key=self._prefix + key)
-            return answer["Body"].read(), said(answer, "ETag", subject)
+            return body_of(answer, subject), said(answer, "ETag", subject)
 
     def _put(self, key: str, segments: Sequence[Buffer], if_absent: bool) -> str:
         if sum(map(len, segments)) > self._single_put_bytes:
