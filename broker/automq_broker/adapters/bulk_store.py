@@ -11,10 +11,12 @@ import asyncio
 import contextlib
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 from crc32c import crc32c
 
+from automq_broker.adapters.bulk_line import BulkLine
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.kernel.ids import BrokerEpoch, Lsn, NodeId
 from automq_broker.objects import keys
@@ -73,6 +75,8 @@ class BulkStore:
         self._claim_etag: str | None = None
         self._writes = Hedge()
         self._reads = Hedge()
+        self._up = BulkLine()
+        self._down = BulkLine()
         self._retries = Retries(lambda: Backoff(rng))
         self._doomed: list[str] = []
         self._deleting = asyncio.Lock()
@@ -151,7 +155,7 @@ class BulkStore:
         while True:
             with contextlib.suppress(BucketUnavailable, BucketDenied):
                 try:
-                    await self._writes.ask(lambda: self._bucket.put(key, segments, if_absent=True))
+                    await self._up.ask(lambda: self._bucket.put(key, segments, if_absent=True), bulk.length)
                     return
                 except PreconditionFailed:
                     if await self._is_ours(key, bulk):
@@ -186,7 +190,7 @@ class BulkStore:
     async def read(self, bulk: Bulk, skip: int, length: int) -> Buffer:
         """`length` bytes of a bulk's blocks, from `skip` on, unchecked; raises NotFound."""
         start = HEADER_BYTES + skip
-        return await self._ask(lambda: self._bucket.get(self.key(bulk), start, start + length))
+        return await self._get(self.key(bulk), start, start + length)
 
     async def walk(self, log: Log, *, is_ending: bool, is_short: Callable[[], bool]) -> AsyncIterator[Bulk]:
         """The bulks of another epoch's log, from the first that is needed to its end; with `is_ending` it is ended.
@@ -336,12 +340,16 @@ class BulkStore:
         """What `decode` makes of these bytes; raises NotFound, and its Corrupt only when they are stored that way."""
         damage = Damage()
         while True:
-            data = await self._ask(lambda: self._bucket.get(key, start, end))
+            data = await self._get(key, start, end)
             try:
                 return decode(data)
             except Corrupt:
                 if damage.is_stored(data):
                     raise
+
+    async def _get(self, key: str, start: int, end: int) -> Buffer:
+        get = partial(self._bucket.get, key, start, end)
+        return await self._retries.until_answered(lambda: self._down.ask(get, end - start))
 
     async def _ask(self, call: Callable[[], Awaitable[T]]) -> T:
         return await self._retries.until_answered(lambda: self._reads.ask(call))

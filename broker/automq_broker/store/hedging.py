@@ -31,8 +31,9 @@ class Hedge:
     Nothing is asked again while `left_max` calls are left behind without an answer: each keeps its buffers until then.
     """
 
-    def __init__(self, left_max: int = 1000) -> None:
+    def __init__(self, left_max: int = 1000, overdue_s: float = OVERDUE_S) -> None:
         self._left_max = left_max
+        self._overdue_s = overdue_s
         self._waiting: dict[object, None] = {}
         """Calls without an answer, the oldest first."""
         self._slowest_s = 0.0
@@ -56,7 +57,7 @@ class Hedge:
         me = object()
         self._waiting[me] = None
         asked = [(loop.time(), asyncio.ensure_future(call()))]
-        again_s = share * min(max(OVERDUE_S, _OVERDUE_FACTOR * self._slowest_s), _AGAIN_S_MAX)
+        again_s = share * min(max(self._overdue_s, _OVERDUE_FACTOR * self._slowest_s), _AGAIN_S_MAX)
         try:
             while not any(each.done() for _, each in asked):
                 since, _ = asked[-1]

@@ -1,0 +1,73 @@
+"""No more of a log's bytes on their way than the line to the bucket has been seen to carry.
+
+A request's timeout covers its whole body. On a slow line, bulks that travel side by side all time out, and so does every
+retry: the line is full and nothing arrives. Unlike the objects of `store.uplink`, many small bulks can do that too, and
+acknowledgements cannot wait for the timeout of a silent connection. So bytes are counted, and a timeout ends no hedging.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from automq_broker.adapters.bucket_threads import LOG_LANES
+from automq_broker.engine.byte_gate import ByteGate
+from automq_broker.ports import BucketUnavailable
+from automq_broker.store.hedging import Hedge
+
+T = TypeVar("T")
+
+_NARROW_BYTES = 8 << 20
+"""One full bulk."""
+
+_SMALL_BYTES = 128 << 10
+"""Smaller calls pass: all that can be on their way are no more than one full bulk, and their time says nothing of the line."""
+
+_CROWDED_S = LOG_LANES.timeout_s / 2
+_QUICK_S = 5.0
+"""Twice as many bytes would take twice as long, and still not be overdue."""
+
+_PATIENT_S = 10.0
+
+
+class BulkLine:
+    """One direction. It begins narrow, each quick answer widens it by its bytes, a call that nears its timeout narrows it."""
+
+    def __init__(self) -> None:
+        self._gate = ByteGate(_NARROW_BYTES)
+        self._eager = Hedge()
+        self._patient = Hedge(overdue_s=_PATIENT_S)
+        """After a failure: the line may be silent, or full of earlier copies."""
+        self._never = Hedge(left_max=0)
+        """After a late answer: the line is slow, and copies would only take it from each other."""
+        self._hedge = self._eager
+
+    async def ask(self, call: Callable[[], Awaitable[T]], size_bytes: int) -> T:
+        """One attempt, once the line has room for it; see Hedge.ask."""
+        if size_bytes < _SMALL_BYTES:
+            return await self._eager.ask(call)
+        await self._gate.enter(size_bytes)
+        try:
+            return await self._hedge.ask(lambda: self._timed(call, size_bytes), size_bytes)
+        except BucketUnavailable:
+            self._hedge = self._patient
+            raise
+        finally:
+            self._gate.leave(size_bytes)
+
+    async def _timed(self, call: Callable[[], Awaitable[T]], size_bytes: int) -> T:
+        now = asyncio.get_running_loop().time
+        begun = now()
+        try:
+            answer = await call()
+        finally:
+            if now() - begun >= _CROWDED_S:
+                self._gate.limit_bytes = _NARROW_BYTES
+        if now() - begun < _QUICK_S:
+            self._hedge = self._eager
+            self._gate.limit_bytes += size_bytes
+        else:
+            self._hedge = self._never
+        return answer
+
+
+__all__ = ["BulkLine"]
