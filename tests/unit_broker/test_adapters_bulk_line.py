@@ -112,3 +112,14 @@ def test_full_bulks_go_on_soon_after_a_long_silence_and_side_by_side(silent_s):
         assert line.most_at_once >= 6
 
     run_virtual(scenario())
+
+
+def test_a_recovery_keeps_only_the_last_bulks_in_memory():
+    async def scenario():
+        reads, crc = BulkReads(BulkStore(Line(1000), 7, Random(1)), bytes_max=16 * MIB), crc32c(ZEROS)
+        bulks = [bulk_of(number, len(ZEROS), crc) for number in range(6)]
+        for bulk in bulks:
+            await reads.read(bulk)
+        assert [bulk.number for bulk in bulks if reads.is_near(bulk)] == [4, 5]
+
+    run_virtual(scenario())

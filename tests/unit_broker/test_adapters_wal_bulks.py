@@ -258,6 +258,35 @@ def test_of_two_that_claim_at_a_time_the_later_epoch_wins_whoever_comes_first(fi
     run_virtual(scenario())
 
 
+def test_of_two_that_claim_with_the_same_epoch_the_first_keeps_the_log():
+    async def scenario():
+        store = MemoryStore()
+        await started(store)
+        first, second = Process(MemoryBucket(store), 2), Process(MemoryBucket(store), 2)
+        await second.open()
+        await first.start()
+        with pytest.raises(Fenced, match="taken over by another process at broker epoch 2"):
+            await second.claim()
+
+    run_virtual(scenario())
+
+
+def test_another_bulk_under_ones_own_name_is_not_taken_for_an_earlier_attempt():
+    async def scenario():
+        store = MemoryStore()
+        owner = await started(store)
+        await appended(owner, A)
+        await asyncio.sleep(1)
+        key, stored = wal_bulk_key(NODE, 1, 1), store.data(wal_bulk_key(NODE, 1, 0))
+        store.plant(key, encode_header(replace(decode_header(stored, key), number=1)) + stored[HEADER_BYTES:])
+        await appended(owner, B)
+        await asyncio.sleep(1)
+        assert owner.acked == [A]
+        assert isinstance(owner.failure, Fenced)
+
+    run_virtual(scenario())
+
+
 def test_a_log_whose_owner_wrote_nothing_yet_is_ended_too_also_behind_an_adopter_that_died():
     """Z2 has claimed, its first bulk is under way; Z3 claims and dies; Z4 must end Z2's log, which no listing shows."""
 
@@ -474,6 +503,23 @@ def test_what_a_crash_left_behind_a_trim_or_a_seal_is_swept_at_the_next_start_an
         assert second.recovered == [A]
         assert bulks_in(store) == [(1, 0)]
         assert wal_bulk_key(NODE, 1, 1) in store.objects
+
+    run_virtual(scenario())
+
+
+def test_a_sweep_that_comes_late_spares_what_its_own_process_has_written_meanwhile():
+    class LateListings(MemoryBucket):
+        async def list(self, prefix, start_after=""):
+            await asyncio.sleep(1)
+            return await super().list(prefix, start_after)
+
+    async def scenario():
+        store = MemoryStore()
+        owner = Process(LateListings(store), 1)
+        await owner.start()
+        await appended(owner, A)
+        await asyncio.sleep(10)
+        assert (await started(store, 2)).recovered == owner.acked == [A]
 
     run_virtual(scenario())
 
