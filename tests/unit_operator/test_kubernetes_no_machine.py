@@ -96,6 +96,26 @@ def test_a_move_to_a_zone_without_machines_empties_one_broker_only(then: str) ->
     assert ([world.brokers[each].rack for each in carrying(world)], world.harmed) == ([then] * 3, [])
 
 
+@pytest.mark.parametrize(
+    ("replicas", "leaving", "left"), [(3, [0], [1]), (2, [0], [1]), (3, [0, 1], [2]), (3, [0, 1, 2], [0, 1])]
+)
+def test_meanwhile_old_brokers_on_machines_that_end_are_emptied_if_one_stays(
+    replicas: int, leaving: list[int], left: list[int]
+) -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a"], brokers={"replicas": replicas})
+    world.settle(reconciler := world.operator())
+    world.change(zones=["typo"])
+    machines = [each["spec"]["nodeName"] for each in world.api.of("Pod")]
+    for node_id in leaving:
+        world.controllers.taint(machines[node_id], "karpenter.sh/disrupted")
+    world.run(reconciler, 10, seconds=10.0)
+    assert carrying(world) == left
+    world.change(zones=["b"])
+    world.settle(reconciler)
+    assert (len(world.api.of("Pod")), world.harmed) == (replicas, [])
+
+
 def test_a_move_into_a_zone_that_gets_machines_only_as_old_brokers_go_comes_to_an_end() -> None:
     """As under a quota of the namespace, or a limit of the node pools."""
     world = KubeWorld.of(nodes=6, zones=("a", "b"))

@@ -63,11 +63,23 @@ def _stand_ins(world: World) -> list[int]:
     """While no wanted broker serves, others serve on: drains would pile all partitions on one, and never end.
 
     One less than are wanted, so that one's end may make the room that those lack; the lowest, since places go from the top.
+    None whose end is announced, unless that of all is.
     """
     active = [each for each in world.brokers if each.status is Status.ACTIVE]
     if any(world.is_wanted(each.node_id) for each in active):
         return []
-    return sorted(each.node_id for each in active if not each.is_cordoned)[: max(1, len(world.slots) - 1)]
+    serving = sorted(each.node_id for each in active if not each.is_cordoned)
+    lowest = serving[: max(1, len(world.slots) - 1)]
+    lasting = [node_id for node_id in serving if not _is_end_announced(world, node_id)]
+    return [node_id for node_id in lowest if node_id in lasting] or lasting[:1] or lowest
+
+
+def _is_end_announced(world: World, node_id: int) -> bool:
+    instance = world.instance(node_id)
+    if instance is None:
+        return False
+    host = world.host(instance.host)
+    return bool(instance.leaving) or (host is not None and host.is_leaving)
 
 
 def _lacks_target(world: World, paused: frozenset[int]) -> bool:
