@@ -102,16 +102,51 @@ def test_a_connection_is_kept_and_pipelined_requests_are_answered_in_order() -> 
     _with_server(scenario)
 
 
-def test_too_many_connections_are_closed_and_the_others_go_on() -> None:
+def test_too_many_connections_are_closed_and_the_others_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(port: int) -> None:
-        held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(64)]
-        await asyncio.sleep(0.05)
+        held = [asyncio.create_task(_ask(port, b"GET /held HTTP/1.0\r\n\r\n")) for _ in range(64)]
+        for _ in held:
+            await begun.acquire()
         assert await _ask(port, b"") == b""
-        for _, writer in held:
-            writer.close()
-        await asyncio.sleep(0.05)
+        released.set()
+        assert [_status(await each) for each in held] == [200] * 64
         assert _status(await _ask(port, b"GET /ok HTTP/1.0\r\n\r\n")) == 200
 
+    async def hold(_: Request) -> Response:
+        begun.release()
+        await released.wait()
+        return text("at last")
+
+    begun, released = asyncio.Semaphore(0), asyncio.Event()
+    monkeypatch.setitem(ROUTES, ("GET", "/held"), hold)
+    _with_server(scenario)
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [b"", b"GET /ok HTTP/1.1\r\n", b"GET /ok HTTP/1.1\r\n\r\n", b"GET /large HTTP/1.1\r\n\r\n"],
+    ids=["never used", "in the question", "kept alive", "in the answer"],
+)
+def test_a_probe_takes_the_place_of_the_peer_that_has_been_waited_for_longest(
+    monkeypatch: pytest.MonkeyPatch, sent: bytes
+) -> None:
+    async def scenario(port: int) -> None:
+        held = []
+        for data in (sent, sent, b"GET /ok HTTP/1.1\r\n\r\n"):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            held.append((reader, writer))
+            writer.write(data)
+            if data.endswith(b"\r\n\r\n"):
+                await reader.readuntil(b"\r\n\r\n")
+        assert _status(await _ask(port, b"GET /ok HTTP/1.0\r\n\r\n")) == 200
+        assert len(await asyncio.wait_for(held[0][0].read(), 5)) < ANSWER_BYTES
+        reader, writer = held[-1]
+        writer.write(b"GET /ok HTTP/1.0\r\n\r\n")
+        assert b"200 OK" in await reader.read()
+        for _, writer in held:
+            writer.close()
+
+    monkeypatch.setattr("automq_broker.admin.http._CONNECTIONS_MAX", 3)
     _with_server(scenario)
 
 

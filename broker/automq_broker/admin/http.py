@@ -121,6 +121,8 @@ class AdminServer:
         self._port = port
         self._server: asyncio.Server | None = None
         self._open: set[asyncio.Task[None]] = set()
+        self._waiting: dict[asyncio.Task[None], None] = {}
+        """Those of the open ones whose peer has the turn, to ask or to take an answer; the longest wait first."""
         self._closing: set[asyncio.Task[None]] = set()
 
     async def start(self) -> int:
@@ -160,17 +162,27 @@ class AdminServer:
         task = asyncio.current_task()
         assert task is not None
         task.set_name("admin connection")
+        self._make_room()
         self._open.add(task)
         try:
             if len(self._open) <= _CONNECTIONS_MAX:
-                await self._converse(reader, writer)
+                await self._converse(task, reader, writer)
         except (OSError, EOFError):
             pass  # The peer left or was too slow: no client is there to be told.
         except asyncio.CancelledError:
-            writer.transport.abort()  # the server stops
+            writer.transport.abort()  # the server stops, or needs the room
         finally:
             self._open.discard(task)
+            self._waiting.pop(task, None)
             await self._close(task, writer)
+
+    def _make_room(self) -> None:
+        """Else peers that are idle or frozen keep probes out, and a kubelet restarts a broker that is well."""
+        if len(self._open) >= _CONNECTIONS_MAX and self._waiting:
+            longest = next(iter(self._waiting))
+            del self._waiting[longest]
+            self._open.discard(longest)
+            longest.cancel()
 
     async def _close(self, task: asyncio.Task[None], writer: asyncio.StreamWriter) -> None:
         """A slow peer gets time for the rest of its answer. A frozen one would keep that and the socket for ever."""
@@ -187,8 +199,11 @@ class AdminServer:
         finally:
             self._closing.discard(task)
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _converse(
+        self, task: asyncio.Task[None], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         is_kept = True
+        self._waiting[task] = None
         peer = (writer.get_extra_info("peername") or ("",))[0]
         while is_kept:
             async with asyncio.timeout(_IDLE_S):
@@ -198,12 +213,14 @@ class AdminServer:
             try:
                 async with asyncio.timeout(_REQUEST_S):
                     request, is_kept = await _read_request(start, reader)
+                del self._waiting[task]
                 for_browser = self._console_handler(request)
                 # A browser would keep six connections, and a few browsers all that probes need.
                 is_kept = is_kept and for_browser is None
                 response = await _answer(for_browser or self._handler(request), replace(request, peer=peer))
             except _Fault as fault:
                 response, is_kept = fault.response, False
+            self._waiting[task] = None
             writer.write(_encode(response, is_kept))
             async with asyncio.timeout(_REQUEST_S):
                 await writer.drain()
