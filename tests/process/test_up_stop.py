@@ -91,6 +91,23 @@ def test_a_broker_that_systemd_has_signalled_too_ends_its_flush(up: UpProcess) -
     assert exit_code(up) == 0, up.log()
 
 
+@pytest.mark.parametrize("was_clean", [True, False], ids=["after a stop", "after a crash"])
+def test_a_broker_that_is_stopped_in_its_start_has_its_log_as_it_was(up: UpProcess, was_clean: bool) -> None:
+    serve(up)
+    if was_clean:
+        assert up.stop() == 0
+    else:
+        up.end_leftovers()
+    wait_until(lambda: not up.alive(), 60, "the broker ends")
+    former = up.pid(1)
+    with (up.data / "bucket" / ".lock-meta").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # its start cannot end
+        process = up.spawn()
+        wait_until(lambda: up.pid(1) not in (0, former), 60, "it is started")
+        os.kill(process.pid, signal.SIGINT)
+        assert (exit_code(up), UNFLUSHED in up.log()) == ((0, False) if was_clean else (1, True)), up.log()
+
+
 def read_until(descriptor: int, words: bytes) -> None:
     shown = bytearray()
 

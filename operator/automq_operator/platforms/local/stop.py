@@ -35,6 +35,8 @@ class Stop:
         self._known = known
         self._forced = forced
         self._ran = fleet.alive()
+        self._starting = fleet.starting() if known is None else []
+        """Stopped that early, a broker ends with an error and may have left its log as a clean stop did."""
         self._flushed: set[int] = set()
 
     async def run(self, api: BrokerApi) -> list[int]:
@@ -81,7 +83,8 @@ class Stop:
         if not await api.is_stopping(node_id):
             process.stop()
         await process.wait()
-        if process.exit_code is None and await self._is_marked_clean(node_id):
+        is_untold = process.exit_code is None or (process.exit_code != 0 and node_id in self._starting)
+        if is_untold and await self._is_marked_clean(node_id):
             self._flushed.add(node_id)
             say(f"broker {node_id}: ended, and its log is flushed")
         else:
@@ -92,7 +95,7 @@ class Stop:
         say(f"broker {node_id} is killed" + ("" if has_ended else ", and has not ended yet: look at its disk"))
 
     async def _is_marked_clean(self, node_id: int) -> bool:
-        """Only a parent learns an exit code, so of a broker that an earlier `automq up` started the log itself is asked."""
+        """For where no exit code tells: only a parent learns one, and a start that was cut short knows nothing of the log."""
         report = await self._inspect(node_id)
         return bool(report and report["newest"]["is_clean"])
 
