@@ -91,6 +91,8 @@ def test_a_record_too_large_to_fetch_is_named_and_skipped(world: World, monkeypa
         shown += [(record["partition"], record["offset"]) for record in step["records"]]
     assert shown == [(1, 0), (0, 1)]
     assert notes == ["offset 0 of partition 0 cannot be shown: its batch is too large to be fetched"]
+    step = ask(world, "records", topic=name, ranges=[(1, 1, 2), (0, 0, 2)])
+    assert step["notes"] == [], "a partition that sent nothing is not blamed for the next one's batch"
 
 
 def test_a_time_is_the_first_record_from_then_on_or_the_end(world: World, topic: str) -> None:

@@ -116,6 +116,21 @@ def test_meanwhile_old_brokers_on_machines_that_end_are_emptied_if_one_stays(
     assert (len(world.api.of("Pod")), world.harmed) == (replicas, [])
 
 
+@pytest.mark.parametrize("why", ["a person cordoned it", "its pod is evicted"])
+def test_meanwhile_one_that_can_take_no_partitions_is_not_the_one_to_serve_on(why: str) -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a"], brokers={"replicas": 2})
+    world.settle(reconciler := world.operator())
+    if why == "its pod is evicted":
+        world.controllers.disrupted[world.api.of("Pod")[0]["metadata"]["uid"]] = "EvictionByEvictionAPI"
+    else:
+        world.brokers[0].cordoned = True
+    world.change(zones=["typo"])
+    world.pass_time()
+    world.run(reconciler, 10, seconds=10.0)
+    assert (carrying(world), world.brokers[1].cordoned) == ([1], False)
+
+
 def test_a_move_into_a_zone_that_gets_machines_only_as_old_brokers_go_comes_to_an_end() -> None:
     """As under a quota of the namespace, or a limit of the node pools."""
     world = KubeWorld.of(nodes=6, zones=("a", "b"))
