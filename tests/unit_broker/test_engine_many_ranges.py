@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from automq_broker.engine.object_compaction import reads
 from automq_broker.engine.partition import Partition
 from automq_broker.metadata import tables
 from automq_broker.objects.compaction import CompactionConfig
@@ -50,6 +51,27 @@ def test_object_compaction_looks_at_no_range_on_the_loop_while_it_plans(monkeypa
             monkeypatch.setattr(tables, "_range_row", counted)
             assert await life.running.engine.compactor.compact() == 0
             assert list(looked_at) == ["worker"]
+
+    run_virtual(scenario())
+
+
+def test_the_loop_has_a_turn_between_the_partitions_of_one_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    """All that it is made of is at hand, so nothing waits by itself; 50 000 ranges take most of a second."""
+    config = dataclasses.replace(CONFIG, compaction=CompactionConfig(force_age_ms=0))
+    turns: list[None] = []
+    blocks_in = Counter[int]()
+
+    def counted(*arguments: Any, check: Callable[..., Any] = reads.batches_of_blocks) -> Any:
+        blocks_in[len(turns)] += 1
+        asyncio.get_running_loop().call_soon(turns.append, None)
+        return check(*arguments)
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            await trickled(life)
+            monkeypatch.setattr(reads, "batches_of_blocks", counted)
+            assert await life.running.engine.compactor.compact() == 2
+            assert max(blocks_in.values()) <= 2 * UPLOADS, "a partition of each of two outputs"
 
     run_virtual(scenario())
 

@@ -240,6 +240,7 @@ class CompactionWork:
         batches: list[objects.Batch] = []
         for piece in planned.pieces:
             batches.extend(await self._reads.batches(piece, pieces))
+        await asyncio.sleep(0)  # COST: all is at hand, so a whole output would be checked in one turn of the loop
         return self._run(planned, batches, await self._reads.checkpoint(planned.pieces, pieces))
 
     def _run(self, planned: PlannedSlice, batches: Sequence[objects.Batch], checkpoint: bytes) -> objects.StreamSlice:
