@@ -10,9 +10,11 @@ from automq_broker.kernel.ids import Offset
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.values import ObjectKind
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import Faults
 from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import opened
 from unit_broker.test_engine_compaction import BATCH, VALUE, kinds, read_back, started
 
 PARTITIONS = 40
@@ -103,5 +105,23 @@ def test_later_joins_of_a_round_leave_out_what_was_deleted_or_lost_meanwhile() -
             assert ranges(life) == 1 + 5 * (PARTITIONS - 1)
             life.bucket.store.objects[data_key(lost)] = kept
             assert await read_back(life) == {0: [VALUE] * 4, 1: [VALUE] * 24, 2: [VALUE] * 24}
+
+    run_virtual(scenario())
+
+
+def test_joins_do_not_keep_records_without_a_timestamp_young() -> None:
+    """The quiet partition's own object is finer than any crowd, and always has a new upload behind it."""
+    config = dataclasses.replace(CONFIG, compaction=CompactionConfig(ranges_crowded=3 * 8 * 4, force_age_ms=20_000))
+
+    async def scenario() -> None:
+        async with World().life(config=config) as life:
+            busy = await opened(life, 3, "busy", cleanup_policy="delete", retention_ms="-1")
+            (quiet,) = await opened(life, cleanup_policy="delete", retention_ms="20000", segment_ms="2000")
+            for _ in range(30):
+                await quiet.append(encode_batch([Record(timestamp=-1, value=b"v")]))
+                await waves(life, busy, 16, every_s=0.25)
+                await life.running.engine.compactor.compact()
+            await life.running.engine.retention.look()
+            assert 15 <= quiet.log.start_offset <= 25
 
     run_virtual(scenario())

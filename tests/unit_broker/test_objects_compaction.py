@@ -423,6 +423,15 @@ def test_of_a_crowd_only_records_without_timestamps_get_their_own_objects():
     assert sorted([part.stream_id for part in output.slices] for output in plan.outputs) == [[0, *range(2, 10)], [1]]
 
 
+def test_a_crowd_leaves_the_own_objects_of_streams_that_are_to_be_alone():
+    world = World()
+    kept, taken = (world.add(ObjectKind.STREAM, [(stream, 0, 10, 0, KIB)]) for stream in (0, 1))
+    waves(world, 24)
+    plan, *_ = crowded(world, alone={0})
+    assert plan.inputs == tuple(range(taken, taken + 9))
+    assert kept not in plan.inputs
+
+
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 2**32))
 def test_joins_of_crowds_lose_nothing_and_come_to_an_end(seed):

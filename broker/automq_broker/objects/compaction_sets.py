@@ -101,7 +101,8 @@ def plan_crowded(
     """
     ordered = sorted(streams, key=lambda one: one.stream_id)
     in_halves = replace(config, object_bytes_max=config.object_bytes_max // 2)  # two are stored at a time
-    for crowd in _crowds(_live_sets(objects, ordered, config.own_bytes), config):
+    sets = [one for one in _live_sets(objects, ordered, config.own_bytes) if not _is_alone(one, ordered, alone)]
+    for crowd in _crowds(sets, config):
         size = 0
         for some in _shares(crowd, config, bytes_max):
             runs = _runs(some, ordered)
@@ -115,6 +116,15 @@ def plan_crowded(
                 break
         if size:
             return
+
+
+def _is_alone(one: _Set, streams: Sequence[StreamView], alone: Container[StreamId]) -> bool:
+    """Whether it is the own object of such a stream, which no crowd takes.
+
+    Crowds come minutes apart: records without a timestamp would stay young for ever, and a log cleaner would find shared
+    again what it has just split.
+    """
+    return one.row.kind == ObjectKind.STREAM and streams[one.places[0] >> _HALF].stream_id in alone
 
 
 def _crowds(sets: Sequence[_Set], config: CompactionConfig) -> Iterator[list[_Set]]:
