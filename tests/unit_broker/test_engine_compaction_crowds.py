@@ -125,3 +125,26 @@ def test_joins_do_not_keep_records_without_a_timestamp_young() -> None:
             assert 15 <= quiet.log.start_offset <= 25
 
     run_virtual(scenario())
+
+
+def test_a_load_that_gathers_before_it_is_crowded_does_so_again_after_a_backlog(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """As 1000 partitions at 50 MB/s: they gather in 22 minutes, in more than a brief plan, and are crowded in 50."""
+    monkeypatch.setattr(plan_budget, "_OBJECTS_BRIEF", 4)
+    limits = CompactionConfig(ranges_crowded=3 * 8 * 8, own_bytes=11 * len(BATCH), object_bytes_max=16 * len(BATCH))
+
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(CONFIG, compaction=limits)) as life:
+            partitions = await started(life, 8)
+            await waves(life, partitions, 24)
+            compactor = life.running.engine.compactor
+            for _ in range(2):
+                before = compactor.bytes_total
+                for _ in range(24):
+                    await compactor.compact()
+                    await waves(life, partitions, 2, every_s=125)
+            assert kinds(life).count(ObjectKind.STREAM_SET) <= 12
+            assert compactor.bytes_total - before < 1.2 * 48 * 8 * len(BATCH), "each byte once"
+
+    run_virtual(scenario())

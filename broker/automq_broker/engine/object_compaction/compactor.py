@@ -31,7 +31,7 @@ _LOOKED_AT_ONCE = 1000
 """Streams looked at between two turns of the loop."""
 
 _BRIEF_S = 3600.0
-"""So long after sets were crowded, all plans are brief."""
+"""So long after sets were crowded with small ranges, all plans are brief."""
 
 
 class Compactor:
@@ -112,10 +112,12 @@ class Compactor:
         return done
 
     async def _join_crowds(self) -> int:
-        done = 0
-        async for plan in self._planner.of_crowds(*await self._own(), self._budget.bytes_brief):
+        done, bytes_max = 0, self._budget.bytes_brief
+        async for plan in self._planner.of_crowds(*await self._own(), bytes_max):
             done += await self.carry_out(plan)
-            self._brief_until = self._clock.monotonic() + _BRIEF_S
+            # Ranges that fill a brief plan are crowded only as a backlog. Kept from gathering, they would stay one for good.
+            if plan.length < bytes_max:
+                self._brief_until = self._clock.monotonic() + _BRIEF_S
         return done
 
     def _bytes_max(self) -> int:
