@@ -2,11 +2,13 @@
 
 import asyncio
 import dataclasses
+import uuid
 
 import pytest
 from automq_broker.engine.object_compaction import plan_budget
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
+from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.values import ObjectKind
@@ -146,5 +148,31 @@ def test_a_load_that_gathers_before_it_is_crowded_does_so_again_after_a_backlog(
                     await waves(life, partitions, 2, every_s=125)
             assert kinds(life).count(ObjectKind.STREAM_SET) <= 12
             assert compactor.bytes_total - before < 1.2 * 48 * 8 * len(BATCH), "each byte once"
+
+    run_virtual(scenario())
+
+
+def test_sets_are_joined_beside_those_of_compacted_partitions() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            plain = await started(life, PARTITIONS)
+            await waves(life, [*plain, *await opened(life, 2, "compacted")], 24)
+            await life.running.engine.compactor.compact()
+            assert {len(life.control.state.stream(each.stream_id).ranges) for each in plain} == {3}
+
+    run_virtual(scenario())
+
+
+def test_joins_that_come_to_nothing_do_not_count() -> None:
+    """What counts makes the round go on at once, and joins that are always dropped would leave no turn to other plans."""
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await waves(life, await started(life, PARTITIONS), 24)
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            round_ = asyncio.ensure_future(life.running.engine.compactor.compact())
+            await asyncio.sleep(0.5)
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=0))
+            assert await round_ == 0
 
     run_virtual(scenario())
