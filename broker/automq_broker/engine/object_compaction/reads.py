@@ -6,6 +6,7 @@ One GET after the other would be as slow as their latency: at 1000 partitions an
 import asyncio
 import contextlib
 import random
+from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
@@ -64,8 +65,8 @@ class Pieces:
     def __init__(self, bodies: Mapping[PlannedRead, Buffer], indexes: Mapping[ObjectId, Index]) -> None:
         self._indexes = indexes
         self._found: dict[ObjectId, list[tuple[PlannedRead, Buffer]]] = {}
-        for read, body in bodies.items():
-            self._found.setdefault(read.object_id, []).append((read, body))
+        for read in sorted(bodies, key=lambda read: read.position):
+            self._found.setdefault(read.object_id, []).append((read, bodies[read]))
 
     def entries(self, piece: RangeView) -> list[IndexEntry]:
         """What the index says of the piece's blocks."""
@@ -87,10 +88,13 @@ class Pieces:
         return memoryview(body)[start : start + piece.checkpoint_length]
 
     def _around(self, object_id: ObjectId, position: int, length: int) -> tuple[Buffer, int] | None:
-        for read, body in self._found.get(object_id, ()):
-            if read.position <= position and position + length <= read.position + read.length:
-                return body, read.position
-        return None
+        """No two reads of an object overlap. COST: it may have thousands, one for each stream's checkpoint."""
+        found = self._found.get(object_id, ())
+        before = bisect_right(found, position, key=lambda each: each[0].position)
+        if not before:
+            return None
+        read, body = found[before - 1]
+        return (body, read.position) if position + length <= read.position + read.length else None
 
 
 class CompactionReads:
