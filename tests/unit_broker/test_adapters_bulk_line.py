@@ -123,3 +123,80 @@ def test_a_recovery_keeps_only_the_last_bulks_in_memory():
         assert [bulk.number for bulk in bulks if reads.is_near(bulk)] == [4, 5]
 
     run_virtual(scenario())
+
+
+SILENT = (LOG_LANES.timeout_s, BucketUnavailable("timed out"))
+THROTTLED = (0.02, BucketUnavailable("503 SlowDown"))
+
+
+class WideLine(Line):
+    """Its calls take nothing from each other: the next ones go as `fates` say (seconds, error), the others take `usual_s`."""
+
+    def __init__(self, usual_s, *fates):
+        super().__init__(None)
+        self.usual_s = usual_s
+        self.fates = list(fates)
+
+    async def _carry(self, left):
+        takes_s, error = self.fates.pop(0) if self.fates else (self.usual_s, None)
+        await asyncio.sleep(takes_s)
+        if error is not None:
+            raise error
+
+
+@pytest.mark.parametrize("call", [put, read])
+def test_a_silent_connection_costs_two_seconds_after_one_late_answer_too(call):
+    async def scenario():
+        line = WideLine(0.1, (6, None))
+        store = BulkStore(line, 7, Random(1))
+        await call(store, MIB)
+        await asyncio.sleep(10)
+        line.fates = [SILENT]
+        async with asyncio.timeout(2.5):
+            await call(store, MIB)
+
+    run_virtual(scenario())
+
+
+def test_one_call_that_was_late_in_all_its_copies_ends_no_asking_again():
+    async def scenario():
+        store = BulkStore(WideLine(0.1, (6, None), SILENT, SILENT, SILENT), 7, Random(1))
+        await put(store, MIB)
+        async with asyncio.timeout(15):
+            await put(store, MIB)
+
+    run_virtual(scenario())
+
+
+def test_a_connection_that_died_alone_does_not_narrow_the_line():
+    async def scenario():
+        line = WideLine(1)
+        store = BulkStore(line, 7, Random(1))
+        await move(store, put, 8 * MIB)
+        line.fates = [SILENT]
+        await put(store, 8 * MIB)
+        await asyncio.sleep(LOG_LANES.timeout_s)
+        async with asyncio.timeout(1.5):
+            await move(store, put, 8 * MIB)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("call", [put, read])
+def test_a_silent_connection_costs_two_seconds_after_a_refusal_too(call):
+    async def scenario():
+        async with asyncio.timeout(2.5):
+            await call(BulkStore(WideLine(0.1, THROTTLED, SILENT), 7, Random(1)), MIB)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("call", [put, read])
+def test_full_bulks_go_side_by_side_where_only_each_connection_is_slow(call):
+    async def scenario():
+        store = BulkStore(WideLine(8), 7, Random(1))
+        await move(store, call, 8 * MIB)
+        async with asyncio.timeout(9):
+            await move(store, call, 8 * MIB)
+
+    run_virtual(scenario())

@@ -7,6 +7,8 @@ acknowledgements cannot wait for the timeout of a silent connection. So bytes ar
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 from automq_broker.adapters.bucket_threads import LOG_LANES
@@ -23,22 +25,34 @@ _SMALL_BYTES = 128 << 10
 """Smaller calls pass: all that can be on their way are no more than one full bulk, and their time says nothing of the line."""
 
 _CROWDED_S = LOG_LANES.timeout_s / 2
+_ROOMY_S = _CROWDED_S / 3
+"""Twice as many bytes would take twice as long at most, and still not crowd the line."""
+
 _QUICK_S = 5.0
 """Twice as many bytes would take twice as long, and still not be overdue."""
 
 _PATIENT_S = 10.0
 
 
+@dataclass(slots=True)
+class _Copies:
+    """What the copies of one call share."""
+
+    size_bytes: int
+    was_one_quick: bool = False
+    """Then the line carries these bytes, and another that is late only tells of its own connection."""
+
+
 class BulkLine:
-    """One direction. It begins narrow, each quick answer widens it by its bytes, a call that nears its timeout narrows it."""
+    """One direction. It begins narrow, each timely answer widens it by its bytes, a call that nears its timeout narrows it."""
 
     def __init__(self) -> None:
         self._gate = ByteGate(_NARROW_BYTES)
         self._eager = Hedge()
         self._patient = Hedge(overdue_s=_PATIENT_S)
-        """After a failure: the line may be silent, or full of earlier copies."""
+        """After one late answer, or a failure that took long: the line may be silent, or full of earlier copies."""
         self._never = Hedge(left_max=0)
-        """After a late answer: the line is slow, and copies would only take it from each other."""
+        """After another late answer: the line is slow, and copies would only take it from each other."""
         self._hedge = self._eager
 
     async def ask(self, call: Callable[[], Awaitable[T]], size_bytes: int) -> T:
@@ -46,28 +60,36 @@ class BulkLine:
         if size_bytes < _SMALL_BYTES:
             return await self._eager.ask(call)
         await self._gate.enter(size_bytes)
+        begun = _now()
         try:
-            return await self._hedge.ask(lambda: self._timed(call, size_bytes), size_bytes)
+            return await self._hedge.ask(partial(self._timed, call, _Copies(size_bytes)), size_bytes)
         except BucketUnavailable:
-            self._hedge = self._patient
+            if _now() - begun >= _QUICK_S:  # a prompt refusal came over a line that works
+                self._hedge = self._patient
             raise
         finally:
             self._gate.leave(size_bytes)
 
-    async def _timed(self, call: Callable[[], Awaitable[T]], size_bytes: int) -> T:
-        now = asyncio.get_running_loop().time
-        begun = now()
+    async def _timed(self, call: Callable[[], Awaitable[T]], copies: _Copies) -> T:
+        begun = _now()
         try:
             answer = await call()
         finally:
-            if now() - begun >= _CROWDED_S:
+            took_s = _now() - begun
+            if took_s >= _CROWDED_S and not copies.was_one_quick:
                 self._gate.limit_bytes = _NARROW_BYTES
-        if now() - begun < _QUICK_S:
+        if took_s < _ROOMY_S:
+            self._gate.limit_bytes += copies.size_bytes
+        if took_s < _QUICK_S:
+            copies.was_one_quick = True
             self._hedge = self._eager
-            self._gate.limit_bytes += size_bytes
-        else:
-            self._hedge = self._never
+        elif not copies.was_one_quick:
+            self._hedge = self._patient if self._hedge is self._eager else self._never
         return answer
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
 
 
 __all__ = ["BulkLine"]
