@@ -189,6 +189,31 @@ def test_a_body_that_never_gets_whole_is_an_outage_and_gives_its_connection_up(s
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("size", [300, 200_000])
+def test_bodies_come_whole_and_over_one_connection(s3, size):
+    body, connections = Random(1).randbytes(size), []
+
+    async def answer(reader, writer):
+        connections.append(writer)
+        while line := await reader.readline():
+            if line == b"\r\n":
+                writer.write(b'HTTP/1.1 200 OK\r\nETag: "e"\r\nContent-Length: %d\r\n\r\n%s' % (size, body))
+
+    async def scenario():
+        async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+            endpoint = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            bucket = open_s3_bucket(parse_bucket_uri(s3.uri(endpoint=endpoint)))
+            found = [await bucket.get_with_etag("k") for _ in range(3)]
+            await bucket.close()
+            for writer in connections:
+                writer.close()
+                await writer.wait_closed()
+        assert found == [(body, '"e"')] * 3
+        assert len(connections) == 1
+
+    asyncio.run(scenario())
+
+
 def test_a_404_without_a_word_is_believed_when_the_listing_agrees(s3, bucket):
     async def scenario():
         await bucket.put("there", [b"x"])

@@ -200,3 +200,59 @@ def test_full_bulks_go_side_by_side_where_only_each_connection_is_slow(call):
             await move(store, call, 8 * MIB)
 
     run_virtual(scenario())
+
+
+def test_a_silent_connection_costs_two_seconds_again_once_the_line_is_quick_again():
+    async def scenario():
+        line = WideLine(20)
+        store = BulkStore(line, 7, Random(1))
+        await move(store, put, 8 * MIB)
+        line.usual_s = 0.1
+        await move(store, put, MIB)
+        line.fates = [SILENT]
+        async with asyncio.timeout(2.5):
+            await put(store, MIB)
+
+    run_virtual(scenario())
+
+
+def test_a_line_that_is_slow_from_the_start_carries_one_full_bulk_after_the_other():
+    async def scenario():
+        line = Line(0.6)
+        store = BulkStore(line, 7, Random(1))
+        async with asyncio.timeout(LOG_LANES.timeout_s):
+            busy = [asyncio.ensure_future(put(store, 8 * MIB)) for _ in range(8)]
+            await busy[0]
+        await asyncio.gather(*busy)
+        line.most_at_once = 0
+        await move(store, put, 8 * MIB)
+        assert line.most_at_once == 1
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("call", "size"), [(put, 1024), (read, 8 * MIB)])
+def test_small_calls_and_reads_neither_wait_for_full_bulks_nor_for_a_silent_connection(call, size):
+    async def scenario():
+        line = WideLine(50)
+        store = BulkStore(line, 7, Random(1))
+        busy = asyncio.ensure_future(move(store, put, 8 * MIB))
+        await asyncio.sleep(4)
+        line.usual_s, line.fates = 0.1, [SILENT]
+        async with asyncio.timeout(3.5):
+            await call(store, size)
+        assert not busy.done()
+        await busy
+
+    run_virtual(scenario())
+
+
+def test_calls_that_are_cancelled_on_their_way_or_before_it_leave_their_room():
+    async def scenario():
+        store = BulkStore(WideLine(0.1, SILENT), 7, Random(1))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(move(store, read, 8 * MIB), 1)
+        async with asyncio.timeout(0.2):
+            await read(store, 8 * MIB)
+
+    run_virtual(scenario())
