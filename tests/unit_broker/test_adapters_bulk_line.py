@@ -237,9 +237,9 @@ def test_small_calls_and_reads_neither_wait_for_full_bulks_nor_for_a_silent_conn
         line = WideLine(50)
         store = BulkStore(line, 7, Random(1))
         busy = asyncio.ensure_future(move(store, put, 8 * MIB))
-        await asyncio.sleep(4)
+        await asyncio.sleep(5)
         line.usual_s, line.fates = 0.1, [SILENT]
-        async with asyncio.timeout(3.5):
+        async with asyncio.timeout(2):
             await call(store, size)
         assert not busy.done()
         await busy

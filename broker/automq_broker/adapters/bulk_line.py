@@ -61,8 +61,9 @@ class BulkLine:
             return await self._eager.ask(call)
         await self._gate.enter(size_bytes)
         begun = _now()
+        allowed_for = 0 if self._hedge is self._eager else size_bytes  # on a quick line, size is no reason to be late
         try:
-            return await self._hedge.ask(partial(self._timed, call, _Copies(size_bytes)), size_bytes)
+            return await self._hedge.ask(partial(self._timed, call, _Copies(size_bytes)), allowed_for)
         except BucketUnavailable:
             if _now() - begun >= _QUICK_S:  # a prompt refusal came over a line that works
                 self._hedge = self._patient
