@@ -70,8 +70,8 @@ def requests_per_gigabyte(bench: Bench) -> list[Row]:
     """Four virtual hours (times `--scale`) at 1000 partitions and 50 MB/s, without compaction and with it."""
     hours = _HOURS * bench.scale
     logging.getLogger().setLevel(logging.CRITICAL)
-    plain = run_virtual(_bill(hours, has_compaction=False))
-    compacted = run_virtual(_bill(hours, has_compaction=True))
+    plain = run_virtual(_bill(hours, has_compaction=False), is_limited=False)
+    compacted = run_virtual(_bill(hours, has_compaction=True), is_limited=False)
     title = f"S3 PUT and POST requests per GB over {hours:g} h"
     return [
         Row(

@@ -83,12 +83,13 @@ class LoopClock:
         return asyncio.get_running_loop().time()
 
 
-def run_virtual(work: Coroutine[Any, Any, T]) -> T:
+def run_virtual(work: Coroutine[Any, Any, T], *, is_limited: bool = True) -> T:
     """Run `work` to its end on a loop of its own; tasks that are left are cancelled, as asyncio.run does."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         loop = runner.get_loop()
         assert isinstance(loop, VirtualLoop)
-        loop.end_within(_LIMIT_S)
+        if is_limited:
+            loop.end_within(_LIMIT_S)
         return runner.run(work)
 
 
