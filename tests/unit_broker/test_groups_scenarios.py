@@ -793,3 +793,16 @@ def test_45_a_group_whose_end_is_on_its_way_can_be_unloaded() -> None:
     bench.refuses = E.NOT_COORDINATOR
     bench.let_go()
     assert bench.answers[deleted].error is E.NOT_COORDINATOR
+
+
+def test_a_member_that_syncs_late_has_a_whole_session_from_its_assignment_on() -> None:
+    """It counts its session from that answer, and would go on reading what the group has given to another."""
+    bench = Bench()
+    a, b = bench.stable("a", "b")
+    bench.advance(9_000)
+    assert bench.heartbeat(a, 1) is E.NONE
+    assert bench.sync(b, 1).error is E.NONE
+    bench.advance(9_999)
+    assert bench.heartbeat(a, 1) is E.NONE
+    bench.advance(1)
+    assert bench.heartbeat(a, 1) is E.REBALANCE_IN_PROGRESS

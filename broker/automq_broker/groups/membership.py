@@ -36,6 +36,7 @@ def on_sync(turn: Turn, group: Group, request: SyncRequest, token: Token) -> Non
     if not group.pending_syncs:
         turn.disarm(group, TimerKind.SYNC)
     if group.state is GroupState.STABLE:
+        turn.heard_of(group, member)  # its client counts the session from this answer
         turn.reply(
             token,
             SyncAnswer(
