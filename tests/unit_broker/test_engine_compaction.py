@@ -91,43 +91,30 @@ def test_what_outputs_share_is_read_once_and_many_objects_at_a_time() -> None:
     run_virtual(scenario())
 
 
+async def gets_of_a_join(partitions: int, limits: CompactionConfig) -> int:
+    """The cache holds the indexes of all uploads but one."""
+    config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, index_cache_entries=partitions * (ROUNDS - 1))
+    async with World().life(config=config) as life:
+        opened = await started(life, partitions)
+        for _ in range(ROUNDS):
+            await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
+            await life.running.engine.uploader.upload_round()
+        before = life.bucket.requests["get"]
+        assert await life.running.engine.compactor.compact() == 1
+        gets = life.bucket.requests["get"] - before
+        assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
+        return gets
+
+
 def test_each_index_is_read_once_although_the_cache_cannot_hold_them_all() -> None:
     """As with 2000 partitions that get a record every minute, when their uploads of two hours are joined."""
-    partitions = 30
-
-    async def scenario() -> None:
-        limits = dataclasses.replace(FAR, force_age_ms=0)
-        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, index_cache_entries=partitions * (ROUNDS - 1))
-        async with World().life(config=config) as life:
-            opened = await started(life, partitions)
-            for _ in range(ROUNDS):
-                await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
-                await life.running.engine.uploader.upload_round()
-            before = life.bucket.requests["get"]
-            assert await life.running.engine.compactor.compact() == 1
-            assert life.bucket.requests["get"] - before == ROUNDS * 2 + 1
-            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
-
-    run_virtual(scenario())
+    assert run_virtual(gets_of_a_join(30, dataclasses.replace(FAR, force_age_ms=0))) == ROUNDS * 2 + 1
 
 
 def test_groups_of_outputs_share_what_was_read_of_the_indexes() -> None:
     partitions, limits = 40, CompactionConfig(force_age_ms=0).within(ROUNDS * len(BATCH))
-
-    async def scenario() -> None:
-        config = dataclasses.replace(ENGINE_CONFIG, compaction=limits, index_cache_entries=partitions * (ROUNDS - 1))
-        async with World().life(config=config) as life:
-            opened = await started(life, partitions)
-            for _ in range(ROUNDS):
-                await asyncio.gather(*(each.append(bytearray(BATCH)) for each in opened))
-                await life.running.engine.uploader.upload_round()
-            before = life.bucket.requests["get"]
-            assert await life.running.engine.compactor.compact() == 1
-            of_indexes = life.bucket.requests["get"] - before - partitions * (ROUNDS + 2)
-            assert of_indexes == 5 * ROUNDS, "a quarter of the cache holds notes for nine of the forty groups"
-            assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
-
-    run_virtual(scenario())
+    of_indexes = run_virtual(gets_of_a_join(partitions, limits)) - partitions * (ROUNDS + 2)
+    assert of_indexes == 5 * ROUNDS, "a quarter of the cache holds notes for nine of the forty groups"
 
 
 def test_outputs_are_stored_two_at_a_time() -> None:

@@ -1,7 +1,8 @@
 """An object compaction as a value, and the few ways to build one that both kinds of plans share."""
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.objects.values import ObjectKind
@@ -91,6 +92,9 @@ class PlannedRead:
     length: int
 
 
+_Part = TypeVar("_Part", PlannedSlice, PlannedObject)
+
+
 def plan_reads(outputs: Iterable[PlannedObject], *, gap_bytes_max: int, bytes_max: int) -> list[PlannedRead]:
     """The ranged GETs that bring everything `outputs` are made of, with near neighbours in one.
 
@@ -142,16 +146,21 @@ def _near_ones_joined(pieces: Iterable[tuple[ObjectId, int, int]], gap_bytes_max
 
 def pack_slices(slices: Iterable[PlannedSlice], limit: int) -> list[PlannedObject]:
     """Fill objects up to `limit` bytes, in the order given; a larger slice gets an object alone."""
-    groups: list[list[PlannedSlice]] = []
+    return [object_of(group) for group in packed(slices, limit)]
+
+
+def packed(parts: Iterable[_Part], limit: int) -> Iterator[list[_Part]]:
+    """Neighbours of up to `limit` bytes together; a larger one is alone."""
+    some: list[_Part] = []
     size = 0
-    for one in slices:
-        if groups and size + one.length <= limit:
-            groups[-1].append(one)
-            size += one.length
-        else:
-            groups.append([one])
-            size = one.length
-    return [object_of(group) for group in groups]
+    for part in parts:
+        if some and size + part.length > limit:
+            yield some
+            some, size = [], 0
+        some.append(part)
+        size += part.length
+    if some:
+        yield some
 
 
 def slice_of(pieces: Sequence[RangeView]) -> PlannedSlice:
@@ -230,6 +239,7 @@ __all__ = [
     "length_of",
     "object_of",
     "pack_slices",
+    "packed",
     "plan_checkpoint_reads",
     "plan_reads",
     "renewed",

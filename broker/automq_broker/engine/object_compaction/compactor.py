@@ -104,21 +104,24 @@ class Compactor:
     async def compact(self) -> int:
         """One round; returns how many plans were committed."""
         await self._look_again()
-        done = 0
-        while joined := await self._join_crowds():
-            done += joined
-        for plan in await self._planner.plans(*await self._own(), self._bytes_max()):
+        done, own = 0, await self._own()
+        while committed := await self._join_crowds(*own):
+            done, own = done + sum(committed), await self._own()
+            if not any(committed):
+                break
+        for plan in await self._planner.plans(*own, self._bytes_max()):
             done += await self.carry_out(plan)
         return done
 
-    async def _join_crowds(self) -> int:
-        done, bytes_max = 0, self._budget.bytes_brief
-        async for plan in self._planner.of_crowds(*await self._own(), bytes_max):
-            done += await self.carry_out(plan)
+    async def _join_crowds(self, own: dict[ObjectId, ObjectRow], streams: list[StreamRow]) -> list[bool]:
+        """Of each join, whether it was committed."""
+        committed, bytes_max = [], self._budget.bytes_brief
+        async for plan in self._planner.of_crowds(own, streams, bytes_max):
+            committed.append(await self.carry_out(plan))
             # Ranges that fill a brief plan are crowded only as a backlog. Kept from gathering, they would stay one for good.
             if plan.length < bytes_max:
                 self._brief_until = self._clock.monotonic() + _BRIEF_S
-        return done
+        return committed
 
     def _bytes_max(self) -> int:
         """Where sets get crowded, a plan of an hour would let millions of ranges pile up behind it."""

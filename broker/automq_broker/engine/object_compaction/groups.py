@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from automq_broker.kernel.ids import ObjectId, StreamId
-from automq_broker.objects.compaction import PlannedObject
+from automq_broker.objects.compaction import PlannedObject, packed
 from automq_broker.objects.objects import IndexEntry
 from automq_broker.objects.views import RangeView
 
@@ -38,7 +38,7 @@ def groups_of(
     """Each has `bytes_max` at most, or one output. Notes are shared until they have about `entries_max` blocks."""
     sharing: list[Group] = []
     notes, entries = IndexNotes(), 0
-    for some in _packed(outputs, bytes_max):
+    for some in packed(outputs, bytes_max):
         sharing.append(Group(some, notes))
         for piece in _pieces(some):
             notes.wanted.setdefault(piece.object_id, set()).add(piece.stream_id)
@@ -47,19 +47,6 @@ def groups_of(
             yield from sharing
             sharing, notes, entries = [], IndexNotes(), 0
     yield from sharing
-
-
-def _packed(outputs: Iterable[PlannedObject], bytes_max: int) -> Iterator[list[PlannedObject]]:
-    some: list[PlannedObject] = []
-    size = 0
-    for output in outputs:
-        if some and size + output.length > bytes_max:
-            yield some
-            some, size = [], 0
-        some.append(output)
-        size += output.length
-    if some:
-        yield some
 
 
 def _pieces(outputs: Iterable[PlannedObject]) -> Iterator[RangeView]:
