@@ -75,6 +75,9 @@ AutoMQBrokerWithoutController:
 AutoMQControllerSlow:
   fires: {at: 25m, series: {'automq_controller_commit_seconds_sum{pod="b0"}': "0+30x30", 'automq_controller_commit_seconds_count{pod="b0"}': "0+10x30"}}
   silent: {at: 25m, series: {'automq_controller_commit_seconds_sum{pod="b0"}': "0+3x30", 'automq_controller_commit_seconds_count{pod="b0"}': "0+10x30"}}
+AutoMQRangesPileUp:
+  fires: {at: 35m, series: {'automq_metadata_own_ranges{pod="b0"}': "0+90000x40"}, with: {pod: b0}}
+  silent: {at: 35m, series: {'automq_metadata_own_ranges{pod="b0"}': "725000x40"}}
 AutoMQMovesStuck:
   fires: {at: 20m, series: {'automq_moves_waiting{pod="b0"}': "0 7x20"}, with: {pod: b0}}
   silent: {at: 20m, series: {'automq_moves_waiting{pod="b0"}': "7 7 7 0 7 7 7 7 7 7 0 7 7 7 7 0 7 7 7 7 7"}}

@@ -235,5 +235,6 @@ def test_wrong_indexes_are_found_in_the_whole_state():
     world = busy_world()
     world.state.collisions["x_y"] = UUID(int=1)
     world.state.partition_counts[0] = 50
+    world.state.range_counts[0] += 1
     names = {finding.invariant for finding in findings(world.state)}
-    assert {"no two names collide", "partition counts match"} <= names
+    assert {"no two names collide", "partition counts match", "range counts match"} <= names

@@ -148,6 +148,14 @@ LOG_PAGE = Dashboard(
                         ('max(automq_metadata_objects{job="$cluster"})', "objects"),
                     ),
                 ),
+                Panel(
+                    "Ranges, by the broker that wrote them",
+                    "none",
+                    (
+                        ('max(automq_metadata_ranges{job="$cluster"})', "all"),
+                        ('automq_metadata_own_ranges{job="$cluster"}', "{{pod}}"),
+                    ),
+                ),
             ),
         ),
     ),

@@ -145,6 +145,7 @@ def control_samples(control: MetadataNode) -> Iterator[Sample]:
     controller = control.controller
     yield Sample(metrics.CONTROLLER_HOLDER, -1 if controller is None else controller.node_id)
     yield from _metadata(control.state)
+    yield Sample(metrics.METADATA_OWN_RANGES, control.state.range_counts.get(control.identity.node_id, 0))
     yield Sample(metrics.METADATA_SEQ, figures.seq)
     yield Sample(metrics.METADATA_UNFOLDED, figures.bytes_since_snapshot)
 
@@ -153,6 +154,7 @@ def _metadata(state: State) -> Iterator[Sample]:
     yield Sample(metrics.TOPICS, len(state.topic_ids))
     yield Sample(metrics.METADATA_STREAMS, len(state.streams))
     yield Sample(metrics.METADATA_OBJECTS, len(state.objects))
+    yield Sample(metrics.METADATA_RANGES, sum(state.range_counts.values()))
     statuses = Counter(node.status for node in state.nodes.values())
     for status in NodeStatus:
         yield Sample(metrics.BROKERS, statuses[status], (status.name,))

@@ -182,6 +182,12 @@ BROKERS = _gauge(
 METADATA_SEQ = _gauge("automq_metadata_seq", "Commit up to which this broker knows the metadata.")
 METADATA_STREAMS = _gauge("automq_metadata_streams", "Streams in the metadata: partitions of all topics.")
 METADATA_OBJECTS = _gauge("automq_metadata_objects", "Live objects in the metadata.")
+METADATA_RANGES = _gauge(
+    "automq_metadata_ranges", "Pieces of partitions in those objects. Each takes 80 bytes of every broker's memory."
+)
+METADATA_OWN_RANGES = _gauge(
+    "automq_metadata_own_ranges", "Those in objects that this broker wrote; its object compaction joins them."
+)
 METADATA_UNFOLDED = _gauge(
     "automq_metadata_bytes_since_snapshot", "Commits that a start has to read on top of the newest snapshot."
 )
@@ -397,6 +403,8 @@ __all__ = [
     "LOOP_DELAY",
     "MEMORY_WAITERS",
     "METADATA_OBJECTS",
+    "METADATA_OWN_RANGES",
+    "METADATA_RANGES",
     "METADATA_SEQ",
     "METADATA_STREAMS",
     "METADATA_UNFOLDED",

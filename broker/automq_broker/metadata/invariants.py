@@ -45,6 +45,7 @@ def findings(state: State) -> list[Finding]:
         *_blocks(state.blocks.values(), state),
         *_objects(state, [*state.object_entries, *state.deleting_entries]),
         *_references(state),
+        *_range_counts(state),
     ]
 
 
@@ -245,6 +246,14 @@ def _references(state: State) -> Iterator[Finding]:
     if used != counted:
         wrong = [key for key in used.keys() | counted.keys() if used[key] != counted.get(key, 0)]
         yield Finding("ranges and objects refer to each other", f"objects {sorted(wrong)[:10]}")
+
+
+def _range_counts(state: State) -> Iterator[Finding]:
+    counts: Counter[int] = Counter()
+    for entry in map(unpack_object, state.object_entries.values()):
+        counts[entry.node_id] += entry.live_ranges
+    if counts != Counter(dict(state.range_counts)):
+        yield Finding("range counts match", str(counts))
 
 
 def _references_follow(base: State, draft: State) -> Iterator[Finding]:

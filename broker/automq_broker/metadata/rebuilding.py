@@ -45,7 +45,7 @@ def build_state(
         _keep(state, keeps)
     live = Counter(each.object_id for row in by_id.values() for each in row.ranges)
     for row in objects:
-        state.object_entries[row.object_id] = _entry(row, live[row.object_id])
+        state.add_object(row.object_id, _entry(row, live[row.object_id]))
     return state
 
 
@@ -109,7 +109,7 @@ def _entry(row: ObjectRow, live_ranges: int) -> bytes:
 
 _REBUILT: Final = frozenset({
     "nodes", "forgotten", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries",
-    "blocks", "config_rows", "partition_counts",
+    "blocks", "config_rows", "partition_counts", "range_counts",
 })  # fmt: skip
 
 __all__ = ["EPOCH_MARGIN", "build_state"]

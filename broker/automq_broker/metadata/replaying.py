@@ -226,19 +226,18 @@ def _object_added(state: "State", record: ObjectAdded) -> None:
 
 
 def _add_object(state: "State", record: ObjectAdded) -> None:
-    state.object_entries[record.object_id] = pack_object(
-        ObjectEntry(
-            size=record.size,
-            created_ms=record.created_ms,
-            index_position=record.index_position,
-            broker_epoch=record.broker_epoch,
-            digest=digest(record),
-            crc=record.crc,
-            node_id=record.node_id,
-            live_ranges=len(record.ranges) // RANGE_COLUMNS,
-            kind=record.kind,
-        )
+    entry = ObjectEntry(
+        size=record.size,
+        created_ms=record.created_ms,
+        index_position=record.index_position,
+        broker_epoch=record.broker_epoch,
+        digest=digest(record),
+        crc=record.crc,
+        node_id=record.node_id,
+        live_ranges=len(record.ranges) // RANGE_COLUMNS,
+        kind=record.kind,
     )
+    state.add_object(record.object_id, pack_object(entry))
 
 
 def _cells(object_id: int, ranges: "array[int]", at: int) -> "array[int]":
@@ -266,6 +265,7 @@ def _release(state: "State", released: "Counter[int]", since_ms: int) -> None:
     """Take ranges off their objects; an object without any waits for its deletion."""
     for object_id, count in released.items():
         entry = unpack_object(state.object_entries[object_id])
+        state.range_counts[entry.node_id] -= count
         left = entry.live_ranges - count
         packed = pack_object(entry._replace(live_ranges=left))
         if left:

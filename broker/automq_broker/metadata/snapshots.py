@@ -293,7 +293,7 @@ def _encode_objects(objects: list[tuple[int, bytes]]) -> bytes:
 
 def _restore_objects(state: State, reader: Reader) -> None:
     for object_id, packed in _packed_objects(reader):
-        state.object_entries[object_id] = packed
+        state.add_object(object_id, packed)
 
 
 def _packed_objects(reader: Reader) -> list[tuple[int, bytes]]:
@@ -369,6 +369,7 @@ def state_as_data(state: State) -> dict[str, object]:
         "blocks": dict(state.blocks),
         "configs": {key: dict(configs) for key, configs in state.config_rows.items()},
         "partition_counts": {node_id: count for node_id, count in state.partition_counts.items() if count},
+        "range_counts": {node_id: count for node_id, count in state.range_counts.items() if count},
     }
 
 

@@ -95,7 +95,7 @@ class State:
     __slots__ = (
         "blocks", "cluster_id", "collisions", "config_rows", "deleting_entries", "forgotten", "last_epoch",
         "next_object_id", "next_producer_id", "next_stream_id", "nodes", "object_entries", "partition_counts",
-        "stops_until_ms", "streams", "topic_ids", "topic_rows", "topics_by_id",
+        "range_counts", "stops_until_ms", "streams", "topic_ids", "topic_rows", "topics_by_id",
     )  # fmt: skip
 
     def __init__(self, cluster_id: str) -> None:
@@ -118,6 +118,8 @@ class State:
         self.blocks: Table[int, BlockRow] = Table()
         self.config_rows: Table[tuple[int, str], Mapping[str, str]] = Table()
         self.partition_counts: Table[int, int] = Table()
+        self.range_counts: Table[int, int] = Table()
+        """Live ranges, by the node that wrote their objects."""
         self.topic_rows: dict[UUID, TopicRow] = {}
 
     def draft(self) -> "State":
@@ -246,6 +248,12 @@ class State:
         packed = self.object_entries.get(object_id)
         return 0 if packed is None else unpack_object(packed).live_ranges
 
+    def add_object(self, object_id: int, packed: bytes) -> None:
+        """Enter a live object, and count its ranges."""
+        self.object_entries[object_id] = packed
+        entry = unpack_object(packed)
+        self.range_counts[entry.node_id] = self.range_counts.get(entry.node_id, 0) + entry.live_ranges
+
     def configs(self, resource_type: int, resource_name: str) -> Mapping[str, str]:
         """What was set for a resource; defaults are the reader's business."""
         return self.config_rows.get((int(resource_type), resource_name), _NO_CONFIGS)
@@ -278,7 +286,7 @@ class ObjectsView(Mapping[ObjectId, ObjectRow]):
 
 TABLES: Final = (
     "nodes", "forgotten", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries", "blocks",
-    "config_rows", "partition_counts",
+    "config_rows", "partition_counts", "range_counts",
 )  # fmt: skip
 
 _NO_CONFIGS: Final[Mapping[str, str]] = {}

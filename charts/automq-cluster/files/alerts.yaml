@@ -160,6 +160,14 @@ groups:
           summary: Metadata are committed slowly
           description: A commit takes {{ $value | humanizeDuration }}; topics, moves and takeovers wait as long.
           runbook_url: RUNBOOKS/AutoMQControllerSlow.md
+      - alert: AutoMQRangesPileUp
+        expr: automq_metadata_own_ranges{job="NAMESPACE/NAME"} > 2000000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The objects of {{ $labels.pod }} hold {{ $value | humanize }} ranges
+          description: Each million takes 80 MB of every broker's memory. While the number grows, all brokers come closer to their limit.
+          runbook_url: RUNBOOKS/AutoMQRangesPileUp.md
       - alert: AutoMQMovesStuck
         expr: min_over_time(automq_moves_waiting{job="NAMESPACE/NAME"}[10m]) > 0
         for: 5m

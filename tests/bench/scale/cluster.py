@@ -47,7 +47,7 @@ def cluster_of(size: Size) -> State:
             state.partition_counts[owner] = state.partition_counts.get(owner, 0) + 1
     objects = size.partitions * size.ranges // _RANGES_PER_OBJECT + 1
     for object_id in range(1, objects + 1):
-        state.object_entries[object_id] = _entry(object_id)
+        state.add_object(object_id, _entry(object_id))
     state.next_stream_id, state.next_object_id = size.partitions + 1, objects + 1
     return state
 
