@@ -305,6 +305,8 @@ class World:
     """The broker that is not wanted any more if there is to be one less; None where the platform does not tell."""
     unplaced: tuple[tuple[int, str], ...] = ()
     """Brokers that the platform has no machine for, or does not make, and why, reason first."""
+    unaddressed: frozenset[int] = frozenset()
+    """Brokers that the platform does not make until all addresses are known, which may be never."""
     waits: str = ""
     """What the platform waits for before brokers can start or be reached, in words."""
     held: str = ""

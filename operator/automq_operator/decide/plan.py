@@ -84,10 +84,10 @@ def _overdue(world: World, memory: Memory, now: float) -> set[int]:
 def _why_busy(world: World, failover: Plan, overdue: set[int]) -> str | None:
     """The recovery that everything else waits for, a suspicion included: it may become one at any moment.
 
-    One that only waits for a machine holds up nothing: it may be a scale-in that makes room for it. Nor does one
-    that is overdue: the others carry its load, and may need help.
+    One that only waits for a machine or an address holds up nothing: it may be a scale-in that makes room for it. Nor
+    does one that is overdue: the others carry its load, and may need help.
     """
-    waits = {node_id for node_id, _ in world.unplaced} | overdue
+    waits = {node_id for node_id, _ in world.unplaced} | world.unaddressed | overdue
     under_way = [
         each
         for each in failover.memory.recoveries

@@ -124,6 +124,8 @@ def _scale_out(
     empty = sum(map(world.is_wanted, _emptied(world, plan.memory) | waiting))
     wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
     usable = min(wanted, max(world.partitions, count))
+    if world.unaddressed:
+        return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waits}")
     if _is_in_every_zone(world, waiting):
         return _defer(plan, "limit", f"{seen}, but {_why_waiting(world, waiting)}")
     if usable <= count:

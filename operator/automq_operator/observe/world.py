@@ -16,7 +16,7 @@ from automq_operator.observe.addresses import with_old_address
 from automq_operator.observe.adopters import adopter
 from automq_operator.observe.attachments import by_volume, volume_of
 from automq_operator.observe.autoscalers import refusal
-from automq_operator.observe.complaints import refused, unprovided
+from automq_operator.observe.complaints import missing, refused, unprovided
 from automq_operator.observe.ending import disks
 from automq_operator.observe.exposure import old_copies, shut_listeners
 from automq_operator.observe.fields import is_ready
@@ -93,6 +93,7 @@ def world_of(
         waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
+        unaddressed=_unaddressed(look, cluster),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
         mismatch=identity.mismatch(look, cluster),
@@ -138,6 +139,14 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     not_made = refused(look.stateful_sets, look.pods, look.complaints, waited)
     waiting = unprovided(look.pods, look.claims, waited)
     return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
+
+
+def _unaddressed(look: Look, cluster: Cluster) -> frozenset[int]:
+    """No StatefulSet grows while any address is missing."""
+    if not unknown_addresses(cluster):
+        return frozenset()
+    made = {each["metadata"]["name"] for each in look.pods} | missing(look.stateful_sets, look.pods).keys()
+    return frozenset(each for each in cluster.node_ids() if cluster.pod(each) not in made)
 
 
 def _is_form_known(look: Look, cluster: Cluster) -> bool:

@@ -1,0 +1,50 @@
+"""New brokers whose load balancers do not come, as under a cloud's quota: nothing waits for them in vain."""
+
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_addresses import BALANCED, give_addresses
+from unit_operator.test_kubernetes_no_machine import carry, carrying, images
+
+
+def scaled_out_in_vain(**spec: object) -> tuple[KubeWorld, Reconciler]:
+    """The watermark wants five brokers, and the cloud's quota has load balancers for three."""
+    scaling = {"mode": "Watermark", "minReplicas": 3, "networkBaselineMbps": 100}
+    world = KubeWorld.of(nodes=6, zones=("a", "b", "c"))
+    world.create(listeners=[BALANCED], autoscaling=scaling, **spec)
+    world.run(reconciler := world.operator(), 3)
+    give_addresses(world, "first")
+    world.settle(reconciler)
+    carry(world, reconciler, 2.6, minutes=8)
+    assert (world.status["scaling"]["desired"], len(world.api.of("Pod"))) == (5, 3)
+    return world, reconciler
+
+
+def test_brokers_whose_load_balancers_never_come_go_when_the_load_falls_and_a_rollout_follows() -> None:
+    world, reconciler = scaled_out_in_vain()
+    world.change(image="broker:2")
+    carry(world, reconciler, 0.3, minutes=25)
+    world.settle(reconciler)
+    assert (world.status["scaling"]["desired"], images(world), world.harmed) == (3, ["broker:2"] * 3, [])
+
+
+def test_until_they_come_none_is_added_in_any_zone() -> None:
+    world, reconciler = scaled_out_in_vain(zones=["a", "b", "c"])
+    assert world.condition("ScalingLimited")["message"].endswith("addresses of orders-public-1, orders-public-1001")
+    give_addresses(world, "second")
+    carry(world, reconciler, 2.6, minutes=3)
+    assert len(carrying(world)) == 5
+
+
+def test_a_move_to_another_zone_goes_on_where_load_balancers_come_only_as_old_ones_go() -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b", "c"))
+    world.create(listeners=[BALANCED], zones=["a", "b"], brokers={"replicas": 4})
+    world.run(reconciler := world.operator(), 3)
+    give_addresses(world, "first")
+    world.settle(reconciler)
+    quota = len(world.api.of("Service"))
+    world.change(zones=["a", "c"])
+    for _ in range(40):
+        world.run(reconciler, 1, seconds=5.0)
+        if len(world.api.of("Service")) <= quota:
+            give_addresses(world, "second")
+    assert (carrying(world), world.harmed) == ([0, 1, 2000, 2001], [])
