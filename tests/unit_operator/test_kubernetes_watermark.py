@@ -198,6 +198,22 @@ def test_but_feature_levels_wait_for_it_since_the_release_may_be_to_blame() -> N
     assert not world.features_available
 
 
+def test_in_a_single_zone_brokers_are_added_beside_one_that_keeps_crashing() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.controllers.crashing = {"orders-broker-a-0"}
+    carry(world, reconciler, 1.8, minutes=10)
+    assert (changes(world), carrying(world), world.harmed) == ([(3, 4)], [1, 2, 3], [])
+
+
+def test_but_no_more_are_added_once_a_new_one_crashes_too() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.controllers.crashing = {"orders-broker-a-0"}
+    carry(world, reconciler, 1.8, minutes=10)
+    world.controllers.crashing.add("orders-broker-a-3")
+    carry(world, reconciler, 1.8, minutes=12)
+    assert (changes(world), world.condition("ScalingLimited")["reason"]) == ([(3, 4)], "Limit")
+
+
 def test_a_dip_after_a_long_pause_is_not_taken_for_a_whole_window() -> None:
     world = grown()
     carry(world, reconciler := world.operator(), 4.5, minutes=2)

@@ -126,7 +126,7 @@ def _scale_out(
     usable = min(wanted, max(world.partitions, count))
     if world.unaddressed:
         return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waits}")
-    if _is_in_every_zone(world, waiting):
+    if _is_in_every_zone(world, waiting - _failing_alone(world, plan.memory)):
         return _defer(plan, "limit", f"{seen}, but {_why_waiting(world, waiting)}")
     if usable <= count:
         limit = (
@@ -146,6 +146,12 @@ def _waiting(world: World) -> set[int]:
     """Brokers that take no load, maybe for long: they have no machine, or have one and do not serve yet."""
     started = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     return {*dict(world.unplaced), *(slot.node_id for slot in world.slots if slot.node_id not in started)}
+
+
+def _failing_alone(world: World, memory: Memory) -> set[int]:
+    """One that has a machine and does not start again is no sign that new ones would not; a second one is."""
+    failing = {each.key.node_id for each in memory.recoveries if not each.is_done} - dict(world.unplaced).keys()
+    return failing if len(failing) == 1 else set()
 
 
 def _why_waiting(world: World, waiting: set[int]) -> str:
