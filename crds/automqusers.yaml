@@ -167,12 +167,12 @@ spec:
                 description: 'What the user may use of each broker. Unset: no limit.'
                 properties:
                   producerByteRate:
-                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                     minimum: 1
                     description: Bytes a second that are produced, as 10Mi or 10M; 10m is refused.
                     x-kubernetes-int-or-string: true
                   consumerByteRate:
-                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                     minimum: 1
                     description: Bytes a second that are fetched, as 10Mi or 10M; 10m is refused.
                     x-kubernetes-int-or-string: true
@@ -435,12 +435,12 @@ spec:
                 description: 'What the user may use of each broker. Unset: no limit.'
                 properties:
                   producerByteRate:
-                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                     minimum: 1
                     description: Bytes a second that are produced, as 10Mi or 10M; 10m is refused.
                     x-kubernetes-int-or-string: true
                   consumerByteRate:
-                    pattern: ^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$
+                    pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                     minimum: 1
                     description: Bytes a second that are fetched, as 10Mi or 10M; 10m is refused.
                     x-kubernetes-int-or-string: true

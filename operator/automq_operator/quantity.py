@@ -9,8 +9,8 @@ from kubernetes.utils.quantity import parse_quantity
 _UNIT: Final = r"([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?"
 PATTERN: Final = rf"^\+?([0-9]+\.?[0-9]*|\.[0-9]+){_UNIT}$"
 """What an API server takes for the amount of a resource; the library's parser alone takes more."""
-BYTES: Final = r"^\+?0*([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE][+-]?[0-9]+)?$"
-"""Above zero, and in no unit below a byte: 10m is a hundredth of one, and a typing error for 10M."""
+BYTES: Final = r"^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$"
+"""Above zero, and not in fractions of a byte: 10m is a typing error for 10M, and 0.5 has lost its unit."""
 
 _MOST: Final = Decimal((1 << 63) - 1)
 """Kubernetes takes what is larger for this."""

@@ -182,7 +182,7 @@ def with_rate(rate: object) -> dict[str, object]:
 
 REFUSED = [
     *map(from_host, ("10.0.0.0/8", "app.example.com", "", "10.0.0.256", "10.0.0.01", "10.0.0.1:9092")),
-    *map(with_rate, (0, -1, "0", "0Mi", "0.0e3", "10m", "500m", "5000m", "10u", "10n")),
+    *map(with_rate, (0, -1, "0", "0Mi", "0.0e3", "10m", "500m", "5000m", "10u", "10n", "0.5", "1.5", "1e-3")),
 ]
 
 
@@ -194,7 +194,7 @@ def test_a_host_or_a_rate_that_brokers_refuse_is_refused_at_apply(spec: dict[str
 
 def test_one_that_is_stored_all_the_same_is_no_conflict_and_can_be_deleted() -> None:
     kafka = Users()
-    for spec in (*REFUSED, from_host("1::2::3"), with_rate("8Ei")):
+    for spec in (*REFUSED, from_host("1::2::3"), with_rate("8Ei"), with_rate("0.0001k")):
         stored = kafka.apply("app")
         kafka.reconcile()
         kafka.resource("app")["spec"] = with_defaults(stored | {"spec": spec})["spec"]
@@ -208,7 +208,7 @@ def test_one_that_is_stored_all_the_same_is_no_conflict_and_can_be_deleted() -> 
 def test_hosts_and_rates_that_brokers_take_pass() -> None:
     kafka = Users()
     hosts = map(from_host, ("*", "10.0.0.1", "255.249.199.0", "::1", "2001:DB8::1", "::ffff:10.0.0.1", "fe80::1%eth0"))
-    for spec in (*hosts, *map(with_rate, (1, "1", "010Mi", "0.5Gi", ".05k", "+1e6", "500M", "7Ei"))):
+    for spec in (*hosts, *map(with_rate, (1, "1", "100.0", "010Mi", "0.5Gi", ".05k", "+1e6", "500M", "7Ei"))):
         kafka.apply("app", **spec)
         kafka.reconcile()
         assert kafka.told("app")[1] == "AsWanted", spec

@@ -35,7 +35,7 @@ def _rate(given: object) -> int:
     rate = quantity.size_bytes(given)
     if not 0 < float(rate) <= _RATE_MAX:  # brokers are told a float, which rounds up
         raise ValueError(f"quotas: a rate is above 0 and below 8Ei, not {given}; leave it out for no limit")
-    if not re.match(quantity.BYTES, str(given)):
+    if quantity.parse(given) < 1 or not re.match(quantity.BYTES, str(given)):
         raise ValueError(f"quotas: {given} counts fractions of a byte; megabytes are written as 10M or 10Mi")
     return rate
 
