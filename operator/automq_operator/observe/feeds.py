@@ -8,6 +8,7 @@ broken after some seconds (platforms.kubernetes.client). Steps that harm look on
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import takewhile
 from typing import Final
 
 from automq_operator import names
@@ -57,6 +58,7 @@ class Feed:
         self._objects: dict[Key, Object] = {}
         self._by_cluster: dict[Key, set[Key]] = {}
         self._departed: dict[Key, tuple[float, Object]] = {}
+        """The oldest first."""
         self._broken_since: float | None = clock()
         self._why: Exception | str = "it was not listed yet"
         self._was_listed = False
@@ -122,7 +124,9 @@ class Feed:
         if before is not None:
             self._by_cluster[self._cluster(before)].discard(key)
         now = self._clock()
-        self._departed = {each: kept for each, kept in self._departed.items() if now - kept[0] < _DEPARTED_S}
+        expired = takewhile(lambda each: now - self._departed[each][0] >= _DEPARTED_S, self._departed)
+        for each in {key, *expired}:
+            self._departed.pop(each, None)
         if len(self._departed) < _DEPARTED_MAX:
             self._departed[key] = (now, obj)
         self._told(self._kind, obj, before)
