@@ -106,7 +106,12 @@ class BackgroundParts(Parts):
             uploads=CleanerUploads(
                 survey=survey, uploader=self.uploader, trimmer=self.trimmer, interval_s=self.config.upload_interval_s
             ),
-            shared=SharedObjects(metadata=self.metadata, compactor=self.compactor, config=self.config.compaction),
+            shared=SharedObjects(
+                metadata=self.metadata,
+                compactor=self.compactor,
+                workers=self.outside.workers,
+                config=self.config.compaction,
+            ),
             cleaner_pass=CleanerPass(
                 metadata=self.metadata,
                 cache=self.cache,

@@ -10,7 +10,7 @@ from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.objects.cleaning_plan import shared_objects
 from automq_broker.objects.compaction import CompactionConfig, plan_apart
-from automq_broker.ports import Metadata
+from automq_broker.ports import Metadata, Workers
 
 _OBJECTS_IN_PLAN = 100
 
@@ -18,9 +18,10 @@ _OBJECTS_IN_PLAN = 100
 class SharedObjects:
     """An object that cannot be read stays shared, and holds up the streams in it alone."""
 
-    def __init__(self, *, metadata: Metadata, compactor: Compactor, config: CompactionConfig) -> None:
+    def __init__(self, *, metadata: Metadata, compactor: Compactor, workers: Workers, config: CompactionConfig) -> None:
         self._metadata = metadata
         self._compactor = compactor
+        self._workers = workers
         self._config = config
         self._unreadable: dict[ObjectId, str] = {}
 
@@ -39,7 +40,9 @@ class SharedObjects:
             named = {stream_id for streams in inside.values() for stream_id in streams}
             views = [stream for each in named if (stream := state.stream(each)) is not None]
             if rows:
-                await self._compactor.carry_out(plan_apart(rows, views, ends, self._config))
+                # COST: it walks all ranges of these streams, for seconds where they are thousands. The rows are copies.
+                plan = await self._workers.run(plan_apart, rows, views, ends, self._config)
+                await self._compactor.carry_out(plan)
 
     @contextlib.contextmanager
     def reserved(self, stream_id: StreamId, end: Offset) -> Iterator[None]:

@@ -1,0 +1,34 @@
+"""Thousands of compacted partitions with a range from each upload: the log cleaner must not keep the loop from clients."""
+
+import asyncio
+
+import pytest
+from automq_broker.engine import cleaner_split
+from twins.engine_world import Life, World
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import HOUR_S, opened, put, upload
+
+PARTITIONS, UPLOADS = 8, 10
+
+
+async def trickled(life: Life) -> None:
+    partitions = await opened(life, PARTITIONS)
+    for _ in range(UPLOADS):
+        await asyncio.gather(*(put(life, each, {b"k": b"v"}) for each in partitions))
+        await upload(life)
+
+
+def test_a_split_is_planned_in_a_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It takes more than a second for an hour of 2 000 partitions."""
+    given = []
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            await trickled(life)
+            await asyncio.sleep(HOUR_S)
+            workers = life.running.engine.outside.workers
+            monkeypatch.setattr(workers, "run", lambda *call, run=workers.run: given.append(call[0]) or run(*call))
+            assert await life.running.engine.cleaner.look() == PARTITIONS
+            assert cleaner_split.plan_apart in given
+
+    run_virtual(scenario())
