@@ -1,9 +1,13 @@
 """Thousands of compacted partitions with a range from each upload: the log cleaner must not keep the loop from clients."""
 
 import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
 
 import pytest
-from automq_broker.engine import cleaner_split
+from automq_broker.engine import cleaner_split, cleaner_survey
+from automq_broker.metadata import tables
 from twins.engine_world import Life, World
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_cleaner import HOUR_S, opened, put, upload
@@ -31,4 +35,27 @@ def test_a_split_is_planned_in_a_worker(monkeypatch: pytest.MonkeyPatch) -> None
             assert await life.running.engine.cleaner.look() == PARTITIONS
             assert cleaner_split.plan_apart in given
 
+    run_virtual(scenario())
+
+
+def test_the_loop_has_turns_by_the_ranges_that_a_look_walks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A hundred partitions with a hundred ranges each take a tenth of a second, at every look."""
+    turns: list[None] = []
+    ranges_in = Counter[int]()
+
+    def counted(*arguments: Any, make: Callable[..., Any] = tables._range_row) -> Any:
+        ranges_in[len(turns)] += 1
+        asyncio.get_running_loop().call_soon(turns.append, None)
+        return make(*arguments)
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            await trickled(life)
+            cleaner = life.running.engine.cleaner
+            await cleaner.look()
+            monkeypatch.setattr(tables, "_range_row", counted)
+            assert await cleaner.look() == 0
+            assert max(ranges_in.values()) < 2 * UPLOADS
+
+    monkeypatch.setattr(cleaner_survey, "_RANGES_AT_ONCE", UPLOADS)
     run_virtual(scenario())

@@ -18,6 +18,9 @@ from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy, 
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata, NotFound
 
+_RANGES_AT_ONCE = 500
+"""Walked between two turns of the loop: 5 ms. A partition that gets records every minute has a hundred."""
+
 
 def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> CleaningPolicy:
     """The topic's configs in force."""
@@ -62,6 +65,7 @@ class CleanerSurvey:
         self._clock = clock
         self._silent: set[ObjectId] = set()
         """Not handed out in time during this look. Thousands of partitions may end in one, and all others wait for them."""
+        self._ranges_walked = 0
 
     def begin(self) -> None:
         """A look begins: every object is asked for again."""
@@ -99,9 +103,10 @@ class CleanerSurvey:
         """See `judge`. COST: transactions are looked up in the bucket only where a pass would be due without them."""
 
         def below(stable_end: int) -> Dirt:
-            state = self._metadata.state
+            state, stream = self._metadata.state, self._stream(partition)
+            self._ranges_walked += len(stream.ranges)
             return judge(
-                self._stream(partition),
+                stream,
                 state.objects,
                 stored_bytes=state.stored_bytes(partition.stream_id),
                 compacted_to=compacted_to,
@@ -112,6 +117,9 @@ class CleanerSurvey:
                 config=config,
             )
 
+        if self._ranges_walked >= _RANGES_AT_ONCE:
+            self._ranges_walked = 0
+            await asyncio.sleep(0)
         dirt = below(OFFSET_MAX)
         return below(await self._stable_end(partition)) if dirt.is_due else dirt
 
