@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import tracemalloc
 import uuid
 from collections.abc import Sequence
 
@@ -11,7 +12,7 @@ from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.sweep import Brake
-from automq_broker.ports import KeysKept
+from automq_broker.ports import KeysKept, ObjectStat
 from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
@@ -213,5 +214,28 @@ def test_an_object_that_the_store_refuses_to_delete_holds_up_no_other(monkeypatc
             await asyncio.sleep(300)
             assert life.bucket.store.keys("data/") == []
             assert life.control.state.deleting == {}
+
+    run_virtual(scenario())
+
+
+def test_a_sweep_keeps_no_more_of_what_it_lists_than_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hundreds of thousands of keys would take memory, and the loop would stand still for seconds while they are judged."""
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            (key,) = await with_orphans(life, 0)
+            pages = iter(range(100))
+
+            async def listed(prefix: str, after: str = "") -> list[ObjectStat]:
+                return [ObjectStat(key=key, size=1, etag="", modified_ms=0) for _ in range(100 * (next(pages) < 99))]
+
+            monkeypatch.setattr(life.bucket, "list", listed)
+            tracemalloc.start()
+            try:
+                assert (await life.running.engine.sweeper.sweep_consented(Brake())).orphans == ()
+                _, peak_bytes = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+            assert peak_bytes < 300_000
 
     run_virtual(scenario())

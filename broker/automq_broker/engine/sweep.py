@@ -8,7 +8,7 @@ import asyncio
 import logging
 import random
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.producer_archive import ARCHIVE_KEPT_MS
@@ -152,8 +152,8 @@ class Sweeper:
 
     async def _delete_archives(self, now_ms: int) -> None:
         """What partitions without records knew of their producers: it was not touched for longer than those are known."""
-        listed = await self._list(keys.PRODUCERS_PREFIX)
-        old = [stat.key for stat in listed if stat.modified_ms <= now_ms - ARCHIVE_KEPT_MS]
+        listed = self._list(keys.PRODUCERS_PREFIX)
+        old = [stat.key async for stat in listed if stat.modified_ms <= now_ms - ARCHIVE_KEPT_MS]
         for first in range(0, len(old), DELETE_PAGE):
             await self._delete(old[first : first + DELETE_PAGE])
 
@@ -187,23 +187,24 @@ class Sweeper:
             is_leased=lambda object_id: bisect_right(bounds, object_id) % 2 == 1,
             next_object_id=ObjectId(state.next_object_id),
         )
-        listing = [ListedKey(key=stat.key, size=stat.size) for stat in await self._list(keys.DATA_PREFIX)]
-        now = self._metadata.state
-        return plan_sweep(
-            ticket,
-            listing,
-            is_known=lambda object_id: now.object_or_deleting(object_id) is not None,
-            live_objects=len(now.objects),
-            brake=brake,
-        )
+        # COST: nearly all are known, and dropped as their page comes. At the end, 300 000 would hold the loop for two seconds.
+        unknown = [
+            ListedKey(key=stat.key, size=stat.size)
+            async for stat in self._list(keys.DATA_PREFIX)
+            if (object_id := keys.parse_data_key(stat.key)) is None or not self._is_known(object_id)
+        ]
+        live_objects = len(self._metadata.state.objects)
+        return plan_sweep(ticket, unknown, is_known=self._is_known, live_objects=live_objects, brake=brake)
 
-    async def _list(self, prefix: str) -> list[ObjectStat]:
-        found: list[ObjectStat] = []
+    def _is_known(self, object_id: ObjectId) -> bool:
+        return self._metadata.state.object_or_deleting(object_id) is not None
+
+    async def _list(self, prefix: str) -> AsyncIterator[ObjectStat]:
         last = ""
         while page := await self._store.list(prefix, last):
-            found.extend(page)
+            for stat in page:
+                yield stat
             last = page[-1].key
-        return found
 
 
 def _end_if_kept(error: AutomqError | None) -> None:
