@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -147,6 +148,26 @@ def test_a_probe_takes_the_place_of_the_peer_that_has_been_waited_for_longest(
             writer.close()
 
     monkeypatch.setattr("automq_broker.admin.http._CONNECTIONS_MAX", 3)
+    _with_server(scenario)
+
+
+def test_probes_that_come_together_each_get_a_place_also_after_peers_have_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(port: int) -> None:
+        for _ in range(2):
+            await _ask(port, b"GET /ok HTTP/1.0\r\n\r\n")
+        held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
+        for reader, writer in held:
+            writer.write(b"GET /ok HTTP/1.1\r\n\r\n")
+            await reader.readuntil(b"fine")
+        for probe in [socket.create_connection(("127.0.0.1", port)) for _ in range(2)]:  # within one turn of the loop
+            reader, writer = await asyncio.open_connection(sock=probe)
+            held.append((reader, writer))
+            writer.write(b"GET /ok HTTP/1.1\r\n\r\n")
+            await reader.readuntil(b"fine")
+        for _, writer in held:
+            writer.close()
+
+    monkeypatch.setattr("automq_broker.admin.http._CONNECTIONS_MAX", 2)
     _with_server(scenario)
 
 
