@@ -72,7 +72,14 @@ class Compactor:
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
         self.reads = CompactionReads(
-            store=store, metadata=metadata, cold=cold, aborted=aborted, compacted=compacted, config=config, rng=rng
+            store=store,
+            metadata=metadata,
+            cold=cold,
+            aborted=aborted,
+            compacted=compacted,
+            workers=workers,
+            config=config,
+            rng=rng,
         )
         self.work = CompactionWork(
             store=store,

@@ -29,7 +29,7 @@ from automq_broker.objects.objects import Batch, IndexEntry, decode_index
 from automq_broker.objects.recode import batches_of_blocks
 from automq_broker.objects.values import SliceIndex
 from automq_broker.objects.views import RangeView
-from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
+from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound, Workers
 from automq_broker.store.damage import Damage, read_intact
 from automq_broker.store.retries import Backoff
 
@@ -108,6 +108,7 @@ class CompactionReads:
         cold: ColdReader,
         aborted: AbortedTransactions,
         compacted: CompactedTopics,
+        workers: Workers,
         config: EngineConfig,
         rng: random.Random,
     ) -> None:
@@ -117,6 +118,7 @@ class CompactionReads:
         self._cold = cold
         self._aborted = aborted
         self._compacted = compacted
+        self._workers = workers
         self._config = config
         self._limits = config.compaction
         self._lane = asyncio.Semaphore(config.compaction_concurrency)
@@ -132,11 +134,9 @@ class CompactionReads:
 
     async def pieces(self, group: Group) -> Pieces:
         """Everything that the outputs of a group are made of; their length is what it takes of memory."""
-        outputs, gap = group.outputs, self._limits.gap_bytes_max
-        streams = {one.stream_id for output in outputs for one in output.slices}
+        streams = {one.stream_id for output in group.outputs for one in output.slices}
         hands_on = has_transactions(self._metadata.state) or bool(self._compacted.among(streams))
-        reads = plan_reads(outputs, gap_bytes_max=gap, bytes_max=self._limits.object_bytes_max)
-        reads += plan_checkpoint_reads(outputs, of_all_pieces=hands_on, gap_bytes_max=gap if hands_on else 0)
+        reads = await self._workers.run(self._planned, group.outputs, hands_on)
         lost: dict[ObjectId, str] = {}
         bodies: dict[PlannedRead, Buffer] = {}
         try:
@@ -148,6 +148,12 @@ class CompactionReads:
             return Pieces(bodies, await self._indexes(group))
         finally:
             bodies.clear()  # COST: an error keeps this frame until the next collection
+
+    def _planned(self, outputs: Sequence[PlannedObject], hands_on: bool) -> list[PlannedRead]:
+        """COST: in a worker, since 100 000 small pieces take half a second."""
+        gap = self._limits.gap_bytes_max
+        reads = plan_reads(outputs, gap_bytes_max=gap, bytes_max=self._limits.object_bytes_max)
+        return reads + plan_checkpoint_reads(outputs, of_all_pieces=hands_on, gap_bytes_max=gap if hands_on else 0)
 
     async def _indexes(self, group: Group) -> Mapping[ObjectId, Index]:
         """What the inputs' indexes say of the group's streams.
