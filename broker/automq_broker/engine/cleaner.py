@@ -7,6 +7,7 @@ replaces, and a record that was superseded stays superseded.
 import asyncio
 import contextlib
 import logging
+import math
 from collections import deque
 from dataclasses import dataclass
 
@@ -19,7 +20,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.objects.cleaning import Cleaning
-from automq_broker.objects.cleaning_plan import NO_DIRT, CleaningConfig, Dirt
+from automq_broker.objects.cleaning_plan import MIB, NO_DIRT, CleaningConfig, Dirt
 from automq_broker.ports import Clock, Helper, HelperLost, Helpers, NotFound
 
 log = logging.getLogger("automq.cleaner")
@@ -29,6 +30,10 @@ _LOOKED_AT_ONCE = 100
 
 _TROUBLES = (Unreadable, NotFound, Corrupt, Refused, TimeoutError)
 _FIRST_WAIT_S, _WAIT_S_MAX = 60.0, 3600.0
+
+_STAYING_BYTES_PER_S = MIB
+"""COST: a split writes the neighbours' records again. With a partition due in every minute, each record would be written thirty
+times. So a split is followed by a second of rest for each so many bytes of neighbours, and those that are due meanwhile share the next."""
 
 
 @dataclass(slots=True)
@@ -45,6 +50,8 @@ class Progress:
     """Where the objects end that the last failure named."""
     not_before: float = 0.0
     wait_s: float = _FIRST_WAIT_S
+    put_off_until: float = -math.inf
+    """It is due, and waits for the next split."""
 
     def is_resting(self, now: float) -> bool:
         """After a failure, unless what could not be read has been deleted since."""
@@ -75,6 +82,7 @@ class Cleaner:
         self._clock = clock
         self.progress: dict[StreamId, Progress] = {}
         self._interval_changed = asyncio.Event()
+        self._next_split_at = -math.inf
         self.passes_total = 0
         self.seconds_total = 0.0
 
@@ -110,9 +118,13 @@ class Cleaner:
 
     async def look(self, config: CleaningConfig | None = None) -> int:
         """Compact what is due; returns how many passes were made. `config` judges the partitions that were not due before."""
-        before = self.passes_total
-        due = deque(sorted(await self._due(config or self._config), key=lambda each: each.dirt.ratio, reverse=True))
-        await self._shared.split({each.partition.stream_id: each.dirt.end for each in due})
+        before, now = self.passes_total, self._clock.monotonic()
+        found = await self._due(config or self._config, now)
+        due = deque(sorted(found, key=lambda each: each.dirt.ratio, reverse=True))
+        stayed_bytes = await self._shared.split({each.partition.stream_id: each.dirt.end for each in due})
+        if now >= self._next_split_at:  # splits that could not wait do not prolong the rest of those that do
+            rest_s = min(stayed_bytes // _STAYING_BYTES_PER_S, self._config.split_rest_s_max)
+            self._next_split_at = self._clock.monotonic() + rest_s
         self._pass.rests.begin()
         while due:
             try:
@@ -125,23 +137,26 @@ class Cleaner:
                 self._failed(due.popleft(), lost)
         return self.passes_total - before
 
-    async def _due(self, config: CleaningConfig) -> list[Progress]:
+    async def _due(self, config: CleaningConfig, now: float) -> list[Progress]:
+        """`now` is one for all: a rest that ended halfway would leave the same ones out of every split."""
         known = {each.partition: each for each in self.progress.values()}
         self.progress = {each.stream_id: known.get(each) or Progress(each) for each in self._survey.partitions()}
         self._survey.begin()
         due = []
         for number, progress in enumerate(self.progress.values(), 1):
-            if not progress.is_resting(self._clock.monotonic()) and await self._is_due(progress, config):
+            if not progress.is_resting(self._clock.monotonic()) and await self._is_due(progress, config, now):
                 due.append(progress)
             if number % _LOOKED_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return due
 
-    async def _is_due(self, progress: Progress, config: CleaningConfig) -> bool:
+    async def _is_due(self, progress: Progress, config: CleaningConfig, now: float) -> bool:
         partition = progress.partition
         if progress.due_since is not None:
             config = self._config
         try:
+            if now < progress.put_off_until and progress.dirt.policy == self._survey.policy(partition):
+                return False
             if progress.compacted_to is None:
                 progress.compacted_to = await self._survey.compacted_to(partition)
             progress.dirt = await self._survey.dirt(partition, progress.compacted_to, progress.dirt.since_ms, config)
@@ -155,7 +170,14 @@ class Cleaner:
             progress.due_since, progress.is_failing = None, False
         elif progress.due_since is None:
             progress.due_since = self._clock.monotonic()
-        return progress.dirt.is_due
+        progress.put_off_until = self._turn_of(progress, now)
+        return progress.dirt.is_due and now >= progress.put_off_until
+
+    def _turn_of(self, progress: Progress, now: float) -> float:
+        dirt, stream_id = progress.dirt, progress.partition.stream_id
+        if dirt.is_due and now < self._next_split_at and self._shared.holds(stream_id, dirt.end):
+            return min(self._next_split_at, now + dirt.slack_ms / 1000)
+        return now
 
     async def _clean(self, cleaning: Helper[Cleaning], progress: Progress) -> None:
         partition, dirt, began = progress.partition, progress.dirt, self._clock.monotonic()

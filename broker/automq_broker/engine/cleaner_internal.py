@@ -32,7 +32,9 @@ _POLICY: Final = CleaningPolicy(
 _SHARE_POLICY: Final = replace(_POLICY, segment_bytes=8 * MIB)
 """Acknowledgements time out while their partition loads."""
 
-ROUND: Final = CleaningConfig(head_ms=0, worth_bytes=256 * 1024, worth_age_ms=_NEVER, object_age_ms_max=86_400_000)
+ROUND: Final = CleaningConfig(
+    head_ms=0, worth_bytes=256 * 1024, worth_age_ms=_NEVER, split_rest_s_max=0.0, object_age_ms_max=86_400_000
+)
 """What a round takes. COST: passes first rewrite the objects that their partitions share, so all but the busiest wait for a
 round, which does that once. An object that an administrator deletes, archives or lets expire is hardly ever a young one."""
 

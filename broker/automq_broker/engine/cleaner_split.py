@@ -10,6 +10,7 @@ from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.objects.cleaning_plan import shared_objects
 from automq_broker.objects.compaction import CompactionConfig, plan_apart
+from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Metadata, Workers
 
 _OBJECTS_IN_PLAN = 100
@@ -25,14 +26,18 @@ class SharedObjects:
         self._config = config
         self._unreadable: dict[ObjectId, str] = {}
 
-    async def split(self, ends: Mapping[StreamId, Offset]) -> None:
-        """Split the objects that these streams share below these offsets."""
+    def holds(self, stream_id: StreamId, end: Offset) -> bool:
+        """Whether the stream needs a split before a pass up to `end`."""
+        return bool(self._shared(stream_id, end))
+
+    async def split(self, ends: Mapping[StreamId, Offset]) -> int:
+        """Split the objects that these streams share below these offsets; returns the bytes that are still shared."""
         self._unreadable.clear()
         found: dict[ObjectId, None] = {}
         for stream_id, end in ends.items():
             found |= dict.fromkeys(self._shared(stream_id, end))
             await asyncio.sleep(0)
-        shared = list(found)
+        shared, stayed_bytes = list(found), 0
         for first in range(0, len(shared), _OBJECTS_IN_PLAN):
             inside = {each: await self._streams_in(each) for each in shared[first : first + _OBJECTS_IN_PLAN]}
             state = self._metadata.state
@@ -42,7 +47,9 @@ class SharedObjects:
             if rows:
                 # COST: it walks all ranges of these streams, for seconds where they are thousands. The rows are copies.
                 plan = await self._workers.run(plan_apart, rows, views, ends, self._config)
-                await self._compactor.carry_out(plan)
+                if await self._compactor.carry_out(plan):
+                    stayed_bytes += sum(each.length for each in plan.outputs if each.kind == ObjectKind.STREAM_SET)
+        return stayed_bytes
 
     @contextlib.contextmanager
     def reserved(self, stream_id: StreamId, end: Offset) -> Iterator[None]:

@@ -38,6 +38,8 @@ class CleaningConfig:
     worth_bytes: int = 32 * MIB
     worth_age_ms: int = 3_600_000
     """New records wait until there are so many bytes of them, or for this long."""
+    split_rest_s_max: float = 900.0
+    """After a split that wrote much again of streams that were not due, the next one gathers streams for up to this long."""
     object_age_ms_max: int | None = None
     """An older object is written anew, even if nothing in it changed."""
 
@@ -83,6 +85,8 @@ class Dirt(NamedTuple):
     """When the first dirty record came into the bucket, at the latest."""
     policy: CleaningPolicy | None = None
     is_due: bool = False
+    slack_ms: int = 0
+    """For how long its pass may be put off: not beyond the maximum lag, and not where a short `segment.ms` asks for haste."""
 
     @property
     def ratio(self) -> float:
@@ -142,9 +146,12 @@ def judge(
     is_worth_it = dirt.dirty_bytes >= worth_bytes or now_ms - since_ms >= worth_ms
     # Records that follow each other are about as old: those before the dirty part tell how old its first may be.
     before_ms = stream.ranges[max(first - 1, 0)].max_timestamp
-    is_overdue = now_ms - (before_ms if 0 <= before_ms < since_ms else since_ms) > policy.max_compaction_lag_ms
-    is_due = is_overdue or (is_worth_it and dirt.ratio > policy.min_cleanable_dirty_ratio)
-    return dirt._replace(is_due=(is_due and bool(cleanable)) or has_old_object(dirt.end))
+    left_ms = (before_ms if 0 <= before_ms < since_ms else since_ms) + policy.max_compaction_lag_ms - now_ms
+    is_due = left_ms < 0 or (is_worth_it and dirt.ratio > policy.min_cleanable_dirty_ratio)
+    return dirt._replace(
+        is_due=(is_due and bool(cleanable)) or has_old_object(dirt.end),
+        slack_ms=0 if policy.segment_ms < config.worth_age_ms else max(left_ms, 0),
+    )
 
 
 def shared_objects(stream: StreamView, objects: Mapping[ObjectId, ObjectView], end: int) -> list[ObjectId]:
