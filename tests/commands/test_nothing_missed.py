@@ -143,6 +143,20 @@ def test_a_group_misses_nothing_of_a_topic_that_was_made_again_under_its_member(
     assert printed(broker, topic, 20, "--group", topic) == VALUES * 2
 
 
+@pytest.mark.parametrize("partitions", [0, 1])
+def test_a_group_is_described_while_its_member_has_partitions_that_are_gone(
+    broker: BrokerProcess, topic: str, partitions: int
+) -> None:
+    with member_of_a_deleted_topic(broker, topic, 2) as member:
+        member.send_signal(signal.SIGSTOP)
+        assert run(broker, "topic", "delete", topic, "--yes").code == 0
+        if partitions:
+            assert run(broker, "topic", "create", topic, "--partitions", partitions).code == 0
+        described = run(broker, "group", "describe", topic, "--json")
+    assert described.code == 0, described.err
+    assert [row["end_offset"] for row in described.json["partitions"]] == [0 if partitions else None, None]
+
+
 def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(
     broker: BrokerProcess, topic: str
 ) -> None:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster
+from automq_broker.commands.kafka_client import TIMEOUT_S, Cluster, answers
 from automq_broker.commands.patience import may_pass, patiently
 from automq_broker.commands.topic import offsets_at
 from automq_broker.groups.placement import GROUPS_TOPIC
@@ -100,19 +100,23 @@ def _all_names(cluster: Cluster, admin: Any) -> set[str]:
 
 def _partitions(cluster: Cluster, admin: Any, name: str, owners: dict[tuple[str, int], str]) -> list[dict[str, Any]]:
     offsets = _committed(cluster, admin, name)
+    # A member keeps partitions of a deleted topic until it joins again, which may take minutes.
+    with answers(cluster):
+        topics = admin.list_topics(timeout=TIMEOUT_S).topics
     rows = []
     for topic, places in groupby(sorted({*offsets, *owners}), key=itemgetter(0)):
         partitions = [number for _, number in places]
-        ends = offsets_at(cluster, admin, topic, partitions, "latest")
+        existing = [number for number in partitions if topic in topics and number in topics[topic].partitions]
+        ends = offsets_at(cluster, admin, topic, existing, "latest") if existing else {}
         for number in partitions:
-            offset = offsets.get((topic, number))
+            offset, end = offsets.get((topic, number)), ends.get(number)
             rows.append(
                 {
                     "topic": topic,
                     "partition": number,
                     "offset": offset,
-                    "end_offset": ends[number],
-                    "lag": None if offset is None else max(0, ends[number] - offset),
+                    "end_offset": end,
+                    "lag": None if offset is None or end is None else max(0, end - offset),
                     "client": owners.get((topic, number)),
                 }
             )
