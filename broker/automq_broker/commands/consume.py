@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from automq_broker.commands.kafka_client import Cluster, answers, cluster_options, explain, library
+from automq_broker.commands.made_again import TopicWatch
 from automq_broker.commands.membership import MEMBER_SETTINGS, Membership, ending_in_order
 from automq_broker.commands.output import time_text
 from automq_broker.commands.topic import offsets_at, partitions_of
@@ -121,6 +122,7 @@ class _Reader:
         with answers(cluster):
             self._consumer = self._kafka.Consumer(settings)
         self._member: Membership | None = None
+        self._watch = TopicWatch(self._admin, topic, self._places)
 
     def subscribe(self, gives_up: Callable[[], bool]) -> None:
         """As a member of the group."""
@@ -167,6 +169,7 @@ class _Reader:
         quiet_since = time.monotonic()
         is_told = False
         while not signals and (self._ends is None or self._ends):
+            self._watch.look()
             message = self._consumer.poll(_POLL_S)
             if message is not None and message.error() is None:
                 quiet_since = time.monotonic()
@@ -207,10 +210,14 @@ class _Reader:
         """Leave the group, if there is one."""
         self._consumer.close()
 
+    def _places(self) -> dict[int, int | None]:
+        return {each.partition: self._next.get(each.partition) for each in self._consumer.assignment()}
+
     def _is_wanted(self, message: Any) -> bool:
         return self._ends is None or message.offset() < self._ends.get(message.partition(), -1)
 
     def _note_end(self, partition: int, next_offset: int) -> None:
+        self._watch.heard(partition)
         self._next[partition] = next_offset
         if self._ends is not None and next_offset >= self._ends.get(partition, next_offset):
             self._ends.pop(partition, None)

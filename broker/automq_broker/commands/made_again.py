@@ -1,0 +1,79 @@
+"""A topic that is deleted and made again under `automq consume`.
+
+librdkafka (2.16) remembers the leader epochs of the old topic and takes the new one's for outdated. A partition that had ever
+moved or restarted then stays unread, without a word.
+"""
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+
+from automq_broker.commands.kafka_client import library
+from automq_broker.kernel.errors import Refused
+
+_APART_S: Final = 10.0
+_ANSWER_S: Final = 2.0
+"""Nothing is printed meanwhile, and the next look makes up for one that fails."""
+_TOLD: Final = "topic {topic} was deleted and made again while it was read; its first records may be passed over"
+_STUCK: Final = (
+    "partition {number} of the new topic {topic} is not read: start again with --from-beginning; "
+    "`automq group describe` shows whether a group has offsets of the old one"
+)
+
+
+class TopicWatch:
+    """Looks at the topic's id now and then. `places` tells the next offset of each partition that the reader has, or None."""
+
+    def __init__(self, admin: Any, topic: str, places: Callable[[], Mapping[int, int | None]]) -> None:
+        self._kafka = library()
+        self._admin = admin
+        self._topic = topic
+        self._places = places
+        self._id: str | None = None
+        self._due_s = time.monotonic()
+        self._unheard: set[int] = set()
+        """Partitions of which nothing has come since the new topic was seen."""
+        self._behind: set[int] = set()
+
+    def heard(self, partition: int) -> None:
+        """A record of this partition came, or its end."""
+        self._unheard.discard(partition)
+
+    def look(self) -> None:
+        """Returns at once unless it is due. Raises Refused for a partition that the reader does not find again."""
+        if time.monotonic() < self._due_s:
+            return
+        with suppress(self._kafka.KafkaException, TimeoutError):  # it is deleted, or a broker is away
+            self._look()
+        self._due_s = time.monotonic() + _APART_S
+
+    def _look(self) -> None:
+        asked = self._admin.describe_topics(self._kafka.TopicCollection([self._topic]), request_timeout=_ANSWER_S)
+        found = asked[self._topic].result(_ANSWER_S)
+        numbers = {each.id for each in found.partitions}
+        before, self._id = self._id, str(found.topic_id)
+        if before not in (None, self._id):
+            click.echo(_TOLD.format(topic=self._topic), err=True)
+            self._unheard, self._behind = numbers, set()
+        if self._unheard:
+            self._judge({number: at for number, at in self._places().items() if number in self._unheard})
+
+    def _judge(self, places: Mapping[int, int | None]) -> None:
+        """Behind at two looks in a row: at one, its records may just be on their way."""
+        before, self._behind = self._behind, set()
+        self._behind = {number for number, end in self._ends(places).items() if end != places[number]}
+        if stuck := before & self._behind:
+            raise Refused(_STUCK.format(number=min(stuck), topic=self._topic))
+
+    def _ends(self, partitions: Iterable[int]) -> dict[int, int]:
+        from confluent_kafka.admin import OffsetSpec  # noqa: PLC0415 - an optional extra
+
+        wanted = {self._kafka.TopicPartition(self._topic, number): OffsetSpec.latest() for number in partitions}
+        asked = self._admin.list_offsets(wanted, request_timeout=_ANSWER_S) if wanted else {}
+        return {each.partition: answer.result(_ANSWER_S).offset for each, answer in asked.items()}
+
+
+__all__ = ["TopicWatch"]

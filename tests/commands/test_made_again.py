@@ -1,0 +1,62 @@
+"""`automq consume` does not stand still in silence when its topic is deleted and made again."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from commands.world import produce, started
+from confluent_kafka.admin import AdminClient, NewTopic
+from twins.broker_process import BrokerProcess
+
+_HASTY = """
+import sys
+from automq_broker import cli
+from automq_broker.commands import made_again
+made_again._APART_S = float(sys.argv[1])
+sys.exit(cli.run(sys.argv[2:]))
+"""
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
+    running = started(tmp_path, **{"group.initial.rebalance.delay.ms": "0"})
+    produce(running, "t", ["old", "old"])
+    yield running
+    running.stop()
+
+
+@contextmanager
+def reader_of_a_topic_made_again(
+    broker: BrokerProcess, apart_s: float, *options: str
+) -> Iterator[subprocess.Popen[str]]:
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    command = [sys.executable, "-c", _HASTY, str(apart_s), "consume", "t", "--from-beginning", *options]
+    command += ["--bootstrap-server", broker.bootstrap]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as reader:
+        try:
+            assert reader.stdout is not None
+            assert [reader.stdout.readline() for _ in range(2)] == ["old\n"] * 2
+            admin.delete_topics(["t"])["t"].result(20)
+            admin.create_topics([NewTopic("t", 2)])["t"].result(20)
+            produce(broker, "t", ["new"])
+            yield reader
+        finally:
+            reader.kill()
+
+
+@pytest.mark.parametrize("options", [(), ("--group", "g")])
+def test_a_reader_that_does_not_find_the_new_topic_ends(broker: BrokerProcess, options: tuple[str, ...]) -> None:
+    broker.terminate()
+    broker.start()  # raises the leader epoch, as a move does
+    with reader_of_a_topic_made_again(broker, 0.2, *options) as reader:
+        _, said = reader.communicate(timeout=20)
+    assert (reader.returncode, "partition 0 of the new topic t is not read" in said) == (1, True)
+
+
+def test_a_reader_that_finds_the_new_topic_says_so_and_goes_on(broker: BrokerProcess) -> None:
+    with reader_of_a_topic_made_again(broker, 2, "--timeout", "6") as reader:
+        printed, said = reader.communicate(timeout=30)
+    assert (reader.returncode, printed, said.count("deleted and made again")) == (0, "new\n", 1)
