@@ -34,7 +34,7 @@ def list_all(request: ListTransactionsRequest, context: RequestContext) -> ListT
         if request.transactional_id_pattern:
             names = matching(request.transactional_id_pattern, rows, lambda _: True)
             rows = {name: value for name, value in rows.items() if name in names}
-        found = [(name, value) for name, value in rows.items() if _is_wanted(name, value, request, context)]
+        found = _wanted(rows, request, context)
     except ClientFault as fault:
         return ListTransactionsResponse(error_code=fault.code)
     return ListTransactionsResponse(
@@ -46,14 +46,21 @@ def list_all(request: ListTransactionsRequest, context: RequestContext) -> ListT
     )
 
 
-def _is_wanted(name: str, value: Transaction, request: ListTransactionsRequest, context: RequestContext) -> bool:
-    age_ms = context.services.clock.now_ms() - value.started_ms  # whatever the state is, as in Kafka
-    return (
-        (not request.state_filters or value.state.title in request.state_filters)
-        and (not request.producer_id_filters or value.producer_id in request.producer_id_filters)
-        and (request.duration_filter < 0 or age_ms > request.duration_filter)
+def _wanted(
+    rows: dict[str, Transaction], request: ListTransactionsRequest, context: RequestContext
+) -> list[tuple[str, Transaction]]:
+    """COST: filters as sets. A job may leave an id for each checkpoint, and a tool name every producer of its topics."""
+    states = {state for state in State if not request.state_filters or state.title in request.state_filters}
+    producer_ids, now_ms = frozenset(request.producer_id_filters), context.services.clock.now_ms()
+    return [
+        (name, value)
+        for name, value in rows.items()
+        if value.state in states
+        and (not producer_ids or value.producer_id in producer_ids)
+        # Whatever the state is, as in Kafka.
+        and (request.duration_filter < 0 or now_ms - value.started_ms > request.duration_filter)
         and context.would_allow(Operation.DESCRIBE, transactional_id_named(name))
-    )
+    ]
 
 
 def describe(
