@@ -126,6 +126,14 @@ async def test_a_transaction_that_ends_before_its_first_records_arrive_gets_none
 
 
 @on_a_broker
+async def test_a_producer_whose_last_epoch_timed_out_may_abort_and_go_on(life: Life, partition: Partition) -> None:
+    coordinator = FakeCoordinator(life)
+    await partition.append(marker(7, 32767, is_commit=False, coordinator_epoch=3))
+    coordinator.words = [Word(E.INVALID_PRODUCER_ID_MAPPING, 3)]  # the transactional id has the next producer id by now
+    assert await coordinator.send(partition, transactional(7, 32766, 0, b"late"), version=2) is E.INVALID_PRODUCER_EPOCH
+
+
+@on_a_broker
 async def test_the_word_of_a_replaced_coordinator_does_not_count(life: Life, partition: Partition) -> None:
     coordinator = FakeCoordinator(life)
     await partition.append(marker(7, 0, is_commit=True, coordinator_epoch=4))

@@ -216,12 +216,16 @@ class TransactionalAppends:
 
 
 def _judged(word: Word, partition: Partition, entrant: Entrant) -> int:
-    """The coordinator's answer, unless the partition has learned better while it was on its way."""
-    if word.error:
-        return word.error
+    """The coordinator's answer, unless the partition knows better.
+
+    ORDER: an old epoch first, as in Kafka. After a timeout at the last epoch the coordinator names a wrong producer id,
+    which would end a producer that can abort and go on.
+    """
     known = partition.log.producers.find(entrant.producer_id)
     if known is not None and entrant.producer_epoch < known.epoch:
         return ErrorCode.INVALID_PRODUCER_EPOCH
+    if word.error:
+        return word.error
     if known is not None and word.coordinator_epoch < known.coordinator_epoch:
         return ErrorCode.NOT_COORDINATOR
     return ErrorCode.CONCURRENT_TRANSACTIONS if entrant.producer_id in partition.ending else ErrorCode.NONE
