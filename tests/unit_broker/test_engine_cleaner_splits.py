@@ -116,3 +116,25 @@ def test_splits_for_a_topic_in_haste_do_not_keep_the_others_waiting() -> None:
             assert cleaner.progress[partition.stream_id].compacted_to == partition.log.high_watermark
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize(
+    ("configs", "due_s"), [({}, 0), ({"max_compaction_lag_ms": "300000"}, 300)], ids=["size", "lag"]
+)
+def test_a_partition_gets_its_pass_although_splits_for_others_keep_its_object_young(configs: dict, due_s: int) -> None:
+    async def scenario() -> None:
+        cleaning = CleaningConfig(interval_s=1e9, worth_bytes=3000, split_rest_s_max=0)
+        async with World().life(config=dataclasses.replace(CONFIG, cleaning=cleaning)) as life:
+            (partition,), cleaner = await opened(life, **configs), life.running.engine.cleaner
+            hasty = await opened(life, 30, "hasty", segment_ms="1000", min_cleanable_dirty_ratio="0.9")
+            await write(life, dict.fromkeys(hasty, 100))
+            await asyncio.sleep(2)
+            assert await cleaner.look() == len(hasty)
+            await write(life, {partition: 10 if due_s else 4000} | dict.fromkeys(hasty, 10))
+            for each in hasty[: due_s // 20 + 6]:  # one after the other becomes due, with records in that object
+                await write(life, {each: 4000})
+                await asyncio.sleep(20)
+                assert await cleaner.look() >= 1
+            assert cleaner.progress[partition.stream_id].compacted_to
+
+    run_virtual(scenario())

@@ -121,7 +121,8 @@ class Cleaner:
         before, now = self.passes_total, self._clock.monotonic()
         found = await self._due(config or self._config, now)
         due = deque(sorted(found, key=lambda each: each.dirt.ratio, reverse=True))
-        stayed_bytes = await self._shared.split({each.partition.stream_id: each.dirt.end for each in due})
+        nearly_due = {key for key, each in self.progress.items() if each.dirt.is_nearly_due and not each.is_failing}
+        stayed_bytes = await self._shared.split({each.partition.stream_id: each.dirt.end for each in due}, nearly_due)
         if now >= self._next_split_at:  # splits that could not wait do not prolong the rest of those that do
             rest_s = min(stayed_bytes // _STAYING_BYTES_PER_S, self._config.split_rest_s_max)
             self._next_split_at = self._clock.monotonic() + rest_s

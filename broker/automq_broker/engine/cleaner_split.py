@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from automq_broker.engine.object_compaction.compactor import Compactor
 from automq_broker.engine.object_compaction.reads import Unreadable
@@ -30,14 +30,18 @@ class SharedObjects:
         """Whether the stream needs a split before a pass up to `end`."""
         return bool(self._shared(stream_id, end))
 
-    async def split(self, ends: Mapping[StreamId, Offset]) -> int:
-        """Split the objects that these streams share below these offsets; returns the bytes that are still shared."""
+    async def split(self, ends: Mapping[StreamId, Offset], nearly_due: Iterable[StreamId]) -> int:
+        """Split the objects that these streams share below these offsets; returns the bytes that are still shared.
+
+        Streams that are `nearly_due` leave those objects too. What a split writes must rest anew, so frequent splits would keep
+        them from ever being due.
+        """
         self._unreadable.clear()
         found: dict[ObjectId, None] = {}
         for stream_id, end in ends.items():
             found |= dict.fromkeys(self._shared(stream_id, end))
             await asyncio.sleep(0)
-        shared, stayed_bytes = list(found), 0
+        shared, alone, stayed_bytes = list(found), {*ends, *nearly_due}, 0
         for first in range(0, len(shared), _OBJECTS_IN_PLAN):
             inside = {each: await self._streams_in(each) for each in shared[first : first + _OBJECTS_IN_PLAN]}
             state = self._metadata.state
@@ -46,7 +50,7 @@ class SharedObjects:
             views = [stream for each in named if (stream := state.stream(each)) is not None]
             if rows:
                 # COST: it walks all ranges of these streams, for seconds where they are thousands. The rows are copies.
-                plan = await self._workers.run(plan_apart, rows, views, ends, self._config)
+                plan = await self._workers.run(plan_apart, rows, views, alone, self._config)
                 if await self._compactor.carry_out(plan):
                     stayed_bytes += sum(each.length for each in plan.outputs if each.kind == ObjectKind.STREAM_SET)
         return stayed_bytes

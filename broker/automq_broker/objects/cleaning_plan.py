@@ -87,6 +87,8 @@ class Dirt(NamedTuple):
     is_due: bool = False
     slack_ms: int = 0
     """For how long its pass may be put off: not beyond the maximum lag, and not where a short `segment.ms` asks for haste."""
+    is_nearly_due: bool = False
+    """It would be due if its objects had rested."""
 
     @property
     def ratio(self) -> float:
@@ -124,11 +126,11 @@ def judge(
         return Dirt(compacted_to, compacted_to, policy=policy, is_due=True) if has_old_object(compacted_to) else NO_DIRT
     head_ms = min(config.head_ms, policy.segment_ms, policy.max_compaction_lag_ms)
 
-    def is_cleanable(span: RangeView) -> bool:
+    def is_cleanable(span: RangeView, rest_ms: int = head_ms) -> bool:
         created_ms = objects[span.object_id].created_ms
         newest_ms = created_ms if span.max_timestamp < 0 and span.records else span.max_timestamp
         is_young = policy.min_compaction_lag_ms and newest_ms > now_ms - policy.min_compaction_lag_ms
-        has_rested = has_aged(created_ms, now_ms=now_ms, age_ms=head_ms)
+        has_rested = has_aged(created_ms, now_ms=now_ms, age_ms=rest_ms)
         return span.end <= stable_end and not is_young and has_rested
 
     cleanable = list(takewhile(is_cleanable, dirty))
@@ -143,13 +145,21 @@ def judge(
         policy=policy,
     )
     worth_ms, worth_bytes = min(policy.segment_ms, config.worth_age_ms), min(policy.segment_bytes, config.worth_bytes)
-    is_worth_it = dirt.dirty_bytes >= worth_bytes or now_ms - since_ms >= worth_ms
     # Records that follow each other are about as old: those before the dirty part tell how old its first may be.
     before_ms = stream.ranges[max(first - 1, 0)].max_timestamp
     left_ms = (before_ms if 0 <= before_ms < since_ms else since_ms) + policy.max_compaction_lag_ms - now_ms
-    is_due = left_ms < 0 or (is_worth_it and dirt.ratio > policy.min_cleanable_dirty_ratio)
+    is_aged = now_ms - since_ms >= worth_ms
+
+    def is_due_with(more_bytes: int) -> bool:
+        more = dirt._replace(dirty_bytes=dirt.dirty_bytes + more_bytes, total_bytes=dirt.total_bytes + more_bytes)
+        is_worth_it = is_aged or more.dirty_bytes >= worth_bytes
+        return left_ms < 0 or (is_worth_it and more.ratio > policy.min_cleanable_dirty_ratio)
+
+    is_due = bool(cleanable) and is_due_with(0)
+    resting = list(takewhile(lambda span: is_cleanable(span, 0), dirty[len(cleanable) :]))
     return dirt._replace(
-        is_due=(is_due and bool(cleanable)) or has_old_object(dirt.end),
+        is_due=is_due or has_old_object(dirt.end),
+        is_nearly_due=not is_due and bool(resting) and is_due_with(length_of(resting)),
         slack_ms=0 if policy.segment_ms < config.worth_age_ms else max(left_ms, 0),
     )
 
