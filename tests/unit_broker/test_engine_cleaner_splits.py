@@ -6,7 +6,9 @@ import random
 
 import pytest
 from automq_broker.engine import cleaner as cleaner_module
+from automq_broker.engine.cleaner_internal import ROUND
 from automq_broker.engine.partition import Partition
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.cleaning_plan import CleaningConfig
@@ -136,5 +138,30 @@ def test_a_partition_gets_its_pass_although_splits_for_others_keep_its_object_yo
                 await asyncio.sleep(20)
                 assert await cleaner.look() >= 1
             assert cleaner.progress[partition.stream_id].compacted_to
+
+    run_virtual(scenario())
+
+
+def test_the_rest_after_a_split_is_for_the_neighbours_bytes_alone() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            (first, second, *quiet), cleaner = await opened(life, 4), life.running.engine.cleaner
+            await write(life, {first: 4000} | dict.fromkeys(quiet, 10))
+            assert await cleaner.look() == 1
+            await write(life, {second: 4000} | dict.fromkeys(quiet, 10))
+            assert await cleaner.look() == 0
+            await asyncio.sleep(REST_S / 3)
+            assert await cleaner.look() == 1
+
+    run_virtual(scenario())
+
+
+def test_the_coordinators_partitions_wait_for_no_split() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            first, second, *quiet = await opened(life, 4, GROUPS_TOPIC)
+            for busy in (first, second):
+                await write(life, {busy: ROUND.worth_bytes} | dict.fromkeys(quiet, 600))
+                assert await life.running.engine.internal_cleaner.cleaner.look() == 1
 
     run_virtual(scenario())

@@ -17,7 +17,7 @@ from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
 from twins.memory_bucket import LIST_PAGE
-from twins.virtual_time import run_virtual
+from twins.virtual_time import LoopClock, run_virtual
 
 CONFIG_OF_AN_HOUR = dataclasses.replace(ENGINE_CONFIG, sweep_interval_s=3600)
 
@@ -237,5 +237,21 @@ def test_a_sweep_keeps_no_more_of_what_it_lists_than_a_page(monkeypatch: pytest.
             finally:
                 tracemalloc.stop()
             assert peak_bytes < 300_000
+
+    run_virtual(scenario())
+
+
+def test_an_object_within_its_grace_is_no_orphan_and_a_foreign_key_is_told() -> None:
+    """Readers with older metadata may still ask for the former."""
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            committed = await with_orphans(life, 0)
+            life.bucket.store.plant("data/zz/1", b"no program of ours wrote this")
+            await life.control.submit(RetireBlock(first=ObjectId(next(iter(life.control.state.blocks)))))
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=LoopClock().now_ms()))
+            plan = await life.running.engine.sweeper.sweep_consented(consent(1000, 1 << 30))
+            assert (plan.orphans, plan.foreign) == ((), ("data/zz/1",))
+            assert set(life.bucket.store.keys("data/")) == committed | {"data/zz/1"}
 
     run_virtual(scenario())
