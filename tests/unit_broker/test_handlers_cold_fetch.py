@@ -140,7 +140,7 @@ def test_partitions_that_need_no_bucket_are_read_on_while_it_is_away() -> None:
 def test_a_backlog_in_more_objects_than_one_fetch_can_wait_for_comes_piece_by_piece(
     indexes_kept: int, gets_at_once: int
 ) -> None:
-    """The cache holds 20 indexes of a broker with 10 000 busy partitions: a read that begins anew finds none of them."""
+    """The cache holds 100 indexes of a broker with 10 000 busy partitions: a read that begins anew finds none of them."""
 
     async def scenario() -> None:
         world, objects = World(), 60

@@ -33,8 +33,8 @@ _FIRST_WAIT_S, _WAIT_S_MAX = 60.0, 3600.0
 
 _STAYING_BYTES_PER_S = MIB
 """COST: a split writes the neighbours' records again. With a partition due in every minute, each record would be written thirty
-times. So a split is followed by a second of rest for each so many bytes of neighbours,
-and those that are due meanwhile share the next."""
+times. So a split is followed by a second of rest for each so many bytes of neighbours, and those that are due meanwhile
+share the next."""
 
 
 @dataclass(slots=True)

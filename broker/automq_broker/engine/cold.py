@@ -6,7 +6,6 @@ the block cache before they begin, and everything here awaits the network, never
 
 import asyncio
 import contextlib
-from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from typing import Any, NamedTuple, TypeVar
@@ -20,6 +19,7 @@ from automq_broker.kernel.errors import AutomqError, Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects import keys, objects
+from automq_broker.objects.block_table import BlockTable
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
 from automq_broker.store.damage import read_intact
 
@@ -89,10 +89,10 @@ class ColdReader:
         self._start_task = start_task
         self._get_bytes = min(_GET_BYTES, cache.budget_bytes // _GETS_IN_CACHE)
         self._lane = asyncio.Semaphore(config.catch_up_concurrency)
-        self._indexes: OrderedDict[ObjectId, dict[StreamId, StreamEntries]] = OrderedDict()
+        self._indexes: OrderedDict[ObjectId, BlockTable] = OrderedDict()
         self._index_entries = 0
         self._loading: dict[tuple[ObjectId, int], asyncio.Future[Buffer]] = {}
-        self._index_loading: dict[ObjectId, asyncio.Task[dict[StreamId, StreamEntries]]] = {}
+        self._index_loading: dict[ObjectId, asyncio.Task[BlockTable]] = {}
         self.bytes_total = 0
 
     async def read(
@@ -212,13 +212,12 @@ class ColdReader:
             row = self._metadata.state.objects[spans[0].object_id]
             try:
                 async with asyncio.timeout_at(ends_at):
-                    entries = await self.entries(row, stream_id)
+                    entries = (await self._index(row)).blocks(stream_id, offset)
             except _TROUBLES:
                 if not places:
                     raise
                 break
-            first = max(0, bisect_right(entries, offset, key=lambda entry: entry.first_offset) - 1)
-            for entry in entries[first:]:
+            for entry in entries:
                 # A later slice of the stream in this object may lie behind ranges of other objects.
                 if (places and size >= max_bytes) or entry.first_offset >= spans[0].end:
                     break
@@ -232,19 +231,19 @@ class ColdReader:
 
     async def entries(self, row: ObjectRow, stream_id: StreamId) -> StreamEntries:
         """The index entries of one stream in one object, in offset order."""
-        return (await self._index(row))[stream_id]
+        return list((await self._index(row)).blocks(stream_id, Offset(-1)))
 
     async def streams(self, row: ObjectRow) -> list[StreamId]:
         """All that had records in an object when it was written."""
-        return list(await self._index(row))
+        return (await self._index(row)).streams()
 
     def forget(self, object_id: ObjectId) -> None:
         """The object was replaced or expired: no reader will ask again."""
         if (index := self._indexes.pop(object_id, None)) is not None:
-            self._index_entries -= sum(map(len, index.values()))
+            self._index_entries -= index.weight
         self._cache.drop_object(object_id)
 
-    async def _index(self, row: ObjectRow) -> dict[StreamId, StreamEntries]:
+    async def _index(self, row: ObjectRow) -> BlockTable:
         if (index := self._indexes.get(row.object_id)) is not None:
             self._indexes.move_to_end(row.object_id)
             return index
@@ -254,7 +253,7 @@ class ColdReader:
             # ORDER: a task that has just ended is listed until the next turn, and would answer without a wait.
             await asyncio.sleep(0)
 
-    def _index_task(self, row: ObjectRow) -> asyncio.Task[dict[StreamId, StreamEntries]]:
+    def _index_task(self, row: ObjectRow) -> asyncio.Task[BlockTable]:
         task = self._index_loading.get(row.object_id)
         if task is None:
             task = asyncio.get_running_loop().create_task(self._load_index(row), name=f"index {row.object_id}")
@@ -263,16 +262,13 @@ class ColdReader:
             task.add_done_callback(lambda done: done.cancelled() or done.exception())  # its readers may have left
         return task
 
-    async def _load_index(self, row: ObjectRow) -> dict[StreamId, StreamEntries]:
-        decoded = await self._for_a_while(lambda: read_intact(lambda: self._index_bytes(row), objects.decode_index))
-        index: dict[StreamId, StreamEntries] = {}
-        for entry in decoded.entries:
-            index.setdefault(entry.stream_id, []).append(entry)
+    async def _load_index(self, row: ObjectRow) -> BlockTable:
+        index = await self._for_a_while(lambda: read_intact(lambda: self._index_bytes(row), BlockTable))
         self._indexes[row.object_id] = index
-        self._index_entries += len(decoded.entries)
+        self._index_entries += index.weight
         while self._index_entries > self._config.index_cache_entries and len(self._indexes) > 1:
             _, old = self._indexes.popitem(last=False)
-            self._index_entries -= sum(map(len, old.values()))
+            self._index_entries -= old.weight
         return index
 
     async def _for_a_while(self, attempt: Callable[[], Awaitable[T]]) -> T:

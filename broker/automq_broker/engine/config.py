@@ -76,8 +76,9 @@ class EngineConfig:
     """Ranged GETs of cold reads in flight at once; their own lane, so that they never slow the tail. A store
     gives each connection only so much: one 30 ms away, with 90 MB/s in each, came to 163 MB/s by 4 of them, to 258 by 16."""
 
-    index_cache_entries: int = 200_000
-    """Decoded index entries of objects kept in memory (about 150 bytes each)."""
+    index_cache_entries: int = 1_000_000
+    """Index entries of objects kept in memory, 60 bytes each. COST: more than the ranges that wait to be joined
+    (`CompactionConfig.ranges_crowded`), or readers that catch up out of step load a whole index for each range."""
 
     decompress_limit_bytes: int = 64 * MIB
     """No batch unfolds beyond this where the broker must look inside (compacted topics, compression.type)."""

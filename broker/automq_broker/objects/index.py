@@ -1,7 +1,10 @@
 """Read an object's trailer and index, and check its blocks. Damage is told apart from a format that is too new."""
 
 from bisect import bisect_left
+from collections.abc import Iterator
+from contextlib import contextmanager
 from struct import error as StructError
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from crc32c import crc32c
@@ -62,31 +65,45 @@ def read_trailer(last_bytes: Buffer) -> Trailer:
     )
 
 
+class PackedSlice(NamedTuple):
+    """A slice as the index has it: the fields of a SLICE_ROW, the topic's name, and at least one BLOCK_ROW."""
+
+    row: tuple[Any, ...]
+    topic: memoryview
+    blocks: memoryview
+
+
 def decode_index(tail: Buffer) -> ObjectIndex:
     """Read the index out of `tail`, the bytes of the object from its index position (see Trailer) to its end.
 
     Copies what it keeps. Raises Corrupt or Refused as `read_trailer`, and Corrupt for a damaged index.
     """
+    with checked_index(tail) as (view, trailer):
+        return ObjectIndex(
+            header=_read_header(view, trailer),
+            slices=tuple(map(_decode_slice, packed_slices(view))),
+            index_position=trailer.index_position,
+            size=trailer.index_position + len(view) + TRAILER_BYTES,
+            crc=crc32c(tail),
+        )
+
+
+@contextmanager
+def checked_index(tail: Buffer) -> Iterator[tuple[memoryview, Trailer]]:
+    """The index in `tail` once its CRC is right; what cannot be parsed of it inside becomes Corrupt."""
     view = memoryview(tail)
     trailer = read_trailer(view)
     if trailer.index_length + TRAILER_BYTES != len(view) or crc32c(view[: trailer.index_length]) != trailer.index_crc:
         raise Corrupt(f"object {trailer.object_id}: the index is damaged or cut off")
     try:
-        header, slices = _read_slices(view[: trailer.index_length], trailer)
+        yield view[: trailer.index_length], trailer
     except (StructError, ValueError) as error:
         raise Corrupt(f"object {trailer.object_id}: the index cannot be read: {error}") from None
-    return ObjectIndex(
-        header=header,
-        slices=slices,
-        index_position=trailer.index_position,
-        size=trailer.index_position + len(view),
-        crc=crc32c(view),
-    )
 
 
-def _read_slices(view: memoryview, trailer: Trailer) -> tuple[ObjectHeader, tuple[SliceIndex, ...]]:
-    node_id, broker_epoch, created_ms, kind, count = INDEX_HEADER.unpack_from(view)
-    header = ObjectHeader(
+def _read_header(view: memoryview, trailer: Trailer) -> ObjectHeader:
+    node_id, broker_epoch, created_ms, kind, _ = INDEX_HEADER.unpack_from(view)
+    return ObjectHeader(
         cluster_id=trailer.cluster_id,
         node_id=NodeId(node_id),
         broker_epoch=BrokerEpoch(broker_epoch),
@@ -94,38 +111,37 @@ def _read_slices(view: memoryview, trailer: Trailer) -> tuple[ObjectHeader, tupl
         created_ms=created_ms,
         kind=ObjectKind(kind),
     )
+
+
+def packed_slices(view: memoryview) -> Iterator[PackedSlice]:
+    """Those of an index, in its order; for use inside `checked_index`."""
     position = INDEX_HEADER.size
-    slices = []
-    for _ in range(count):
-        piece, position = _read_slice(view, position)
-        slices.append(piece)
+    for _ in range(INDEX_HEADER.unpack_from(view)[-1]):
+        _, _, _, _, name_length, _, _, _, blocks = row = SLICE_ROW.unpack_from(view, position)
+        name_start = position + SLICE_ROW.size
+        rows_start = name_start + name_length
+        position = rows_start + blocks * BLOCK_ROW.size
+        if position > len(view) or blocks == 0:
+            raise ValueError("a slice is empty or reaches behind the index")
+        yield PackedSlice(row, view[name_start:rows_start], view[rows_start:position])
     if position != len(view):
         raise ValueError(f"{len(view) - position} bytes too many")
-    return header, tuple(slices)
 
 
-def _read_slice(view: memoryview, position: int) -> tuple[SliceIndex, int]:
-    stream_id, epoch, topic_id, partition, name_length, cp_position, cp_length, cp_crc, blocks = SLICE_ROW.unpack_from(
-        view, position
-    )
-    name_start = position + SLICE_ROW.size
-    rows_start = name_start + name_length
-    rows_end = rows_start + blocks * BLOCK_ROW.size
-    if rows_end > len(view) or blocks == 0:
-        raise ValueError("a slice is empty or reaches behind the index")
+def _decode_slice(packed: PackedSlice) -> SliceIndex:
+    stream_id, epoch, topic_id, partition, _, cp_position, cp_length, cp_crc, _ = packed.row
     identity = StreamId(stream_id), StreamEpoch(epoch)
-    piece = SliceIndex(
+    return SliceIndex(
         stream_id=identity[0],
         topic_id=UUID(bytes=topic_id),
-        topic=bytes(view[name_start:rows_start]).decode(),
+        topic=bytes(packed.topic).decode(),
         partition=partition,
         stream_epoch=identity[1],
         checkpoint_position=cp_position,
         checkpoint_length=cp_length,
         checkpoint_crc=cp_crc,
-        entries=tuple(IndexEntry(*identity, *row) for row in BLOCK_ROW.iter_unpack(view[rows_start:rows_end])),
+        entries=tuple(IndexEntry(*identity, *row) for row in BLOCK_ROW.iter_unpack(packed.blocks)),
     )
-    return piece, rows_end
 
 
 def check_block(entry: IndexEntry, data: Buffer) -> None:
@@ -182,11 +198,14 @@ def ranges_of(index: ObjectIndex) -> list[ObjectRange]:
 
 
 __all__ = [
+    "PackedSlice",
     "blocks_from",
     "blocks_within",
     "check_block",
     "check_checkpoint",
+    "checked_index",
     "decode_index",
+    "packed_slices",
     "ranges_of",
     "read_trailer",
 ]

@@ -36,7 +36,8 @@ from automq_broker.store.retries import Backoff
 T = TypeVar("T")
 
 _NOTES_OF_CACHE = 4
-"""Notes on indexes have a quarter as many entries as the cache of indexes."""
+_NOTES_MAX = 50_000
+"""Notes on indexes have a quarter as many entries as the cache of indexes, and no more than this: they are not packed."""
 
 _SURE_READS = 8
 """So often the store must withhold an object, with pauses in between, while it hands out another one."""
@@ -128,7 +129,7 @@ class CompactionReads:
         return groups_of(
             outputs,
             bytes_max=self._limits.object_bytes_max,
-            entries_max=self._config.index_cache_entries // _NOTES_OF_CACHE,
+            entries_max=min(self._config.index_cache_entries // _NOTES_OF_CACHE, _NOTES_MAX),
             block_bytes=self._config.block_size_bytes,
         )
 

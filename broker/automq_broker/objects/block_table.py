@@ -1,0 +1,56 @@
+"""An object's index in the form in which readers keep it: packed, and decoded a block at a time."""
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from typing import Final
+
+from automq_broker.kernel.errors import Corrupt
+from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
+from automq_broker.objects.index import checked_index, packed_slices
+from automq_broker.objects.layout import BLOCK_ROW
+from automq_broker.objects.values import Buffer, IndexEntry
+
+_OWN_WEIGHT: Final = 8
+
+
+class BlockTable:
+    """COST: 60 bytes for a block. As an IndexEntry in a list of its stream it takes 400, and four times as long to read."""
+
+    __slots__ = ("_epochs", "_object_id", "_rows", "_streams")
+
+    def __init__(self, tail: Buffer) -> None:
+        """Takes and raises what `decode_index` does, and copies what it keeps."""
+        with checked_index(tail) as (view, trailer):
+            slices = sorted(packed_slices(view), key=lambda each: each.row[0])
+        self._object_id = trailer.object_id
+        self._rows = b"".join(each.blocks for each in slices)
+        self._streams: array[int] = array("q")
+        self._epochs: array[int] = array("q")
+        for (stream_id, epoch, *_, blocks), _, _ in slices:
+            self._streams.extend([stream_id] * blocks)
+            self._epochs.extend([epoch] * blocks)
+
+    @property
+    def weight(self) -> int:
+        """Its memory, counted in blocks."""
+        return len(self._streams) + _OWN_WEIGHT
+
+    def streams(self) -> list[StreamId]:
+        """All that have blocks in the object."""
+        return [StreamId(each) for each in dict.fromkeys(self._streams)]
+
+    def blocks(self, stream_id: StreamId, offset: Offset) -> Iterator[IndexEntry]:
+        """A stream's, in offset order, from the last that begins at `offset` or before; raises Corrupt if it has none."""
+        first, end = bisect_left(self._streams, stream_id), bisect_right(self._streams, stream_id)
+        if first == end:
+            raise Corrupt(f"object {self._object_id}: the index has no block of stream {stream_id}")
+        behind = bisect_right(range(end), offset, first, key=lambda place: self._entry(place).first_offset)
+        return map(self._entry, range(max(first, behind - 1), end))
+
+    def _entry(self, place: int) -> IndexEntry:
+        row = BLOCK_ROW.unpack_from(self._rows, place * BLOCK_ROW.size)
+        return IndexEntry(StreamId(self._streams[place]), StreamEpoch(self._epochs[place]), *row)
+
+
+__all__ = ["BlockTable"]
