@@ -306,7 +306,7 @@ class World:
     unplaced: tuple[tuple[int, str], ...] = ()
     """Brokers that the platform has no machine for, or does not make, and why, reason first."""
     unaddressed: frozenset[int] = frozenset()
-    """Brokers that the platform does not make until all addresses are known, which may be never."""
+    """Brokers that the platform does not make until all addresses are known, one of which is late and may never come."""
     waits: str = ""
     """What the platform waits for before brokers can start or be reached, in words."""
     held: str = ""

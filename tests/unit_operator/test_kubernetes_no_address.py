@@ -1,5 +1,6 @@
 """New brokers whose load balancers do not come, as under a cloud's quota: nothing waits for them in vain."""
 
+import pytest
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, give_addresses
@@ -35,6 +36,23 @@ def test_until_they_come_none_is_added_in_any_zone() -> None:
     assert len(carrying(world)) == 5
 
 
+@pytest.mark.parametrize("zones", [["b"], ["a", "b", "c"]])
+def test_no_broker_makes_way_for_one_whose_load_balancer_takes_its_usual_minutes(zones: list[str]) -> None:
+    world = KubeWorld.of(nodes=9, zones=("a", "b", "c"))
+    world.create(listeners=[BALANCED], zones=["a"], brokers={"replicas": 3})
+    world.run(reconciler := world.operator(), 3)
+    give_addresses(world, "first")
+    world.settle(reconciler)
+    world.run(reconciler, 2, seconds=600.0)
+    world.change(zones=zones)
+    for turn in range(24):
+        world.run(reconciler, 1, seconds=20.0)
+        assert len(carrying(world)) >= 3
+        if turn == 12:
+            give_addresses(world, "second")
+    assert (len(world.api.of("Pod")), world.condition("Ready")["status"]) == (3, "True")
+
+
 def test_a_move_to_another_zone_goes_on_where_load_balancers_come_only_as_old_ones_go() -> None:
     world = KubeWorld.of(nodes=6, zones=("a", "b", "c"))
     world.create(listeners=[BALANCED], zones=["a", "b"], brokers={"replicas": 4})
@@ -43,7 +61,7 @@ def test_a_move_to_another_zone_goes_on_where_load_balancers_come_only_as_old_on
     world.settle(reconciler)
     quota = len(world.api.of("Service"))
     world.change(zones=["a", "c"])
-    for _ in range(40):
+    for _ in range(100):
         world.run(reconciler, 1, seconds=5.0)
         if len(world.api.of("Service")) <= quota:
             give_addresses(world, "second")

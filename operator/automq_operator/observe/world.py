@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
+from typing import Final
 
 from automq_broker.contract import admin
 
@@ -32,6 +33,9 @@ from automq_operator.shapes.config import dynamic, unknown_addresses
 from automq_operator.shapes.pods import revision
 from automq_operator.world import Broker, Host, Instance, Load, Slot, StaleObject, Volume, World
 
+_ADDRESS_LATE_S: Final = 300.0
+"""Clouds take some minutes for a load balancer."""
+
 
 def held(look: Look) -> str:
     """Why nothing may be changed; "" if it may. What ends is let end whatever it says."""
@@ -57,7 +61,7 @@ def world_of(
     loads: tuple[Load, ...],
     waited: Mapping[str, float] = MappingProxyType({}),
 ) -> World:
-    """Everything at once. `waited` are the seconds that pods have been waiting for a node (by uid) or are missing (by name)."""
+    """Everything at once. `waited` are the seconds that pods have been waiting for a node (by uid) and of what is `lacking`."""
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
     seen = _Seen(look, nodes, waited, _missed(metadata))
     adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
@@ -93,7 +97,7 @@ def world_of(
         waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
-        unaddressed=_unaddressed(look, cluster),
+        unaddressed=_unaddressed(look, cluster, waited),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
         mismatch=identity.mismatch(look, cluster),
@@ -141,9 +145,18 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
 
 
-def _unaddressed(look: Look, cluster: Cluster) -> frozenset[int]:
-    """No StatefulSet grows while any address is missing."""
-    if not unknown_addresses(cluster):
+def lacking(look: Look, cluster: Cluster) -> list[str]:
+    """Names of the pods and addresses that are to be and are not; a Service may be named like a pod."""
+    return [*missing(look.stateful_sets, look.pods), *_addresses(cluster)]
+
+
+def _addresses(cluster: Cluster) -> list[str]:
+    return [f"address of {each}" for each in unknown_addresses(cluster)]
+
+
+def _unaddressed(look: Look, cluster: Cluster, waited: Mapping[str, float]) -> frozenset[int]:
+    """No StatefulSet grows while any address is missing. Until one is late, brokers that serve wait for their successors."""
+    if all(waited.get(each, 0.0) < _ADDRESS_LATE_S for each in _addresses(cluster)):
         return frozenset()
     made = {each["metadata"]["name"] for each in look.pods} | missing(look.stateful_sets, look.pods).keys()
     return frozenset(each for each in cluster.node_ids() if cluster.pod(each) not in made)
@@ -339,4 +352,4 @@ def _driver(volume: Object) -> str:
     return str(volume["spec"].get("csi", {}).get("driver", ""))
 
 
-__all__ = ["held", "hosts_in_use", "replacements", "suspects", "world_of"]
+__all__ = ["held", "hosts_in_use", "lacking", "replacements", "suspects", "world_of"]

@@ -18,7 +18,6 @@ from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory
 from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
-from automq_operator.observe.complaints import missing
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look
@@ -28,7 +27,7 @@ from automq_operator.observe.rates import MBPS, Rates
 from automq_operator.observe.stranded import Stranded, at_other_address
 from automq_operator.observe.unflushed import unflushed
 from automq_operator.observe.waiting import Waiting
-from automq_operator.observe.world import replacements, suspects, world_of
+from automq_operator.observe.world import lacking, replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
 from automq_operator.platforms.kubernetes.turns import Turns
 from automq_operator.platforms.kubernetes.unwritten import Unwritten, needs_record
@@ -171,9 +170,7 @@ class KubernetesPlatform:
             stale=stale_objects(seen, cluster, wanted, self._now()),
             metadata=self._metadata,
             loads=await self._loads(seen, cluster, brokers, answering),
-            waited=self._waiting.ages(
-                seen.pods, self._now(), self._shared.clock(), missing(seen.stateful_sets, seen.pods)
-            ),
+            waited=self._waiting.ages(seen.pods, self._now(), self._shared.clock(), lacking(seen, cluster)),
         )
         self._context = StepContext(
             api=self._api,
