@@ -1,5 +1,7 @@
 """New brokers whose load balancers do not come, as under a cloud's quota: nothing waits for them in vain."""
 
+import asyncio
+
 import pytest
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
@@ -34,6 +36,13 @@ def test_until_they_come_none_is_added_in_any_zone() -> None:
     give_addresses(world, "second")
     carry(world, reconciler, 2.6, minutes=3)
     assert len(carrying(world)) == 5
+
+
+def test_a_broker_that_runs_or_whose_pod_is_made_again_does_not_pass_for_one_that_waits_for_them() -> None:
+    world, reconciler = scaled_out_in_vain()
+    world.api.remove(world.pod(1), is_forced=True)
+    world.run(reconciler, 1)
+    assert asyncio.run(reconciler._platform.observe()).unaddressed == {3, 4}
 
 
 @pytest.mark.parametrize("zones", [["b"], ["a", "b", "c"]])

@@ -306,3 +306,15 @@ def test_settings_go_with_their_last_pod_where_none_is_to_follow_it() -> None:
         assert (world.pod(0), len(world.api.of("ConfigMap"))) == (None, 1)
 
     watching(scenario, KubeWorld.of(zones=("a", "b")), zones=["a"], brokers={"replicas": 1}, maintenanceWindows=CLOSED)
+
+
+def test_pods_that_went_minutes_ago_are_forgotten_and_make_room_for_those_that_go() -> None:
+    async def scenario(world: KubeWorld, _: Reconciler, views: Watched) -> None:
+        for node_id, later_s in ((0, 0.0), (1, 200.0), (2, 200.0)):
+            world.api.now += later_s
+            world.api.remove(world.pod(node_id), is_forced=True)
+            await world.api.announce()
+        departed = await views.departed(kube.POD, "shop", "orders")
+        assert [each["metadata"]["name"] for each in departed] == ["orders-broker-1", "orders-broker-2"]
+
+    watching(scenario)

@@ -205,6 +205,28 @@ def test_in_a_single_zone_brokers_are_added_beside_one_that_keeps_crashing() -> 
     assert (changes(world), carrying(world), world.harmed) == ([(3, 4)], [1, 2, 3], [])
 
 
+def test_also_where_another_one_has_crashed_before_and_is_well_again() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.controllers.crashing = {"orders-broker-a-1"}
+    carry(world, reconciler, 1.0, minutes=2)
+    world.controllers.crashing = set()
+    carry(world, reconciler, 1.5, minutes=6)
+    assert {(each["broker"], each["stage"]) for each in world.status["recoveries"]} == {(1, "done")}
+    world.controllers.crashing = {"orders-broker-a-0"}
+    carry(world, reconciler, 1.8, minutes=10)
+    assert (changes(world), carrying(world)) == ([(3, 4)], [1, 2, 3])
+
+
+def test_but_none_is_added_beside_one_that_was_taken_over_and_finds_no_node() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.controllers.crashing = {"orders-broker-a-0"}
+    carry(world, reconciler, 1.0, minutes=8)
+    fill_every_node(world)
+    world.api.remove(world.pod(0))
+    carry(world, reconciler, 1.8, minutes=10)
+    assert (changes(world), world.condition("ScalingLimited")["reason"]) == ([], "Limit")
+
+
 def test_but_no_more_are_added_once_a_new_one_crashes_too() -> None:
     world, reconciler = watermarked("a", 3)
     world.controllers.crashing = {"orders-broker-a-0"}
