@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from automq_operator.kube import CLUSTER, ConflictError, InvalidError, KubeError, UnavailableError
+from automq_operator.kube import CLUSTER, NODE, ConflictError, InvalidError, KubeError, Object, UnavailableError
 from automq_operator.observe.feeds import BROKEN_MAX_S
 from automq_operator.platforms.kubernetes.client import KubernetesClient, kept_alive
 from kubernetes import client
@@ -65,6 +65,32 @@ def test_a_watch_that_brings_what_nobody_understands_ends_and_lets_nobody_wait(l
 
     with connected(Server) as api, pytest.raises(UnavailableError, match="broke off"):
         asyncio.run(follow(api))
+
+
+def test_of_nodes_that_are_listed_or_followed_the_bulk_is_not_kept() -> None:
+    """Thousands of them, with fifty images each, are more than the operator's memory."""
+    kept = {
+        "metadata": {"name": "n1", "labels": {"zone": "a"}, "deletionTimestamp": "2026-01-01T00:00:00Z"},
+        "spec": {"providerID": "aws:///a/i-1", "taints": [{"key": "kafka"}]},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    }
+    node = kept | {
+        "metadata": kept["metadata"] | {"managedFields": [{"manager": "kubelet"}]},
+        "status": kept["status"] | {"images": [{"names": ["broker:1"]}]},
+    }
+
+    class Server(Empty):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            told = {"type": "ADDED", "object": node} if "watch" in self.path else {"items": [node]}
+            self.wfile.write(f"{json.dumps(told)}\n".encode())
+
+    async def see(api: KubernetesClient) -> list[Object]:
+        return [*await api.list_all(NODE), *[each async for _, each in api.watch(NODE, "", "", "1")]]
+
+    with connected(Server) as api:
+        assert asyncio.run(see(api)) == [{"apiVersion": "v1", "kind": "Node"} | kept] * 2
 
 
 class Empty(BaseHTTPRequestHandler):

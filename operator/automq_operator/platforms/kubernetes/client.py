@@ -18,6 +18,7 @@ from urllib3.connection import HTTPConnection
 
 from automq_operator import names
 from automq_operator.kube import (
+    NODE,
     Change,
     ConflictError,
     ForbiddenError,
@@ -41,6 +42,8 @@ _WATCH_TIMEOUT: Final = urllib3.Timeout(connect=3.0, read=_WATCH_S + 15.0)
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 3, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 6000}
 """A connection whose other end is gone without a word breaks after six seconds: a watch says nothing for a minute."""
 _PAGE: Final = 500
+_NODE_PAGE: Final = 100
+"""Five hundred are ten megabytes, and the allocator keeps several times that for each thread that has read a page."""
 _JSON: Final = "application/json"
 _APPLY: Final = "application/apply-patch+yaml"
 _JSON_PATCH: Final = "application/json-patch+json"
@@ -102,11 +105,11 @@ class KubernetesClient:
 
     async def _list(self, kind: Kind, namespace: str, selector: str, fields: str = "") -> tuple[list[Object], str]:
         found: list[Object] = []
-        query: dict[str, Any] = {"limit": _PAGE, "labelSelector": selector or None, "fieldSelector": fields or None}
+        limit = _NODE_PAGE if kind is NODE else _PAGE
+        query: dict[str, Any] = {"limit": limit, "labelSelector": selector or None, "fieldSelector": fields or None}
         while True:
             answer = await self._send("GET", _path(kind, namespace), query=query)
-            # Items of a list do not name their kind.
-            found += [{"apiVersion": kind.api_version, "kind": kind.kind} | item for item in answer.get("items", ())]
+            found += [_kept(kind, item) for item in answer.pop("items", ())]
             query["continue"] = answer.get("metadata", {}).get("continue")
             if not query["continue"]:
                 return found, str(answer.get("metadata", {}).get("resourceVersion", ""))
@@ -124,7 +127,7 @@ class KubernetesClient:
         stream = EventStream(lambda: self._open(_path(kind, namespace), query))
         try:
             async for change, obj in stream.events():
-                yield change, {"apiVersion": kind.api_version, "kind": kind.kind} | obj
+                yield change, _kept(kind, obj)
         finally:
             stream.stop()
 
@@ -234,6 +237,15 @@ class KubernetesClient:
     def _url(self, path: str, query: Object) -> str:
         given = {key: str(value) for key, value in query.items() if value is not None}
         return f"{self._api.configuration.host}{path}{f'?{urlencode(given)}' if given else ''}"
+
+
+def _kept(kind: Kind, obj: Object) -> Object:
+    """With its kind, which items of a list do not name. COST: without the bulk that nothing reads, page by page: all nodes
+    are kept, twice while they are listed anew, and each tells of fifty images."""
+    obj.get("metadata", {}).pop("managedFields", None)
+    if kind is NODE and "status" in obj:
+        obj["status"] = {"conditions": obj["status"].get("conditions")}
+    return {"apiVersion": kind.api_version, "kind": kind.kind} | obj
 
 
 def _read(status: int, body: bytes, what: str) -> Object:
