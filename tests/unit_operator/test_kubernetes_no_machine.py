@@ -88,7 +88,7 @@ def test_a_move_to_a_zone_without_machines_empties_one_broker_only(then: str) ->
     world.create(zones=["a"])
     world.settle(reconciler := world.operator())
     world.change(zones=["typo"])
-    world.run(reconciler, 10, seconds=10.0)
+    world.run(reconciler, 12, seconds=40.0)
     assert carrying(world) == [0, 1]
     assert any("no broker that is to stay serves" in each["reason"] for each in world.status["blocked"])
     world.change(zones=[then])
@@ -110,6 +110,8 @@ def test_meanwhile_old_brokers_on_machines_that_end_are_emptied_if_one_stays(
     for node_id in leaving:
         world.controllers.taint(machines[node_id], "karpenter.sh/disrupted")
     world.run(reconciler, 10, seconds=10.0)
+    assert set(carrying(world)) & set(leaving) <= set(left), "those do not wait for their successors' machines"
+    world.run(reconciler, 10, seconds=30.0)
     assert carrying(world) == left
     world.change(zones=["b"])
     world.settle(reconciler)
@@ -131,6 +133,22 @@ def test_meanwhile_one_that_can_take_no_partitions_is_not_the_one_to_serve_on(wh
     assert (carrying(world), world.brokers[1].cordoned) == ([1], False)
 
 
+@pytest.mark.parametrize("zones", [["b"], ["a", "b", "c"]])
+def test_no_broker_makes_way_for_one_whose_machine_takes_its_usual_minutes(zones: list[str]) -> None:
+    world = KubeWorld.of(nodes=9, zones=("a", "b", "c"))
+    world.create(zones=["a"], brokers={"replicas": 3})
+    world.settle(reconciler := world.operator())
+    world.controllers.full = {f"n{number}" for number in range(1, 10)}
+    world.change(zones=zones)
+    for turn in range(24):
+        world.run(reconciler, 1, seconds=20.0)
+        assert len(carrying(world)) >= 3
+        if turn == 12:
+            assert any("may still come" in each["reason"] for each in world.status["blocked"])
+            world.controllers.full = set()
+    assert (len(world.api.of("Pod")), world.condition("Ready")["status"]) == (3, "True")
+
+
 def test_a_move_into_a_zone_that_gets_machines_only_as_old_brokers_go_comes_to_an_end() -> None:
     """As under a quota of the namespace, or a limit of the node pools."""
     world = KubeWorld.of(nodes=6, zones=("a", "b"))
@@ -138,7 +156,7 @@ def test_a_move_into_a_zone_that_gets_machines_only_as_old_brokers_go_comes_to_a
     world.settle(reconciler := world.operator())
     world.change(zones=["b"])
     nodes = {each["metadata"]["name"] for each in world.api.of("Node")}
-    for _ in range(60):
+    for _ in range(120):
         placed = [pod for pod in world.api.of("Pod") if pod["spec"].get("nodeName")]
         world.controllers.full = nodes if len(placed) >= 3 else set()
         world.run(reconciler, 1, seconds=5.0)

@@ -38,6 +38,7 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
             )
             continue
         wait = busy or ("no broker that is to stay serves" if broker.node_id in stand_ins else None)
+        wait = wait or _why_successor_may_come(world, memory, broker.node_id)
         if wait and not is_urgent:
             deferrals.append(Deferral(subject=f"broker {broker.node_id}", gate="busy", reason=f"{reason}, but {wait}"))
             continue
@@ -59,6 +60,19 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
     return Plan(steps=tuple(steps), deferrals=tuple(deferrals), memory=replace(memory, drains=tuple(sorted(drains))))
 
 
+def _why_successor_may_come(world: World, memory: Memory, node_id: int) -> str | None:
+    """After a change of zones, a node autoscaler takes minutes. Meanwhile the few brokers that stay would carry all load.
+
+    One of the same zone is no successor, nor one that is being recovered: a scale-in may be meant to make room for it.
+    """
+    if not world.newly_unplaced or _is_end_announced(world, node_id):
+        return None
+    zones = {place.node_id: place.zone for place in world.places}
+    new = world.newly_unplaced - {each.key.node_id for each in memory.recoveries if not each.is_done}
+    coming = [each for each in new if world.is_wanted(each) and zones.get(each) != zones.get(node_id)]
+    return f"a machine for broker {min(coming)} may still come" if coming else None
+
+
 def _stand_ins(world: World) -> list[int]:
     """While no wanted broker serves, others serve on: drains would pile all partitions on one, and never end.
 
@@ -69,7 +83,8 @@ def _stand_ins(world: World) -> list[int]:
     if any(world.is_wanted(each.node_id) for each in active):
         return []
     serving = sorted(each.node_id for each in active if not each.is_cordoned)
-    lowest = serving[: max(1, len(world.slots) - 1)]
+    places = sorted(each.node_id for each in active)[: max(1, len(world.slots) - 1)]  # an emptied one keeps its place
+    lowest = [node_id for node_id in serving if node_id in places] or serving[:1]
     lasting = [node_id for node_id in serving if not _is_end_announced(world, node_id)]
     return [node_id for node_id in lowest if node_id in lasting] or lasting[:1] or lowest
 

@@ -33,8 +33,8 @@ from automq_operator.shapes.config import dynamic, unknown_addresses
 from automq_operator.shapes.pods import revision
 from automq_operator.world import Broker, Host, Instance, Load, Slot, StaleObject, Volume, World
 
-_ADDRESS_LATE_S: Final = 300.0
-"""Clouds take some minutes for a load balancer."""
+_LATE_S: Final = 300.0
+"""Clouds take some minutes for a load balancer or a node."""
 
 
 def held(look: Look) -> str:
@@ -97,6 +97,7 @@ def world_of(
         waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
+        newly_unplaced=_newly_unplaced(look, waited),
         unaddressed=_unaddressed(look, cluster, waited),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
@@ -145,6 +146,11 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
 
 
+def _newly_unplaced(look: Look, waited: Mapping[str, float]) -> frozenset[int]:
+    young = [each for each in look.pods if waited.get(each["metadata"]["uid"], 0.0) < _LATE_S]
+    return frozenset(node_id for node_id, _ in unplaced_brokers(young))
+
+
 def lacking(look: Look, cluster: Cluster) -> list[str]:
     """Names of the pods and addresses that are to be and are not; a Service may be named like a pod."""
     return [*missing(look.stateful_sets, look.pods), *_addresses(cluster)]
@@ -156,7 +162,7 @@ def _addresses(cluster: Cluster) -> list[str]:
 
 def _unaddressed(look: Look, cluster: Cluster, waited: Mapping[str, float]) -> frozenset[int]:
     """No StatefulSet grows while any address is missing. Until one is late, brokers that serve wait for their successors."""
-    if all(waited.get(each, 0.0) < _ADDRESS_LATE_S for each in _addresses(cluster)):
+    if all(waited.get(each, 0.0) < _LATE_S for each in _addresses(cluster)):
         return frozenset()
     made = {each["metadata"]["name"] for each in look.pods} | missing(look.stateful_sets, look.pods).keys()
     return frozenset(each for each in cluster.node_ids() if cluster.pod(each) not in made)
