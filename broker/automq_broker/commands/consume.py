@@ -110,6 +110,8 @@ class _Reader:
         self._pending_characters = 0
         self._pending_next: dict[int, int] = {}
         self._printed = 0
+        self._waited_s = 0.0
+        """The reader's clock: it stands while the output stalls or the process is stopped."""
         self._ends: dict[int, int] | None = None
         self._next: dict[int, int] = {}
         self._stable_ends: dict[int, int] = {}
@@ -166,28 +168,34 @@ class _Reader:
         return "; ".join(f"{', '.join(places)}; {cause}" for cause, places in by_cause.items())
 
     def _print(self, max_messages: int | None, timeout_s: float | None, line: Any, signals: Sequence[int]) -> None:
-        quiet_since = time.monotonic()
+        quiet_since = self._waited_s
         is_told = False
         while not signals and (self._ends is None or self._ends):
             self._watch.look()
-            message = self._consumer.poll(_POLL_S)
+            message = self._poll()
             if message is not None and message.error() is None:
-                quiet_since = time.monotonic()
                 if self._is_wanted(message):
+                    quiet_since = self._waited_s
                     self._add(message, line(message) + "\n")
                 self._note_end(message.partition(), message.offset() + 1)
             elif message is not None:
                 self._judge(message)
             else:
                 self._print_pending()
-                if self._ends and not is_told and time.monotonic() - quiet_since >= _STILL_S:
-                    is_told = True
-                    click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
-            is_quiet = timeout_s is not None and time.monotonic() - quiet_since >= timeout_s
+            if self._ends and not is_told and self._waited_s - quiet_since >= _STILL_S:
+                is_told = True
+                click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
+            is_quiet = timeout_s is not None and self._waited_s - quiet_since >= timeout_s
             if is_quiet and self._member is not None and not self._member.has_joined:
                 click.echo(_NOT_JOINED, err=True)
             if is_quiet or self._printed == max_messages:
                 return
+
+    def _poll(self) -> Any:
+        began = time.monotonic()
+        message = self._consumer.poll(_POLL_S)
+        self._waited_s += min(time.monotonic() - began, _POLL_S)
+        return message
 
     def _add(self, message: Any, text: str) -> None:
         self._pending.append(text)
