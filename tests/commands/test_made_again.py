@@ -2,12 +2,14 @@
 
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from commands.world import produce, started
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from twins.broker_process import BrokerProcess
 
@@ -29,22 +31,28 @@ def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
 
 
 @contextmanager
-def reader_of_a_topic_made_again(
-    broker: BrokerProcess, apart_s: float, *options: str
-) -> Iterator[subprocess.Popen[str]]:
-    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+def reader_of_the_old_topic(broker: BrokerProcess, apart_s: float, *options: str) -> Iterator[subprocess.Popen[str]]:
     command = [sys.executable, "-c", _HASTY, str(apart_s), "consume", "t", "--from-beginning", *options]
     command += ["--bootstrap-server", broker.bootstrap]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as reader:
         try:
             assert reader.stdout is not None
             assert [reader.stdout.readline() for _ in range(2)] == ["old\n"] * 2
-            admin.delete_topics(["t"])["t"].result(20)
-            admin.create_topics([NewTopic("t", 2)])["t"].result(20)
-            produce(broker, "t", ["new"])
             yield reader
         finally:
             reader.kill()
+
+
+@contextmanager
+def reader_of_a_topic_made_again(
+    broker: BrokerProcess, apart_s: float, *options: str
+) -> Iterator[subprocess.Popen[str]]:
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    with reader_of_the_old_topic(broker, apart_s, *options) as reader:
+        admin.delete_topics(["t"])["t"].result(20)
+        admin.create_topics([NewTopic("t", 2)])["t"].result(20)
+        produce(broker, "t", ["new"])
+        yield reader
 
 
 @pytest.mark.parametrize("options", [(), ("--group", "g")])
@@ -60,3 +68,36 @@ def test_a_reader_that_finds_the_new_topic_says_so_and_goes_on(broker: BrokerPro
     with reader_of_a_topic_made_again(broker, 2, "--timeout", "6") as reader:
         printed, said = reader.communicate(timeout=30)
     assert (reader.returncode, printed, said.count("deleted and made again")) == (0, "new\n", 1)
+
+
+def hold_back(broker: BrokerProcess) -> Producer:
+    """Leaves a transaction open in partition 0."""
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "holder"})
+    producer.init_transactions(20)
+    producer.begin_transaction()
+    producer.produce("t", b"held", partition=0)
+    assert producer.flush(20) == 0
+    return producer
+
+
+@pytest.mark.parametrize("level", ["read_committed", "read_uncommitted"])
+def test_an_open_transaction_is_not_taken_for_a_lost_partition(
+    broker: BrokerProcess, tmp_path: Path, level: str
+) -> None:
+    (file := tmp_path / "client.properties").write_text(f"isolation.level={level}")
+    with reader_of_a_topic_made_again(broker, 4, "--command-config", str(file)) as reader:
+        hold_back(broker)
+        with pytest.raises(subprocess.TimeoutExpired):
+            reader.wait(14)
+
+
+def test_a_slow_output_is_not_taken_for_a_lost_partition(broker: BrokerProcess) -> None:
+    with reader_of_a_topic_made_again(broker, 2) as reader:
+        assert reader.stdout is not None
+        assert reader.stdout.readline() == "new\n"
+        produce(broker, "t", ["x" * 10_000] * 100)
+        time.sleep(0.5)
+        produce(broker, "t", ["last"], partition=1)
+        while (line := reader.stdout.readline()).startswith("x"):
+            time.sleep(0.08)
+    assert line == "last\n"

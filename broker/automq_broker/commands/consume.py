@@ -124,7 +124,7 @@ class _Reader:
         with answers(cluster):
             self._consumer = self._kafka.Consumer(settings)
         self._member: Membership | None = None
-        self._watch = TopicWatch(self._admin, topic, self._places)
+        self._watch = TopicWatch(self._admin, topic, self._places, settings.get("isolation.level", "read_committed"))
 
     def subscribe(self, gives_up: Callable[[], bool]) -> None:
         """As a member of the group."""
@@ -171,7 +171,7 @@ class _Reader:
         quiet_since = self._waited_s
         is_told = False
         while not signals and (self._ends is None or self._ends):
-            self._watch.look()
+            self._watch.look(self._waited_s)
             message = self._poll()
             if message is not None and message.error() is None:
                 if self._is_wanted(message):

@@ -27,52 +27,62 @@ _STUCK: Final = (
 class TopicWatch:
     """Looks at the topic's id now and then. `places` tells the next offset of each partition that the reader has, or None."""
 
-    def __init__(self, admin: Any, topic: str, places: Callable[[], Mapping[int, int | None]]) -> None:
+    def __init__(
+        self, admin: Any, topic: str, places: Callable[[], Mapping[int, int | None]], isolation_level: str
+    ) -> None:
         self._kafka = library()
         self._admin = admin
         self._topic = topic
         self._places = places
+        self._isolation_level = isolation_level
         self._id: str | None = None
         self._due_s = time.monotonic()
         self._unheard: set[int] = set()
         """Partitions of which nothing has come since the new topic was seen."""
-        self._behind: set[int] = set()
+        self._behind: dict[int, float] = {}
+        """Those of them that do not stand at their end, and how long the reader had waited when that was first seen."""
 
     def heard(self, partition: int) -> None:
         """A record of this partition came, or its end."""
         self._unheard.discard(partition)
 
-    def look(self) -> None:
-        """Returns at once unless it is due. Raises Refused for a partition that the reader does not find again."""
+    def look(self, waited_s: float) -> None:
+        """Returns at once unless it is due. Raises Refused for a partition that the reader does not find again.
+
+        `waited_s` is all the time for which the reader has waited for records.
+        """
         if time.monotonic() < self._due_s:
             return
         with suppress(self._kafka.KafkaException, TimeoutError):  # it is deleted, or a broker is away
-            self._look()
+            self._look(waited_s)
         self._due_s = time.monotonic() + _APART_S
 
-    def _look(self) -> None:
+    def _look(self, waited_s: float) -> None:
         asked = self._admin.describe_topics(self._kafka.TopicCollection([self._topic]), request_timeout=_ANSWER_S)
         found = asked[self._topic].result(_ANSWER_S)
         numbers = {each.id for each in found.partitions}
         before, self._id = self._id, str(found.topic_id)
         if before not in (None, self._id):
             click.echo(_TOLD.format(topic=self._topic), err=True)
-            self._unheard, self._behind = numbers, set()
+            self._unheard, self._behind = numbers, {}
         if self._unheard:
-            self._judge({number: at for number, at in self._places().items() if number in self._unheard})
+            self._judge({number: at for number, at in self._places().items() if number in self._unheard}, waited_s)
 
-    def _judge(self, places: Mapping[int, int | None]) -> None:
-        """Behind at two looks in a row: at one, its records may just be on their way."""
-        before, self._behind = self._behind, set()
-        self._behind = {number for number, end in self._ends(places).items() if end != places[number]}
-        if stuck := before & self._behind:
+    def _judge(self, places: Mapping[int, int | None], waited_s: float) -> None:
+        """Behind while the reader waited: else its records may be on their way, or queue for a slow output."""
+        before, self._behind = self._behind, {}
+        behind = [number for number, end in self._ends(places).items() if end != places[number]]
+        self._behind = {number: before.get(number, waited_s) for number in behind}
+        if stuck := [number for number, since_s in self._behind.items() if waited_s - since_s >= _APART_S / 2]:
             raise Refused(_STUCK.format(number=min(stuck), topic=self._topic))
 
     def _ends(self, partitions: Iterable[int]) -> dict[int, int]:
+        """As the reader sees them: an open transaction may hold it back."""
         from confluent_kafka.admin import OffsetSpec  # noqa: PLC0415 - an optional extra
 
         wanted = {self._kafka.TopicPartition(self._topic, number): OffsetSpec.latest() for number in partitions}
-        asked = self._admin.list_offsets(wanted, request_timeout=_ANSWER_S) if wanted else {}
+        level = self._kafka.IsolationLevel[self._isolation_level.upper()]
+        asked = self._admin.list_offsets(wanted, isolation_level=level, request_timeout=_ANSWER_S) if wanted else {}
         return {each.partition: answer.result(_ANSWER_S).offset for each, answer in asked.items()}
 
 
