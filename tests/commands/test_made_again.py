@@ -101,3 +101,15 @@ def test_a_slow_output_is_not_taken_for_a_lost_partition(broker: BrokerProcess) 
         while (line := reader.stdout.readline()).startswith("x"):
             time.sleep(0.08)
     assert line == "last\n"
+
+
+@pytest.mark.parametrize("is_made_again", [False, True])
+def test_the_end_of_a_deleted_topic_is_not_waited_for(broker: BrokerProcess, is_made_again: bool) -> None:
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    hold_back(broker)
+    with reader_of_the_old_topic(broker, 0.2, "--until-end") as reader:
+        admin.delete_topics(["t"])["t"].result(20)
+        if is_made_again:
+            admin.create_topics([NewTopic("t", 2)])["t"].result(20)
+        _, said = reader.communicate(timeout=15)
+    assert (reader.returncode, "topic t was deleted before it was read to its end" in said) == (1, True)

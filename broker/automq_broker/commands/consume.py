@@ -180,6 +180,8 @@ class _Reader:
                 self._note_end(message.partition(), message.offset() + 1)
             elif message is not None:
                 self._judge(message)
+            elif self._ends and self._watch.is_deleted:  # only now: what was fetched before may reach the end
+                raise Refused(f"topic {self._topic} was deleted before it was read to its end")
             else:
                 self._print_pending()
             if self._ends and not is_told and self._waited_s - quiet_since >= _STILL_S:

@@ -36,6 +36,8 @@ class TopicWatch:
         self._places = places
         self._isolation_level = isolation_level
         self._id: str | None = None
+        self.is_deleted = False
+        """The topic that was first seen is gone, whether or not it was made again."""
         self._due_s = time.monotonic()
         self._unheard: set[int] = set()
         """Partitions of which nothing has come since the new topic was seen."""
@@ -59,11 +61,15 @@ class TopicWatch:
 
     def _look(self, waited_s: float) -> None:
         asked = self._admin.describe_topics(self._kafka.TopicCollection([self._topic]), request_timeout=_ANSWER_S)
-        found = asked[self._topic].result(_ANSWER_S)
+        trouble = asked[self._topic].exception(_ANSWER_S)
+        if trouble is not None and trouble.args[0].code() == self._kafka.KafkaError.UNKNOWN_TOPIC_OR_PART:
+            self.is_deleted = self._id is not None  # else this broker may not have heard of it yet
+        found = asked[self._topic].result()
         numbers = {each.id for each in found.partitions}
         before, self._id = self._id, str(found.topic_id)
         if before not in (None, self._id):
             click.echo(_TOLD.format(topic=self._topic), err=True)
+            self.is_deleted = True
             self._unheard, self._behind = numbers, {}
         if self._unheard:
             self._judge({number: at for number, at in self._places().items() if number in self._unheard}, waited_s)
