@@ -1,9 +1,10 @@
 """`automq produce`: lines of a file or of standard input become records."""
 
 import codecs
+import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
@@ -70,7 +71,8 @@ def command(
     sender = _Sender(cluster, topic, partition, wanted, acks, compression)
     separator = None if key_separator is None else key_separator.encode()
     try:
-        _send_lines(sender, path, separator, topic)
+        with sender.ctrl_c.handled():
+            _send_lines(sender, path, separator, topic)
     except KeyboardInterrupt:
         _summarize(sender, as_json=as_json)
         raise
@@ -107,6 +109,41 @@ def _summarize(sender: "_Sender", *, as_json: bool) -> None:
     )
 
 
+class _CtrlC:
+    """Keeps Ctrl-C out of delivery reports: there it costs their count, and the client library makes a SystemError of it."""
+
+    def __init__(self) -> None:
+        self._is_held = False
+        self._has_come = False
+
+    @contextmanager
+    def handled(self) -> Iterator[None]:
+        """Where Ctrl-C is ignored, as in a script's background job, it stays so."""
+        before = signal.getsignal(signal.SIGINT)
+        if before is signal.default_int_handler:
+            signal.signal(signal.SIGINT, self._handle)
+        try:
+            yield
+        finally:
+            signal.signal(signal.SIGINT, before)
+
+    def after(self, serve: Callable[[float], int], timeout_s: float) -> int:
+        """The result of `serve(timeout_s)`; raises KeyboardInterrupt once it has returned."""
+        self._is_held, self._has_come = True, False
+        try:
+            result = serve(timeout_s)
+        finally:
+            self._is_held = False
+        if self._has_come:
+            raise KeyboardInterrupt
+        return result
+
+    def _handle(self, _number: int, _frame: object) -> None:
+        if not self._is_held:
+            raise KeyboardInterrupt
+        self._has_come = True
+
+
 class _Sender:
     """Sends lines and counts what came of them."""
 
@@ -133,6 +170,7 @@ class _Sender:
         self._ended = self._started
         self.records = self.bytes = self.failed = 0
         self.failure: str | None = None
+        self.ctrl_c = _CtrlC()
 
     def send(self, lines: IO[bytes], separator: bytes | None, bar: Bar) -> None:
         """Everything, or up to the first failure."""
@@ -152,7 +190,7 @@ class _Sender:
 
     def finish(self) -> None:
         """Wait for what is on its way, in steps that leave room for Ctrl-C."""
-        while self._producer.flush(0.2) > 0:
+        while self.ctrl_c.after(self._producer.flush, 0.2) > 0:
             continue
         self._ended = time.monotonic()
 
@@ -193,7 +231,7 @@ class _Sender:
                 with answers(self._cluster):
                     self._producer.produce(self._topic, value, key, on_delivery=delivered, **self._fixed)
             except BufferError:
-                self._producer.poll(0.1)
+                self.ctrl_c.after(self._producer.poll, 0.1)
             except Refused as refused:
                 if not _is_too_large(refused.__cause__):
                     raise
@@ -203,7 +241,7 @@ class _Sender:
                     "message.max.bytes in the file of --command-config, and the topic's max.message.bytes"
                 ) from refused
             else:
-                self._producer.poll(0)
+                self.ctrl_c.after(self._producer.poll, 0)
                 return
 
 
