@@ -1,10 +1,14 @@
-"""Ctrl-C at the worst moment of `automq produce`: while the client library reports an acknowledgement."""
+"""Ctrl-C at the worst moments of `automq produce`: while an acknowledgement is reported, or the last ones are waited for."""
 
+import json
+import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
 
-from commands.world import consume, started
+import pytest
+from commands.world import consume, produce, started
 
 _AT_THE_FIRST_REPORT = """
 import signal, sys
@@ -20,6 +24,22 @@ sys.settrace(trace)
 sys.exit(cli.run(sys.argv[1:]))
 """
 
+_BEHIND_THE_LAST_LINE = """
+import os, signal, sys
+from automq_broker import cli
+
+def trace(frame, event, argument):
+    if frame.f_code.co_name == "finish":
+        sys.settrace(None)
+        signal.raise_signal(signal.SIGINT)
+    elif frame.f_code.co_name == "_send_lines":
+        os.kill(int(sys.argv[1]), signal.SIGSTOP)
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+sys.settrace(trace)
+sys.exit(cli.run(sys.argv[2:]))
+"""
+
 
 def test_the_summary_counts_every_record_that_is_in_the_topic(tmp_path: Path) -> None:
     broker = started(tmp_path)
@@ -31,3 +51,30 @@ def test_the_summary_counts_every_record_that_is_in_the_topic(tmp_path: Path) ->
     finally:
         broker.stop()
     assert (ended.returncode, ended.stderr.split()[:2]) == (130, [str(stored), "records,"])
+
+
+@pytest.mark.parametrize(("is_given_up", "counts"), [(False, (3, 0)), (True, (0, 3))])
+def test_records_on_their_way_are_waited_for_or_named(
+    tmp_path: Path, is_given_up: bool, counts: tuple[int, int]
+) -> None:
+    (lines := tmp_path / "lines").write_text("a\nb\nc\n")
+    broker = started(tmp_path)
+    produce(broker, "t", ["first"])
+    assert broker.process is not None
+    pid = broker.process.pid
+    command = [sys.executable, "-c", _BEHIND_THE_LAST_LINE, str(pid), "produce", "t", "--json", "--file", str(lines)]
+    command += ["--bootstrap-server", broker.bootstrap]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as sender:
+        try:
+            assert sender.stderr is not None
+            assert "3 still on the way" in sender.stderr.readline()
+            if is_given_up:
+                sender.send_signal(signal.SIGINT)
+            else:
+                os.kill(pid, signal.SIGCONT)
+            summary = json.loads(sender.communicate(timeout=20)[0])
+        finally:
+            sender.kill()
+            os.kill(pid, signal.SIGCONT)
+            broker.stop()
+    assert (sender.returncode, (summary["records"], summary["failed"])) == (130, counts)

@@ -5,7 +5,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
 
@@ -70,12 +70,15 @@ def command(
         cluster = cluster.having(compression_type=compression)
     sender = _Sender(cluster, topic, partition, wanted, acks, compression)
     separator = None if key_separator is None else key_separator.encode()
-    try:
-        with sender.ctrl_c.handled():
+    with sender.ctrl_c.handled():
+        try:
             _send_lines(sender, path, separator, topic)
-    except KeyboardInterrupt:
-        _summarize(sender, as_json=as_json)
-        raise
+        except KeyboardInterrupt:
+            sender.wind_up()
+            _summarize(sender, as_json=as_json)
+            if sender.failed:
+                click.echo(f"{sender.failed} more not acknowledged, which may be in the topic or not", err=True)
+            raise
     _summarize(sender, as_json=as_json)
     if sender.failure is not None:
         failed = "1 record was" if sender.failed == 1 else f"{sender.failed} records were"
@@ -90,8 +93,10 @@ def _send_lines(sender: "_Sender", path: Path | None, separator: bytes | None, t
             sender.send(lines, separator, bar)
         except Refused as error:
             refused = error
-        finally:
+        except OSError:
             sender.finish()
+            raise
+        sender.finish()
         if refused is not None:
             sent = "1 record before it is" if sender.records == 1 else f"{sender.records} records before it are"
             raise Refused(f"{refused}; {sent} in the topic") if sender.records else refused
@@ -192,6 +197,15 @@ class _Sender:
         """Wait for what is on its way, in steps that leave room for Ctrl-C."""
         while self.ctrl_c.after(self._producer.flush, 0.2) > 0:
             continue
+        self._ended = time.monotonic()
+
+    def wind_up(self) -> None:
+        """After Ctrl-C. What is on its way reaches the topic anyway, so the summary waits for it, until a second one."""
+        with suppress(KeyboardInterrupt):
+            if left := self.ctrl_c.after(self._producer.flush, 1.0):
+                click.echo(f"{left} still on the way; Ctrl-C again ends the wait", err=True)
+            self.finish()
+        self.failed += len(self._producer)
         self._ended = time.monotonic()
 
     def summary(self) -> dict[str, Any]:
