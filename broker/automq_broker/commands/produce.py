@@ -180,6 +180,9 @@ class _Sender:
     def send(self, lines: IO[bytes], separator: bytes | None, bar: Bar) -> None:
         """Everything, or up to the first failure."""
         for number, line in enumerate(lines, 1):
+            self.ctrl_c.after(self._producer.poll, 0)  # only now: a record may have failed while the input paused
+            if self.failure is not None:
+                return
             text = line.removesuffix(b"\n").removesuffix(b"\r")
             if number == 1:
                 text = _without_mark(text)
@@ -190,8 +193,6 @@ class _Sender:
                     raise Refused(f"line {number} has no key: {separator.decode()!r} does not stand in it")
             self._send(key, text)
             bar.advance(len(line))
-            if self.failure is not None:
-                return
 
     def finish(self) -> None:
         """Wait for what is on its way, in steps that leave room for Ctrl-C."""
@@ -246,6 +247,8 @@ class _Sender:
                     self._producer.produce(self._topic, value, key, on_delivery=delivered, **self._fixed)
             except BufferError:
                 self.ctrl_c.after(self._producer.poll, 0.1)
+                if self.failure is not None:
+                    return
             except Refused as refused:
                 if not _is_too_large(refused.__cause__):
                     raise
@@ -255,7 +258,6 @@ class _Sender:
                     "message.max.bytes in the file of --command-config, and the topic's max.message.bytes"
                 ) from refused
             else:
-                self.ctrl_c.after(self._producer.poll, 0)
                 return
 
 
