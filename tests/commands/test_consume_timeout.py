@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from commands.world import produce, started
+from commands.world import automq, produce, started
 from confluent_kafka import Producer
 from twins.broker_process import BrokerProcess
 
@@ -67,3 +67,9 @@ def test_records_behind_the_end_do_not_prolong_the_wait_for_another_partition(br
         while reader.poll() is None and time.monotonic() < deadline:
             produce(broker, "busy", ["later"], partition=1)
         assert reader.poll() == 1
+
+
+def test_a_timeout_of_nothing_does_not_come_between_two_records(broker: BrokerProcess) -> None:
+    produce(broker, "at-once", ["one", "two", "three"])
+    options = ("--from-beginning", "--partition", 0, "--timeout", 0, "--bootstrap-server", broker.bootstrap)
+    assert automq("consume", "at-once", *options).out in ("", "one\ntwo\nthree\n")  # the first may be too late

@@ -18,6 +18,8 @@ from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.kernel.errors import Refused
 
 _POLL_S = 0.2
+_QUIET_MIN_S = 0.1
+"""Less would pass between two records that are both there."""
 _PENDING_CHARACTERS_MAX = 8192
 _STILL_S = 10.0
 """So long nothing may come before the end until that is told: clients ask again for what a broker cannot read, for ever."""
@@ -187,7 +189,7 @@ class _Reader:
             if self._ends and not is_told and self._waited_s - quiet_since >= _STILL_S:
                 is_told = True
                 click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
-            is_quiet = timeout_s is not None and self._waited_s - quiet_since >= timeout_s
+            is_quiet = timeout_s is not None and self._waited_s - quiet_since >= max(timeout_s, _QUIET_MIN_S)
             if is_quiet and self._member is not None and not self._member.has_joined:
                 click.echo(_NOT_JOINED, err=True)
             if is_quiet or self._printed == max_messages:
