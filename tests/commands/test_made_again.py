@@ -1,5 +1,6 @@
 """`automq consume` does not stand still in silence when its topic is deleted and made again."""
 
+import signal
 import subprocess
 import sys
 import time
@@ -113,3 +114,16 @@ def test_the_end_of_a_deleted_topic_is_not_waited_for(broker: BrokerProcess, is_
             admin.create_topics([NewTopic("t", 2)])["t"].result(20)
         _, said = reader.communicate(timeout=15)
     assert (reader.returncode, "topic t was deleted before it was read to its end" in said) == (1, True)
+
+
+def test_the_end_is_not_reached_with_records_of_a_new_topic(broker: BrokerProcess) -> None:
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    hold_back(broker)
+    with reader_of_the_old_topic(broker, 100, "--until-end") as reader:
+        reader.send_signal(signal.SIGSTOP)
+        admin.delete_topics(["t"])["t"].result(20)
+        admin.create_topics([NewTopic("t", 2)])["t"].result(20)
+        produce(broker, "t", ["new"] * 5)
+        reader.send_signal(signal.SIGCONT)
+        _, said = reader.communicate(timeout=15)
+    assert (reader.returncode, "may be those of the new topic" in said) == (1, True)

@@ -159,6 +159,8 @@ class _Reader:
             self._print_pending()
         if self._member is not None:
             self._member.commit()
+        if self._ends is not None and self._printed:
+            self._watch.refuse_a_mixture()
         return self._printed
 
     def left(self) -> str:

@@ -18,6 +18,7 @@ _APART_S: Final = 10.0
 _ANSWER_S: Final = 2.0
 """Nothing is printed meanwhile, and the next look makes up for one that fails."""
 _TOLD: Final = "topic {topic} was deleted and made again while it was read; its first records may be passed over"
+_MIXED: Final = "the last records printed may be those of the new topic {topic}, in place of the old one's"
 _STUCK: Final = (
     "partition {number} of the new topic {topic} is not read: start again with --from-beginning; "
     "`automq group describe` shows whether a group has offsets of the old one"
@@ -38,6 +39,7 @@ class TopicWatch:
         self._id: str | None = None
         self.is_deleted = False
         """The topic that was first seen is gone, whether or not it was made again."""
+        self._is_made_again = False
         self._due_s = time.monotonic()
         self._unheard: set[int] = set()
         """Partitions of which nothing has come since the new topic was seen."""
@@ -59,7 +61,19 @@ class TopicWatch:
             self._look(waited_s)
         self._due_s = time.monotonic() + _APART_S
 
+    def refuse_a_mixture(self) -> None:
+        """Raises Refused if the topic was made again: the library goes on at its offsets, and records bear no topic id."""
+        with suppress(self._kafka.KafkaException, TimeoutError):  # it is deleted, or a broker is away
+            self._look_at_id()
+        if self._is_made_again:
+            raise Refused(_MIXED.format(topic=self._topic))
+
     def _look(self, waited_s: float) -> None:
+        self._look_at_id()
+        if self._unheard:
+            self._judge({number: at for number, at in self._places().items() if number in self._unheard}, waited_s)
+
+    def _look_at_id(self) -> None:
         asked = self._admin.describe_topics(self._kafka.TopicCollection([self._topic]), request_timeout=_ANSWER_S)
         trouble = asked[self._topic].exception(_ANSWER_S)
         if trouble is not None and trouble.args[0].code() == self._kafka.KafkaError.UNKNOWN_TOPIC_OR_PART:
@@ -69,10 +83,8 @@ class TopicWatch:
         before, self._id = self._id, str(found.topic_id)
         if before not in (None, self._id):
             click.echo(_TOLD.format(topic=self._topic), err=True)
-            self.is_deleted = True
+            self.is_deleted = self._is_made_again = True
             self._unheard, self._behind = numbers, {}
-        if self._unheard:
-            self._judge({number: at for number, at in self._places().items() if number in self._unheard}, waited_s)
 
     def _judge(self, places: Mapping[int, int | None], waited_s: float) -> None:
         """Behind while the reader waited: else its records may be on their way, or queue for a slow output."""
