@@ -48,6 +48,13 @@ class Commands(click.Group):
             ctx.fail(f"No such command {args[0]!r}. Did you mean {meant!r}?")
         return super().resolve_command(ctx, args)
 
+    def invoke(self, ctx: click.Context) -> object:
+        """See click.Group, whose main would make code 1 of a closed pipe."""
+        try:
+            return super().invoke(ctx)
+        except BrokenPipeError:
+            sys.exit(PIPE_CLOSED)
+
 
 def commands() -> list[click.Command]:
     """The broker's own commands by name; what pyproject names as this distribution's entry point."""
@@ -103,6 +110,8 @@ def exit_code(end: BaseException) -> int:
     """What the process should end with; shows what there is to say."""
     code = BUG
     match end:
+        case SystemExit() if isinstance(end.__context__, BrokenPipeError):  # rich makes code 1 of it
+            code = _stop_writing()
         case SystemExit():
             code = end.code if isinstance(end.code, int) else _refuse(str(end.code)) if end.code else OK
         case click.exceptions.Exit():

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -19,8 +20,6 @@ from automq_operator.cli import main as operator
 @pytest.fixture(autouse=True)
 def _no_settings_from_outside(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
-    import os
-
     for variable in [name for name in os.environ if name.startswith("AUTOMQ_")]:
         monkeypatch.delenv(variable)
 
@@ -191,8 +190,18 @@ def test_the_module_runs_and_a_closed_pipe_makes_no_noise() -> None:
     process.stdout.close()
     error = process.stderr.read()
     process.stderr.close()
-    assert process.wait(20) in (0, 1)
+    assert process.wait(20) in (cli.OK, cli.PIPE_CLOSED)
     assert error == b""
+
+
+@pytest.mark.parametrize("arguments", [["config"], ["cost", "--ingest", "1MB/s"]], ids=["lines", "tables"])
+def test_a_reader_that_has_gone_is_no_refusal(arguments: list[str]) -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "wb") as pipe:
+        command = [sys.executable, "-m", "automq_broker", *arguments]
+        ended = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=20, check=False)
+    assert (ended.returncode, ended.stderr) == (cli.PIPE_CLOSED, b"")
 
 
 def test_showing_settings_loads_no_store_and_no_loop() -> None:
