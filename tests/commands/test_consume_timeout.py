@@ -1,5 +1,6 @@
 """`automq consume --timeout` counts the time in which it waits for records that it wants, and no other."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -12,12 +13,19 @@ from commands.world import automq, produce, started
 from confluent_kafka import Producer
 from twins.broker_process import BrokerProcess
 
+_HASTY = """
+from automq_broker.__main__ import main
+from automq_broker.commands import membership
+membership._LAST_COMMIT_S = membership._LEAVING_S = 0.5
+membership.MEMBER_SETTINGS["auto_commit_interval_ms"] = 60_000
+main()
+"""
 _MORE_THAN_A_PIPE_TAKES = [f"{number:01000}" for number in range(300)]
 
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    running = started(tmp_path_factory.mktemp("broker"))
+    running = started(tmp_path_factory.mktemp("broker"), **{"group.initial.rebalance.delay.ms": "0"})
     yield running
     running.stop()
 
@@ -73,3 +81,22 @@ def test_a_timeout_of_nothing_does_not_come_between_two_records(broker: BrokerPr
     produce(broker, "at-once", ["one", "two", "three"])
     options = ("--from-beginning", "--partition", 0, "--timeout", 0, "--bootstrap-server", broker.bootstrap)
     assert automq("consume", "at-once", *options).out in ("", "one\ntwo\nthree\n")  # the first may be too late
+
+
+@pytest.mark.parametrize(("is_committed", "code"), [(True, 0), (False, 1)])
+def test_a_member_ends_although_its_broker_is_frozen(broker: BrokerProcess, is_committed: bool, code: int) -> None:
+    assert broker.process is not None
+    name = f"frozen-{code}"
+    produce(broker, name, ["one"])
+    script = _HASTY.replace("60_000", "50") if is_committed else _HASTY
+    command = [sys.executable, "-c", script, "consume", name, "--from-beginning", "--group", name, "--timeout", "3"]
+    with subprocess.Popen([*command, "--bootstrap-server", broker.bootstrap], stdout=subprocess.PIPE) as member:
+        try:
+            assert member.stdout is not None
+            assert member.stdout.readline() == b"one\n"
+            time.sleep(1)
+            os.kill(broker.process.pid, signal.SIGSTOP)
+            assert member.wait(15) == code
+        finally:
+            member.kill()
+            os.kill(broker.process.pid, signal.SIGCONT)

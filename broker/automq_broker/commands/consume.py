@@ -222,7 +222,10 @@ class _Reader:
 
     def close(self) -> None:
         """Leave the group, if there is one."""
-        self._consumer.close()
+        if self._member is None:
+            self._consumer.close()
+        else:
+            self._member.leave()
 
     def _places(self) -> dict[int, int | None]:
         return {each.partition: self._next.get(each.partition) for each in self._consumer.assignment()}

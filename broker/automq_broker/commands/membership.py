@@ -4,6 +4,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
@@ -22,6 +23,10 @@ MEMBER_SETTINGS: Final = {
 }
 """The library commits what `Membership.note` gave it and nothing else: every second, at a rebalance, and at the end."""
 _FIRST_LOOK_S: Final = 10.0
+_LAST_COMMIT_S: Final = 45.0
+"""Outlasts a takeover. A session is no longer by default, and after it the commit is refused anyway."""
+_LEAVING_S: Final = 5.0
+_NOT_COMMITTED: Final = "the group's broker does not answer the last commit, so the next run may print records again"
 _DELETED: Final = (
     "topic {topic} was deleted while it was read; if it was made again, "
     "`automq group describe` shows whether the group has offsets of the old one"
@@ -40,6 +45,8 @@ class Membership:
         self._start = start
         self._own: set[int] = set()
         self._noted: dict[int, int] = {}
+        self._leaving_s: float | None = _LAST_COMMIT_S
+        """Without `commit`, closing makes the last one. None: a commit still uses the consumer, which closing frees."""
         self.has_joined = False
         self._first_added = 0
         """Partitions from this one on are younger than the group, so none of their records is from before its start."""
@@ -78,15 +85,25 @@ class Membership:
 
     def commit(self) -> None:
         """Raises Refused: the library's own commits fail without a word."""
+        self._leaving_s = _LEAVING_S
         with answers(self._cluster):
             try:
-                self._consumer.commit(asynchronous=False)
+                _in_time(lambda: self._consumer.commit(asynchronous=False), _LAST_COMMIT_S)
+            except TimeoutError:
+                self._leaving_s = None
+                raise Refused(_NOT_COMMITTED) from None
             except self._kafka.KafkaException as error:
                 code = error.args[0].code()
                 if code == self._kafka.KafkaError.UNKNOWN_TOPIC_OR_PART:  # no run can go on in what is gone
                     click.echo(_DELETED.format(topic=self._topic), err=True)
                 elif code != self._kafka.KafkaError._NO_OFFSET:
                     raise
+
+    def leave(self) -> None:
+        """Closes the consumer. The group misses a member that cannot say so once its session has run out."""
+        if self._leaving_s is not None:
+            with suppress(TimeoutError):
+                _in_time(self._consumer.close, self._leaving_s)
 
     def _behind_known(self, partitions: Collection[int]) -> int:
         """The number behind the last partition that the group has an offset of; for a new group, behind all.
@@ -127,6 +144,14 @@ class Membership:
 
     def _offsets(self, partitions: list[int], where: str) -> dict[int, int]:
         return offsets_at(self._cluster, self._admin, self._topic, partitions, where) if partitions else {}
+
+
+def _in_time(call: Callable[[], object], timeout_s: float) -> None:
+    """Raises what `call` raises, or TimeoutError: the library waits for a frozen coordinator without an end."""
+    pool = ThreadPoolExecutor(1)
+    done = pool.submit(call)
+    pool.shutdown(wait=False)
+    done.result(timeout_s)
 
 
 @contextmanager
