@@ -100,10 +100,10 @@ def automq() -> None:
 def run(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code; refusals are one line on standard error, never a traceback."""
     try:
-        automq.main(args=list(arguments), prog_name="automq", standalone_mode=False)
+        code = automq.main(args=list(arguments), prog_name="automq", standalone_mode=False)
     except BaseException as end:  # noqa: BLE001 - the last door: every way to end gets an exit code of its own
         return exit_code(end)
-    return OK
+    return code if isinstance(code, int) else OK  # click returns the code of its own Exit
 
 
 def exit_code(end: BaseException) -> int:

@@ -223,3 +223,8 @@ def test_a_thread_that_never_ends_does_not_hold_up_the_exit() -> None:
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=30, check=False)
     assert (done.returncode, done.stdout) == (3, "said before")
+
+
+def test_a_code_that_a_command_hands_to_click_is_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sim.command.run", lambda *_seeds, **_options: False)
+    assert cli.run(["sim"]) == cli.REFUSED
