@@ -1,6 +1,7 @@
 """`automq` and `python -m automq_broker`: runs the command line and ends with its exit code."""
 
 import io
+import os
 import sys
 
 _INTERRUPTED = 130
@@ -15,6 +16,7 @@ def main() -> None:
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
     _write_whole_lines()
+    _replace_closed_stderr()
     leave(run(sys.argv[1:]))
 
 
@@ -24,6 +26,13 @@ def _write_whole_lines() -> None:
     if given is not None and isinstance(given.buffer, io.RawIOBase):
         buffer = io.BufferedWriter(io.FileIO(given.fileno(), "w", closefd=False))
         sys.stdout = io.TextIOWrapper(buffer, given.encoding, given.errors, line_buffering=True)
+
+
+def _replace_closed_stderr() -> None:
+    """Under 2>&- the next file would get that number, and the event loop aborts the process when it closes such a one."""
+    if sys.stderr is None:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+        sys.stderr = os.fdopen(2, "w", errors="backslashreplace")
 
 
 if __name__ == "__main__":

@@ -160,7 +160,7 @@ def leave(code: int) -> None:
     while a thread is left, since it would be waited for, and a disk that does not answer holds one for ever.
     """
     logging.shutdown()
-    for stream in (sys.stdout, sys.stderr):
+    for stream in filter(None, (sys.stdout, sys.stderr)):  # None after the shell's >&-
         try:
             stream.flush()
         except ValueError:  # closed

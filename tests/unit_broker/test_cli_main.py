@@ -228,3 +228,9 @@ def test_a_thread_that_never_ends_does_not_hold_up_the_exit() -> None:
 def test_a_code_that_a_command_hands_to_click_is_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sim.command.run", lambda *_seeds, **_options: False)
     assert cli.run(["sim"]) == cli.REFUSED
+
+
+@pytest.mark.parametrize("closing", [">&-", "2>&-"])
+def test_a_closed_stream_does_not_turn_success_into_failure(closing: str) -> None:
+    command = ["sh", "-c", f'"$@" {closing}', "sh", sys.executable, "-m", "automq_broker", "config", "node.id"]
+    assert subprocess.run(command, capture_output=True, timeout=20, check=False).returncode == cli.OK
