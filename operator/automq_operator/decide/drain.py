@@ -112,13 +112,20 @@ def _why_it_leaves(world: World, broker: Broker) -> tuple[str, bool]:
         return "", False
     instance = world.instance(broker.node_id)
     host = world.host(instance.host) if instance else None
-    if host is not None and host.is_leaving and is_well(world, instance) and _does_any_stay(world):
+    if host is not None and host.is_leaving and is_well(world, instance) and _has_refuge(world, broker):
         return f"its machine {host.name} is about to end", True
     if instance is not None and instance.leaving and is_well(world, instance):
         return f"its pod is about to end ({instance.leaving})", True
     if not world.is_wanted(broker.node_id):
         return "it is no longer wanted", False
     return "", False
+
+
+def _has_refuge(world: World, broker: Broker) -> bool:
+    """One that is to go anyway may leave its partitions to others that are: their successors may take longer than a notice."""
+    if not world.is_wanted(broker.node_id) and is_anybody_else_there(world, broker.node_id):
+        return True
+    return _does_any_stay(world)
 
 
 def _does_any_stay(world: World) -> bool:
