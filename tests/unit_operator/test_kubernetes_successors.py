@@ -28,3 +28,23 @@ def test_a_spot_notice_empties_that_broker_at_once_and_no_other(zones: str, lack
     world.controllers.taint(world.pod(1)["spec"]["nodeName"], "karpenter.sh/disrupted")
     world.run(reconciler, 2)
     assert carrying(world) == [0, 2]
+
+
+@pytest.mark.parametrize("lack", ["address", "node"])
+def test_the_next_operator_goes_on_with_the_wait(lack: str) -> None:
+    world, _ = moving("abc", lack)
+    for _ in range(2):
+        world.run(world.operator(), 3, seconds=45.0)
+    assert carrying(world) == [0, 1, 2]
+    world.run(world.operator(), 3, seconds=45.0)
+    assert carrying(world) == [0]
+
+
+def test_so_does_the_next_pod_where_something_deletes_those_that_are_pending() -> None:
+    world, reconciler = moving("abc", "node")
+    for _ in range(3):
+        assert carrying(world) == [0, 1, 2]
+        for node_id in (1000, 2000):
+            world.api.remove(world.pod(node_id), is_forced=True)
+        world.run(reconciler, 3, seconds=45.0)
+    assert carrying(world) == [0]

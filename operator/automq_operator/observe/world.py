@@ -1,6 +1,6 @@
 """A look at the API server and the brokers' own answers as a World."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -20,7 +20,7 @@ from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import missing, refused, unprovided
 from automq_operator.observe.ending import disks
 from automq_operator.observe.exposure import old_copies, shut_listeners
-from automq_operator.observe.fields import is_ready
+from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
 from automq_operator.observe.nodes import hosts
@@ -147,22 +147,33 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
 
 
 def _newly_unplaced(look: Look, waited: Mapping[str, float]) -> frozenset[int]:
-    young = [each for each in look.pods if waited.get(each["metadata"]["uid"], 0.0) < _LATE_S]
+    young = [each for each in look.pods if waited.get(f"node of {each['metadata']['name']}", 0.0) < _LATE_S]
     return frozenset(node_id for node_id, _ in unplaced_brokers(young))
 
 
-def lacking(look: Look, cluster: Cluster) -> list[str]:
-    """Names of the pods and addresses that are to be and are not; a Service may be named like a pod."""
-    return [*missing(look.stateful_sets, look.pods), *_addresses(cluster)]
+def lacking(look: Look, cluster: Cluster) -> dict[str, str | None]:
+    """Names of the pods, nodes and addresses that are to be and are not, and when they were asked for, where an object tells.
+
+    So no wait begins anew with the next operator; nor with the next pod, since a node is lacking by the pod's name.
+    """
+    absent = dict.fromkeys(missing(look.stateful_sets, look.pods))
+    pending = absent | _made_at(each for each in look.pods if not node_name(each))
+    return absent | {f"node of {name}": at for name, at in pending.items()} | _addresses(look, cluster)
 
 
-def _addresses(cluster: Cluster) -> list[str]:
-    return [f"address of {each}" for each in unknown_addresses(cluster)]
+def _addresses(look: Look, cluster: Cluster) -> dict[str, str | None]:
+    """A Service may be named like a pod."""
+    services = _made_at(each for each in look.objects if each["kind"] == "Service")
+    return {f"address of {each}": services.get(each) for each in unknown_addresses(cluster)}
+
+
+def _made_at(objects: Iterable[Object]) -> dict[str, str | None]:
+    return {each["metadata"]["name"]: each["metadata"].get("creationTimestamp") for each in objects}
 
 
 def _unaddressed(look: Look, cluster: Cluster, waited: Mapping[str, float]) -> frozenset[int]:
     """No StatefulSet grows while any address is missing. Until one is late, brokers that serve wait for their successors."""
-    if all(waited.get(each, 0.0) < _LATE_S for each in _addresses(cluster)):
+    if all(waited.get(each, 0.0) < _LATE_S for each in _addresses(look, cluster)):
         return frozenset()
     made = {each["metadata"]["name"] for each in look.pods} | missing(look.stateful_sets, look.pods).keys()
     return frozenset(each for each in cluster.node_ids() if cluster.pod(each) not in made)
