@@ -305,8 +305,8 @@ class World:
     """The broker that is not wanted any more if there is to be one less; None where the platform does not tell."""
     unplaced: tuple[tuple[int, str], ...] = ()
     """Brokers that the platform has no machine for, or does not make, and why, reason first."""
-    newly_unplaced: frozenset[int] = frozenset()
-    """Those of them that have not waited for longer than a new machine takes."""
+    coming: frozenset[int] = frozenset()
+    """Brokers that are made and not ready, for no longer than a new machine, a volume and an image take."""
     unaddressed: frozenset[int] = frozenset()
     """Brokers that the platform does not make until all addresses are known, one of which is late and may never come."""
     waits: str = ""

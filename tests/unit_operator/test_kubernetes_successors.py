@@ -16,6 +16,9 @@ def moving(zones: str, lack: str) -> tuple[KubeWorld, Reconciler]:
     world.settle(reconciler)
     if lack == "node":
         fill_every_node(world)
+    if lack == "image":
+        world.controllers.missing_images = {"automq/broker:0.1.0"}
+    world.controllers.has_driver = lack != "volume"
     world.change(zones=list(zones))
     world.run(reconciler, 2)
     return world, reconciler
@@ -30,7 +33,7 @@ def test_a_spot_notice_empties_that_broker_at_once_and_no_other(zones: str, lack
     assert carrying(world) == [0, 2]
 
 
-@pytest.mark.parametrize("lack", ["address", "node"])
+@pytest.mark.parametrize("lack", ["address", "node", "volume", "image"])
 def test_the_next_operator_goes_on_with_the_wait(lack: str) -> None:
     world, _ = moving("abc", lack)
     for _ in range(2):
@@ -48,3 +51,23 @@ def test_so_does_the_next_pod_where_something_deletes_those_that_are_pending() -
             world.api.remove(world.pod(node_id), is_forced=True)
         world.run(reconciler, 3, seconds=45.0)
     assert carrying(world) == [0]
+
+
+@pytest.mark.parametrize("why", ["is in its zone", "is being recovered", "is to go too"])
+def test_a_scale_in_waits_for_no_broker_that(why: str) -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 5}, failover={"restartGraceSeconds": 10})
+    world.settle(reconciler := world.operator())
+    if why == "is in its zone":
+        fill_every_node(world)
+        world.api.remove(world.pod(0))
+    elif why == "is being recovered":
+        world.controllers.crashing = {world.pod(1000)["metadata"]["name"]}
+        world.run(reconciler, 36, seconds=5.0)  # it holds up everything for three minutes
+    else:
+        fill_every_node(world)
+        world.change(brokers={"replicas": 6})
+    world.run(reconciler, 15, seconds=5.0)
+    world.change(brokers={"replicas": 4})
+    world.run(reconciler, 6, seconds=5.0)
+    assert (world.pod(2), world.harmed) == (None, [])

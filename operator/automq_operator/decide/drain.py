@@ -61,16 +61,17 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
 
 
 def _why_successor_may_come(world: World, memory: Memory, node_id: int) -> str | None:
-    """After a change of zones, a node autoscaler takes minutes. Meanwhile the few brokers that stay would carry all load.
+    """After a change of zones, nodes, volumes and images take minutes. Meanwhile the few that stay would carry all load.
 
     One of the same zone is no successor, nor one that is being recovered: a scale-in may be meant to make room for it.
     """
-    if not world.newly_unplaced or _is_end_announced(world, node_id):
+    if not world.coming or _is_end_announced(world, node_id):
         return None
     zones = {place.node_id: place.zone for place in world.places}
-    new = world.newly_unplaced - {each.key.node_id for each in memory.recoveries if not each.is_done}
+    new = world.coming - {each.key.node_id for each in memory.recoveries if not each.is_done}
+    new -= {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     coming = [each for each in new if world.is_wanted(each) and zones.get(each) != zones.get(node_id)]
-    return f"a machine for broker {min(coming)} may still come" if coming else None
+    return f"broker {min(coming)} may still come" if coming else None
 
 
 def _stand_ins(world: World) -> list[int]:

@@ -20,7 +20,7 @@ from automq_operator.observe.autoscalers import refusal
 from automq_operator.observe.complaints import missing, refused, unprovided
 from automq_operator.observe.ending import disks
 from automq_operator.observe.exposure import old_copies, shut_listeners
-from automq_operator.observe.fields import is_ready, node_name
+from automq_operator.observe.fields import is_ready
 from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
 from automq_operator.observe.nodes import hosts
@@ -97,7 +97,7 @@ def world_of(
         waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
-        newly_unplaced=_newly_unplaced(look, waited),
+        coming=_coming(look, waited),
         unaddressed=_unaddressed(look, cluster, waited),
         unseen=_unseen(look, cluster),
         rotation_wait=secret_rotation.why_waiting(look),
@@ -146,19 +146,19 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
 
 
-def _newly_unplaced(look: Look, waited: Mapping[str, float]) -> frozenset[int]:
-    young = [each for each in look.pods if waited.get(f"node of {each['metadata']['name']}", 0.0) < _LATE_S]
-    return frozenset(node_id for node_id, _ in unplaced_brokers(young))
+def _coming(look: Look, waited: Mapping[str, float]) -> frozenset[int]:
+    young = [each for each in look.pods if waited.get(f"start of {each['metadata']['name']}", _LATE_S) < _LATE_S]
+    return frozenset(node_id for each in young if (node_id := pods.node_id_of(each)) is not None)
 
 
 def lacking(look: Look, cluster: Cluster) -> dict[str, str | None]:
-    """Names of the pods, nodes and addresses that are to be and are not, and when they were asked for, where an object tells.
+    """Names of the pods, starts and addresses that are to be and are not, and when they were asked for, where an object tells.
 
-    So no wait begins anew with the next operator; nor with the next pod, since a node is lacking by the pod's name.
+    So no wait begins anew with the next operator; nor with the next pod, since a start is lacking by the pod's name.
     """
     absent = dict.fromkeys(missing(look.stateful_sets, look.pods))
-    pending = absent | _made_at(each for each in look.pods if not node_name(each))
-    return absent | {f"node of {name}": at for name, at in pending.items()} | _addresses(look, cluster)
+    unready = absent | _made_at(each for each in look.pods if not is_ready(each))
+    return absent | {f"start of {name}": at for name, at in unready.items()} | _addresses(look, cluster)
 
 
 def _addresses(look: Look, cluster: Cluster) -> dict[str, str | None]:
