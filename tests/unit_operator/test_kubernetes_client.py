@@ -93,6 +93,19 @@ def test_of_nodes_that_are_listed_or_followed_the_bulk_is_not_kept() -> None:
         assert asyncio.run(see(api)) == [{"apiVersion": "v1", "kind": "Node"} | kept] * 2
 
 
+def test_other_kinds_keep_their_status_on_every_page() -> None:
+    class Server(Empty):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            page = 2 if "continue=next" in self.path else 1
+            told = {"items": [{"status": {"page": page}}], "metadata": {"continue": "next" if page == 1 else ""}}
+            self.wfile.write(json.dumps(told).encode())
+
+    with connected(Server) as api:
+        assert [each["status"] for each in asyncio.run(api.list_all(CLUSTER))] == [{"page": 1}, {"page": 2}]
+
+
 class Empty(BaseHTTPRequestHandler):
     """Has nothing of anything."""
 

@@ -1,7 +1,12 @@
 """After a change of zones old brokers wait for new ones: for five minutes in all, and not where their own end is announced."""
 
+import asyncio
+from dataclasses import replace
+
 import pytest
+from automq_operator.decide.drain import plan_drain
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from automq_operator.steps import node_of
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, give_addresses
 from unit_operator.test_kubernetes_no_machine import carrying, fill_every_node
@@ -71,3 +76,21 @@ def test_a_scale_in_waits_for_no_broker_that(why: str) -> None:
     world.change(brokers={"replicas": 4})
     world.run(reconciler, 6, seconds=5.0)
     assert (world.pod(2), world.harmed) == (None, [])
+
+
+def test_nor_for_one_that_is_active_and_has_turned_unready() -> None:
+    world = KubeWorld.of(nodes=6, zones=("a", "b"))
+    world.create(zones=["a", "b"])
+    world.settle(reconciler := world.operator())
+    world.change(brokers={"replicas": 2})
+    asyncio.run(reconciler._platform.refresh())
+    seen = replace(asyncio.run(reconciler._platform.observe()), coming=frozenset({1000}))
+    assert [node_of(each) for each in plan_drain(seen, seen.memory, None).steps] == [1]
+
+
+def test_an_address_that_is_asked_for_later_does_not_prolong_the_wait() -> None:
+    world, reconciler = moving("abc", "address")
+    world.run(reconciler, 5, seconds=45.0)
+    world.change(brokers={"replicas": 5})
+    world.run(reconciler, 4, seconds=45.0)
+    assert carrying(world) == [0, 1]
