@@ -14,6 +14,7 @@ from typing import NamedTuple
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.forgotten import ForgottenTransactions
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
@@ -73,6 +74,7 @@ class AbortedTransactions:
         self._metadata = metadata
         self._known: OrderedDict[tuple[ObjectId, int], Told] = OrderedDict()
         self._known_size = 0
+        self._plain = PlainStretches()
         self._loading: dict[tuple[ObjectId, int], asyncio.Task[Told]] = {}
 
     async def among(self, partition: Partition, offset: Offset, end: Offset) -> list[Aborted]:
@@ -93,7 +95,12 @@ class AbortedTransactions:
         position = offset
         while position < known_from:
             span = self._span_at(stream_id, position)
-            stable_end, aborted, _ = await self._told(span)
+            if (plain := self._plain.at(stream_id, position)) is not None:
+                if plain.stable_end >= end:
+                    break
+                position = plain.end
+                continue
+            stable_end, aborted, _ = await self._walked(span)
             found += [each for each in aborted if position <= each.marker_offset and each.first_offset < end]
             if stable_end >= end:
                 break
@@ -130,12 +137,15 @@ class AbortedTransactions:
         while position < known_from and decided < end:
             try:
                 span = self._span_at(stream_id, position)
-                self._load_ahead(stream_id, position, min(end, known_from))
-                async with asyncio.timeout_at(ends_at):
-                    decided, position = max(decided, await self.stable_end_at(span)), span.end
+                if (plain := self._plain.at(stream_id, position)) is not None:
+                    decided, position = max(decided, plain.stable_end), plain.end
+                else:
+                    self._load_ahead(stream_id, position, min(end, known_from))
+                    async with asyncio.timeout_at(ends_at):
+                        decided, position = max(decided, (await self._walked(span)).stable_end), span.end
                 if decided > offset:
                     ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
-                if decided < end and not self._is_known_behind(span, known_from):
+                if plain is None and decided < end and not self._is_known_behind(span, known_from):
                     async with asyncio.timeout_at(ends_at):
                         await self.forgotten_at(span, end)
             except (NotFound, Corrupt, Refused, TimeoutError):
@@ -147,7 +157,7 @@ class AbortedTransactions:
     def _load_ahead(self, stream_id: StreamId, offset: Offset, end: int) -> None:
         """What fails here is met again, with its error, by the reader that needs it."""
         for span in self._metadata.state.ranges_from(stream_id, offset, _LOADS_AT_ONCE):
-            if len(self._loading) >= _LOADS_AT_ONCE:
+            if len(self._loading) >= _LOADS_AT_ONCE or self._plain.at(stream_id, span.start) is not None:
                 return
             if span.start < end and span.checkpoint_length > EMPTY_BYTES and _key(span) not in self._known:
                 self._load_once(span)
@@ -162,6 +172,14 @@ class AbortedTransactions:
     async def stable_end_at(self, span: RangeRow) -> Offset:
         """The last stable offset of a log that ends with this range."""
         return (await self._told(span)).stable_end
+
+    async def _walked(self, span: RangeRow) -> Told:
+        """As `_told`; later walks pass over a range that has nothing for them. The last one may still become a seam."""
+        is_inside = self.forgotten.following(span) is not None and not self.forgotten.is_seam(span)
+        told = await self._told(span)
+        if is_inside and not told.aborted:
+            self._plain.add(span.stream_id, Stretch(span.start, span.end, told.stable_end))
+        return told
 
     async def _told(self, span: RangeView) -> Told:
         if span.checkpoint_length <= EMPTY_BYTES:

@@ -1,0 +1,88 @@
+"""Readers of committed records in a transaction that lasts for many uploads."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+import pytest
+from automq_broker.engine import aborted, plain_stretches
+from automq_broker.engine.overdue_reads import READS_S
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.plain_stretches import PlainStretches, Stretch
+from automq_broker.kernel.ids import Offset
+from twins.engine_world import Life, World
+from twins.memory_bucket import Faults
+from twins.transactions import marker, transactional
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_transactions import committed, first_answer, started
+
+UPLOADS = 40
+
+
+@contextlib.asynccontextmanager
+async def restarted(*, is_commit: bool) -> AsyncIterator[tuple[Life, Partition]]:
+    """One transaction over all uploads; halfway, another producer's short one is aborted."""
+    world = World()
+    async with world.life() as life:
+        partition, _ = await started(life)
+        for number in range(UPLOADS):
+            await partition.append(transactional(1, 0, number, b"long"))
+            if number == UPLOADS // 2:
+                await partition.append(transactional(2, 0, 0, b"short"))
+            if number == UPLOADS // 2 + 2:
+                await partition.append(marker(2, 0, is_commit=False))
+            await life.running.engine.uploader.upload_round()
+        await partition.append(marker(1, 0, is_commit=is_commit))
+        await life.running.engine.uploader.upload_round()
+    async with world.life() as life:
+        partition, _ = await started(life)
+        await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+        yield life, partition
+
+
+@pytest.mark.parametrize("is_replica", [False, True])
+def test_fetches_get_through_more_checkpoints_than_are_remembered(is_replica: bool, monkeypatch) -> None:
+    monkeypatch.setattr(aborted, "_KEPT_MAX", UPLOADS // 2)
+
+    async def scenario() -> None:
+        async with restarted(is_commit=False) as (life, partition):
+            life.bucket.faults, answer = Faults(latency_s=(1.0, 1.0)), None
+            for _ in range(UPLOADS):
+                with contextlib.suppress(TimeoutError):
+                    answer = await asyncio.wait_for(first_answer(life, partition, is_replica=is_replica), READS_S)
+            assert answer is not None
+            assert sorted(each.producer_id for each in answer.aborted) == [1, 2]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+def test_small_answers_do_not_each_read_all_checkpoints_up_to_the_marker(is_commit: bool, monkeypatch) -> None:
+    monkeypatch.setattr(aborted, "_KEPT_MAX", UPLOADS // 2)
+
+    async def scenario() -> None:
+        async with restarted(is_commit=is_commit) as (life, partition):
+            gets = life.bucket.requests["get"]
+            assert await committed(life.running.engine, partition, 0, 1) == [b"long"] * UPLOADS * is_commit
+            assert life.bucket.requests["get"] - gets < 2 * UPLOADS
+
+    run_virtual(scenario())
+
+
+def test_stretches_become_one_only_where_they_touch() -> None:
+    plain = PlainStretches()
+    for each in Stretch(10, 20, 5), Stretch(30, 40, 35), Stretch(0, 9, 5):
+        plain.add(1, each)
+    assert [plain.at(1, offset) for offset in (9, 19, 20, 40)] == [None, (10, 20, 5), None, None]
+    plain.add(1, Stretch(20, 30, 5))
+    assert [plain.at(1, 8), plain.at(1, 10), plain.at(2, 10)] == [(0, 9, 5), (10, 40, 35), None]
+
+
+def test_stretches_are_bounded_and_the_newest_stays(monkeypatch) -> None:
+    monkeypatch.setattr(plain_stretches, "_OF_STREAM_MAX", 2)
+    monkeypatch.setattr(plain_stretches, "_KEPT_MAX", 4)
+    plain = PlainStretches()
+    for stream_id, starts in enumerate([(0, 2, 4), (0, 2, 4), (4, 2, 0)]):
+        for start in starts:
+            plain.add(stream_id, Stretch(start, start + 1, 0))
+    assert [[at for at in range(5) if plain.at(each, at)] for each in range(3)] == [[], [2, 4], [0, 2]]
