@@ -86,3 +86,13 @@ def test_stretches_are_bounded_and_the_newest_stays(monkeypatch) -> None:
         for start in starts:
             plain.add(stream_id, Stretch(start, start + 1, 0))
     assert [[at for at in range(5) if plain.at(each, at)] for each in range(3)] == [[], [2, 4], [0, 2]]
+
+
+def test_checkpoints_between_the_answer_and_the_marker_are_read_side_by_side() -> None:
+    async def scenario() -> None:
+        async with restarted(is_commit=False) as (life, partition):
+            life.bucket.faults = Faults(latency_s=(0.1, 0.1))
+            async with asyncio.timeout(UPLOADS * 0.1 / 4):
+                await life.running.engine.reader.aborted.decided_end(partition.stream_id, Offset(0), Offset(1), UPLOADS)
+
+    run_virtual(scenario())

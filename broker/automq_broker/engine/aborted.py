@@ -140,7 +140,8 @@ class AbortedTransactions:
                 if (plain := self._plain.at(stream_id, position)) is not None:
                     decided, position = max(decided, plain.stable_end), plain.end
                 else:
-                    self._load_ahead(stream_id, position, min(end, known_from))
+                    # COST: behind the answer only once a transaction reaches there; its marker may be hundreds away.
+                    self._load_ahead(stream_id, position, min(end, known_from) if position < end else known_from)
                     async with asyncio.timeout_at(ends_at):
                         decided, position = max(decided, (await self._walked(span)).stable_end), span.end
                 if decided > offset:
