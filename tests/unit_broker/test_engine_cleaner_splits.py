@@ -165,3 +165,31 @@ def test_the_coordinators_partitions_wait_for_no_split() -> None:
                 assert await life.running.engine.internal_cleaner.cleaner.look() == 1
 
     run_virtual(scenario())
+
+
+def test_a_resting_partition_is_nearly_due_only_if_it_is_worth_a_pass() -> None:
+    """Each one that leaves with a split costs an object of its own."""
+
+    async def scenario() -> None:
+        config = dataclasses.replace(CONFIG, cleaning=CleaningConfig(interval_s=1e9, worth_bytes=3000))
+        async with World().life(config=config) as life:
+            (busy, quiet), cleaner = await opened(life, 2), life.running.engine.cleaner
+            await write(life, {busy: 4000, quiet: 600})
+            assert await cleaner.look() == 0
+            assert [cleaner.progress[each.stream_id].dirt.is_nearly_due for each in (busy, quiet)] == [True, False]
+
+    run_virtual(scenario())
+
+
+def test_a_partition_beyond_its_lag_is_not_due_before_anything_of_it_has_rested() -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(CONFIG, cleaning=CleaningConfig(interval_s=1e9))
+        async with World().life(config=config) as life:
+            (partition,), cleaner = await opened(life, max_compaction_lag_ms="100000"), life.running.engine.cleaner
+            await put(life, partition, {b"k": b"v"})
+            await asyncio.sleep(200)
+            await upload(life)
+            assert await cleaner.look() == 0
+            assert cleaner.progress[partition.stream_id].dirt.is_nearly_due
+
+    run_virtual(scenario())

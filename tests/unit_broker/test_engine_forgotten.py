@@ -375,3 +375,25 @@ def test_of_two_forgotten_transactions_each_waits_for_its_own_marker() -> None:
             assert await committed(engine, partition, 0, 1) == [b"between", b"three", bytes(200)]
 
     run_virtual(scenario())
+
+
+def test_a_seam_is_looked_at_although_its_range_was_read_while_it_was_the_last() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        first, second = await cluster.start(1), await cluster.start(2)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await first.serves(streams)
+        engine = first.running.engine
+        partition = engine.partition("t", 0)
+        await stored(engine, partition, one_batch(b"plain"), transactional(1, 0, 0, b"aborted"))
+        assert await engine.reader.aborted.in_bucket(partition.stream_id, Offset(0), Offset(1), 2) == []
+        await cluster.assign(streams, second.node_id)
+        await second.serves(streams)
+        with newest_object_away(cluster.store, cluster.control.state, partition.stream_id):
+            other = second.running.engine
+            await stored(other, other.partition("t", 0), marker(1, 1, is_commit=False))
+        await cluster.assign(streams, first.node_id)
+        await first.serves(streams)
+        assert await committed(engine, engine.partition("t", 0), 0, 1 << 20) == [b"plain"]
+
+    run_virtual(in_cluster(scenario))
