@@ -5,17 +5,22 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from automq_broker.handlers import list_offsets
+from automq_broker.metadata import tables
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from automq_broker.wire.codes import ErrorCode as E
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import Life, World
 from twins.group_broker import story
 from twins.handler_context import context_of
 from twins.producing import batch
+from unit_broker.test_engine_cleaner import opened, upload
 
 NAMES = [f"t{number}" for number in range(40)]
+LARGEST = -3
 
 
 async def stored(world: World) -> None:
@@ -68,3 +73,23 @@ async def test_blocks_are_not_read_far_ahead_of_the_workers_that_search_them() -
         assert 0 < engine.cold.bytes_total <= len(NAMES) // 2 * len(batch(0))
         are_free.set()
         assert [found.offset for found in await lookups] == [0] * len(NAMES)
+
+
+@story
+async def test_a_lookup_makes_no_row_of_the_ranges_that_it_passes_over() -> None:
+    """One request may name thousands of partitions with a hundred ranges each."""
+    times = [*range(100, 130), 900, *range(131, 160)]
+    async with World().life() as life:
+        (partition,) = await opened(life, cleanup_policy="delete", retention_ms="-1")
+        for each in times:
+            await partition.append(encode_batch([Record(timestamp=each, value=b"v")]))
+            await upload(life)
+        made, make = [], tables._range_row
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            monkeypatch.setattr(tables, "_range_row", lambda *given: made.append(given[-1]) or make(*given))
+            for timestamp, offset in {125: 25, 140: 30, LARGEST: 30, 901: -1}.items():
+                made.clear()
+                topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=timestamp)])
+                answer = await list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life))
+                assert answer.topics[0].partitions[0].offset == offset
+                assert len(made) < 10

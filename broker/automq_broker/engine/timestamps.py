@@ -30,7 +30,6 @@ from automq_broker.wire.codes import ErrorCode
 T = TypeVar("T")
 
 _TRIES = 10
-_RANGES_AT_ONCE = 64
 _SUMMARIES_AT_ONCE = 10_000
 """Batches of the tail looked at in one turn of the loop: a few milliseconds."""
 
@@ -81,7 +80,7 @@ class TimeLookup:
 
     async def _first_at_or_after(self, partition: Partition, timestamp: int) -> Found | None:
         after = partition.log.start_offset - 1
-        for span in self._ranges(partition):
+        for span in self._ranges(partition, timestamp):
             after = max(after, span.end - 1)
             if span.max_timestamp >= timestamp and span.end > partition.log.start_offset:
                 found = await self._in_range(partition, span, timestamp)
@@ -118,7 +117,7 @@ class TimeLookup:
 
     async def _largest_timestamp(self, partition: Partition) -> int:
         newest, after = -1, partition.log.start_offset - 1
-        for span in self._ranges(partition):
+        for span in self._ranges(partition, None):
             after = max(after, span.end - 1)
             if span.end > partition.log.start_offset:
                 newest = max(newest, span.max_timestamp)
@@ -126,12 +125,17 @@ class TimeLookup:
             newest = max(newest, max_timestamp)
         return newest
 
-    def _ranges(self, partition: Partition) -> Iterator[RangeRow]:
-        """The committed ranges from the log's start on, a page at a time, as the metadata has them when asked."""
+    def _ranges(self, partition: Partition, timestamp: int | None) -> Iterator[RangeRow]:
+        """The committed ranges that reach this timestamp, and the last, as the metadata has them when asked.
+
+        Without a timestamp: the one with the largest, and the last.
+        """
         offset = int(partition.log.start_offset)
-        while page := self._metadata.state.ranges_from(partition.stream_id, offset, _RANGES_AT_ONCE):
-            yield from page
-            offset = int(page[-1].end)
+        while (span := self._metadata.state.range_since(partition.stream_id, offset, timestamp)) is not None:
+            yield span
+            offset = int(span.end)
+            if timestamp is None:
+                timestamp = span.max_timestamp + 1
 
     async def _in_tail(self, partition: Partition, timestamp: int, after: int) -> by_time.Summary | None:
         async for summary in self._tail(partition, after):

@@ -210,6 +210,14 @@ class State:
         stream = self.streams.get(stream_id)
         return [] if stream is None else stream.rows_from(offset, limit)
 
+    def range_since(self, stream_id: StreamId, offset: int, timestamp: int | None) -> RangeRow | None:
+        """From `offset` on, the first range with this timestamp or a later one (None: the largest), else the last range.
+
+        COST: no row is made of those before it; one request may ask so of thousands of partitions.
+        """
+        stream = self.streams.get(stream_id)
+        return None if stream is None else stream.row_since(offset, timestamp)
+
     def stream_ids(self) -> list[StreamId]:
         """All streams, whichever node has them."""
         return [StreamId(stream_id) for stream_id in self.streams]

@@ -123,6 +123,7 @@ CELLS: Final = 9
 """Columns of a range beside its end: object, stream epoch, start, position, length, records, max timestamp,
 checkpoint position, checkpoint length."""
 _LENGTH_CELL: Final = 4
+_TIME_CELL: Final = 6
 
 
 class Stream:
@@ -172,6 +173,15 @@ class Stream:
         first = bisect_right(self.ends, offset)
         last = min(len(self.ends), first + limit)
         return [_range_row(self.stream_id, self.ends, self.cells, index) for index in range(first, last)]
+
+    def row_since(self, offset: int, timestamp: int | None) -> RangeRow | None:
+        """See `State.range_since`."""
+        first = bisect_right(self.ends, offset)
+        if not (times := self.cells[first * CELLS + _TIME_CELL :: CELLS]):
+            return None
+        least = max(times) if timestamp is None else timestamp
+        place = next((place for place, time in enumerate(times) if time >= least), len(times) - 1)
+        return _range_row(self.stream_id, self.ends, self.cells, first + place)
 
     def head(self) -> StreamHead:
         """The stream without opens and ranges."""
