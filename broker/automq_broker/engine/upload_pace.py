@@ -1,5 +1,6 @@
 """Whether records come so fast that they should go to the bucket in waves, while they are in memory."""
 
+from collections import deque
 from collections.abc import Callable
 
 from automq_broker.cache.tail import TailCache
@@ -15,6 +16,8 @@ _VERY_FAST_S = 1.0
 _JUDGE_S = 0.5
 _JUDGE_SOON_S = 0.1
 """Where a wave waits already: at full speed the cache holds half a second."""
+
+_REMEMBERED_S = 1.5
 
 _LOOK_S = 0.1
 _LOOK_S_MIN = 0.01
@@ -32,7 +35,8 @@ class UploadPace:
         self._config = config
         self._clock = clock
         self._appended_bytes = appended_bytes
-        self._judged_at = clock.monotonic(), 0
+        self._judged_at = deque([(clock.monotonic(), 0)])
+        """The latest times, each with what had been appended until then."""
         self._is_fast = False
         self.is_very_fast = False
         """Whether a wave came within a second, when it was last judged."""
@@ -41,17 +45,30 @@ class UploadPace:
 
     def is_fast(self) -> bool:
         """Whether waves are worth their objects; judged twice a second."""
-        now, total = self._clock.monotonic(), self._appended_bytes()
-        since, before = self._judged_at
+        now, (since, _) = self._clock.monotonic(), self._judged_at[-1]
         is_urgent = not self._is_fast and self._cache.uncommitted_bytes >= self._config.upload_wave_bytes
         if now - since >= (_JUDGE_SOON_S if is_urgent else _JUDGE_S):
-            self._judged_at = now, total
-            bytes_per_s = (total - before) / (now - since)
+            bytes_per_s = self._rate(now)
             self._is_fast = self._are_waves_better(bytes_per_s)
             wave_s = self._config.upload_wave_bytes / max(bytes_per_s, 1.0)
             self.is_very_fast = wave_s <= _VERY_FAST_S
             self.look_s = min(_LOOK_S, max(_LOOK_S_MIN, wave_s / _LOOKS_PER_WAVE))
         return self._is_fast
+
+    def _rate(self, now: float) -> float:
+        """Over the time that the last wave took to come, as far as that is remembered.
+
+        COST: since the last judgement alone, a few large batches would pass for a flood, and each wave adds a commit and a
+        range for every partition.
+        """
+        total, judged = self._appended_bytes(), self._judged_at
+        while len(judged) > 1 and (
+            now - judged[0][0] > _REMEMBERED_S or total - judged[1][1] >= self._config.upload_wave_bytes
+        ):
+            judged.popleft()
+        since, before = judged[0]
+        judged.append((now, total))
+        return (total - before) / (now - since)
 
     def _are_waves_better(self, bytes_per_s: float) -> bool:
         wave_bytes = self._config.upload_wave_bytes
