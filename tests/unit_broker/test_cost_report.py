@@ -43,7 +43,7 @@ def test_the_bills_of_100_mb_a_second():
     """262 800 GB a month come in, 60 480 GB are kept, and a machine is $119.14."""
     disk, bucket, kafka, tiered = cost_of().bills
     clients = {"producers": 3504, "consumers": 10_512}
-    ours = {"records in the bucket": 1391, "PUT": 45, "GET": 152, "brokers": 477, **clients}
+    ours = {"records in the bucket": 1391, "PUT": 49, "GET": 231, "brokers": 477, **clients}
     assert dollars(disk) == {**ours, "volumes": 6}
     assert dollars(bucket) == {**ours, "PUT of logs": 210}
     assert dollars(kafka) == {"volumes": 29_030, "brokers": 2740, "replicas": 10_512, **clients}
@@ -55,7 +55,7 @@ def test_the_bills_of_100_mb_a_second():
         "replicas": 10_512,
         **clients,
     }
-    assert disk.per_gb == pytest.approx(16_087 / 262_800, rel=1e-4)
+    assert disk.per_gb == pytest.approx(16_170 / 262_800, rel=1e-4)
 
 
 def test_a_fast_log_in_the_bucket_pays_for_every_full_bulk():
@@ -68,7 +68,7 @@ def test_consumers_that_stay_in_their_zone_lower_every_bill():
         cost_of()
         .notes[-1]
         .endswith(
-            "$5,575 (AutoMQ); $5,779 (AutoMQ, log in the bucket); $45,787 (Kafka, 3 replicas); $16,627 (Kafka, tiered storage)."
+            "$5,658 (AutoMQ); $5,862 (AutoMQ, log in the bucket); $45,787 (Kafka, 3 replicas); $16,627 (Kafka, tiered storage)."
         )
     )
     assert cost_of(zones=1).notes == ()
@@ -87,7 +87,7 @@ def test_claims_that_do_not_come_out_are_told_as_such():
         (12, 6, False),
         (10, 10, True),
         (43, 31, False),
-        (10, 6, False),
+        (10, 5, False),
     ]
     assert cost_of(prices=with_values({"kafka_disk_fill": 0.25}, "ours")).claims[2].holds
 

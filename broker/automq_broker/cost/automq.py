@@ -10,8 +10,8 @@ from automq_broker.cost.terms import Term, ceil, given, largest, smallest
 from automq_broker.cost.workload import GB, MB, Workload, counter
 
 _BENCH = "benchmark row s3_requests: 1000 partitions, 50 MB/s a broker, object compaction included"
-_PUTS_PER_GB = given("puts_per_gb", 34.3, "", _BENCH)
-_GETS_PER_GB = given("gets_per_gb", 1450, "", _BENCH)
+_PUTS_PER_GB = given("puts_per_gb", 37.1, "", _BENCH)
+_GETS_PER_GB = given("gets_per_gb", 2200, "", _BENCH)
 _IDLE_PUTS = given("idle_puts", 1 / 3, "1/s", "the active controller renews its leadership every 3 s")
 _UPLOADS = given("uploads", 2, "", "assumed: a byte is uploaded once, and once more by object compaction")
 _BULKS = given("bulks", 4, "1/s", "a busy broker stores its log every 250 ms")
