@@ -144,16 +144,12 @@ def judge(
         since_ms=since_ms,
         policy=policy,
     )
-    worth_ms, worth_bytes = min(policy.segment_ms, config.worth_age_ms), min(policy.segment_bytes, config.worth_bytes)
     # Records that follow each other are about as old: those before the dirty part tell how old its first may be.
     before_ms = stream.ranges[max(first - 1, 0)].max_timestamp
     left_ms = (before_ms if 0 <= before_ms < since_ms else since_ms) + policy.max_compaction_lag_ms - now_ms
-    is_aged = now_ms - since_ms >= worth_ms
 
     def is_due_with(more_bytes: int) -> bool:
-        more = dirt._replace(dirty_bytes=dirt.dirty_bytes + more_bytes, total_bytes=dirt.total_bytes + more_bytes)
-        is_worth_it = is_aged or more.dirty_bytes >= worth_bytes
-        return left_ms < 0 or (is_worth_it and more.ratio > policy.min_cleanable_dirty_ratio)
+        return left_ms < 0 or _is_worth_a_pass(dirt, more_bytes, now_ms - since_ms, policy, config)
 
     is_due = bool(cleanable) and is_due_with(0)
     resting = list(takewhile(lambda span: is_cleanable(span, 0), dirty[len(cleanable) :]))
@@ -162,6 +158,14 @@ def judge(
         is_nearly_due=not is_due and bool(resting) and is_due_with(length_of(resting)),
         slack_ms=0 if policy.segment_ms < config.worth_age_ms else max(left_ms, 0),
     )
+
+
+def _is_worth_a_pass(dirt: Dirt, more_bytes: int, age_ms: int, policy: CleaningPolicy, config: CleaningConfig) -> bool:
+    """Whether it is large or old enough, and enough of the stream, with `more_bytes` that are dirty too."""
+    more = dirt._replace(dirty_bytes=dirt.dirty_bytes + more_bytes, total_bytes=dirt.total_bytes + more_bytes)
+    is_large = more.dirty_bytes >= min(policy.segment_bytes, config.worth_bytes)
+    is_aged = age_ms >= min(policy.segment_ms, config.worth_age_ms)
+    return (is_large or is_aged) and more.ratio > policy.min_cleanable_dirty_ratio
 
 
 def shared_objects(stream: StreamView, objects: Mapping[ObjectId, ObjectView], end: int) -> list[ObjectId]:
