@@ -28,16 +28,12 @@ from twins.up_process import UpProcess
 
 from bench import programs
 from bench.cluster import Cluster, cluster_of
+from bench.full_log import KEEP_IN_WAL, PARTITIONS, fill
 from bench.lanes import Bench
 from bench.outcome import Demand, Row, middle, spread
 from bench.ticker import Ticker
 
 _MIB = 1 << 20
-_KEEP_IN_WAL = {
-    "s3.wal.capacity": str(2048 * _MIB),
-    "s3.wal.upload.threshold": str(700 * _MIB),
-    "s3.wal.upload.interval.ms": "3600000",
-}
 
 
 def _ask(broker: BrokerProcess, key: int, message: Any) -> Any:
@@ -102,10 +98,10 @@ def orderly_stop(bench: Bench) -> list[Row]:
     """SIGTERM with the log full of what is not uploaded; the end, and everything readable from the others."""
     samples, mebibytes = [], int(400 * min(1.0, bench.scale * 2))
     for _ in range(bench.rounds):
-        with cluster_of(bench, settings=_KEEP_IN_WAL) as cluster:
-            cluster.make_topic("filled", [2] * 4)
-            records = _fill(cluster.bootstrap, "filled", mebibytes)
+        with cluster_of(bench, settings=KEEP_IN_WAL) as cluster:
+            cluster.make_topic("filled", [2] * PARTITIONS)
             broker = cluster.brokers[1]
+            records = fill(cluster.bootstrap, "filled", mebibytes, broker.metrics)
             start = time.monotonic()
             code = broker.terminate(60)
             samples.append(time.monotonic() - start)
@@ -116,17 +112,8 @@ def orderly_stop(bench: Bench) -> list[Row]:
     return [_row(title, samples, Demand(must=8, aim=4, is_least=False))]
 
 
-def _fill(bootstrap: str, topic: str, mebibytes: int) -> int:
-    records = mebibytes * 1024
-    programs.run(
-        "rdkafka_load", "produce", bootstrap, topic, messages=records, size=1000, partitions=4, acks="all",
-        linger_ms=5, batch_size=262144,
-    )  # fmt: skip
-    return records
-
-
 def _assert_readable(bootstrap: str, topic: str, records: int) -> None:
-    found = programs.run("rdkafka_load", "consume", bootstrap, topic, messages=records, partitions=4)
+    found = programs.run("rdkafka_load", "consume", bootstrap, topic, messages=records, partitions=PARTITIONS)
     assert not any(found[key] for key in ("missing", "doubled", "corrupt", "errors") if key in found), found
 
 
@@ -136,7 +123,7 @@ def sudden_end(bench: Bench) -> list[Row]:
     for turn in range(max(2, bench.rounds)):
         role = "controller" if turn % 2 else "broker"
         directory = bench.new_directory()
-        keep = [f"{key}={value}" for key, value in _KEEP_IN_WAL.items()] + ["autobalancer.controller.enable=false"]
+        keep = [f"{key}={value}" for key, value in KEEP_IN_WAL.items()] + ["autobalancer.controller.enable=false"]
         up = UpProcess(directory, settings=keep)
         try:
             up.start()
@@ -157,10 +144,10 @@ def _kill_under_up(up: UpProcess, *, is_controller: bool) -> float:
     controller = client.ask(admin.CLUSTER, admin.Cluster).controller.node_id
     victim = next(node for node in (1, 2, 3) if (node == controller) is is_controller)
     kafka = KafkaAdmin({"bootstrap.servers": up.bootstrap, "log_level": 3})
-    topic = NewTopic("filled", 4, replica_assignment=[[victim]] * 4)
+    topic = NewTopic("filled", PARTITIONS, replica_assignment=[[victim]] * PARTITIONS)
     kafka.create_topics([topic])["filled"].result(30)
-    _fill(up.bootstrap, "filled", 256)
-    ticker = Ticker(up.bootstrap, "filled", range(4), per_second=200)
+    fill(up.bootstrap, "filled", 256, lambda: up.metrics(victim))
+    ticker = Ticker(up.bootstrap, "filled", range(PARTITIONS), per_second=200)
     time.sleep(1)
     killed = time.monotonic()
     up.signal(victim, signal.SIGKILL)
@@ -175,10 +162,10 @@ def restart_in_place(bench: Bench) -> list[Row]:
     """kill -9 of a broker of three with 256 MiB in its log, and exec on the same log at once: to the first ack."""
     samples = []
     for _ in range(bench.rounds):
-        with cluster_of(bench, settings=_KEEP_IN_WAL) as cluster:
-            cluster.make_topic("filled", [2] * 4)
-            _fill(cluster.bootstrap, "filled", 256)
-            ticker = Ticker(cluster.bootstrap, "filled", range(4), per_second=200)
+        with cluster_of(bench, settings=KEEP_IN_WAL) as cluster:
+            cluster.make_topic("filled", [2] * PARTITIONS)
+            fill(cluster.bootstrap, "filled", 256, cluster.brokers[1].metrics)
+            ticker = Ticker(cluster.bootstrap, "filled", range(PARTITIONS), per_second=200)
             time.sleep(0.5)
             killed = time.monotonic()
             cluster.brokers[1].kill()

@@ -2,7 +2,9 @@
 
 import re
 import time
+from contextlib import closing
 
+from confluent_kafka import Consumer, TopicPartition
 from twins.broker_process import BrokerProcess
 
 from bench import programs
@@ -13,6 +15,7 @@ from bench.outcome import Demand, Row, middle, spread
 _RECORDS, _RECORD_BYTES, _PARTITIONS = 400_000, 1000, 4
 _SETTINGS = {"automq.read.replica.min.lag.bytes": str(1 << 20), "s3.block.cache.size": str(64 << 20)}
 _TOPIC = "backlog"
+_READ_S_MAX = 120
 
 
 def read_replica(bench: Bench) -> list[Row]:
@@ -24,10 +27,7 @@ def read_replica(bench: Bench) -> list[Row]:
         leader = _start_with_backlog(cluster, count)
         for rack in [*rates] * bench.rounds:
             before, start = _fetched_bytes(leader), time.monotonic()
-            programs.run(
-                "rdkafka_load", "consume", leader.bootstrap, _TOPIC, messages=count, partitions=_PARTITIONS,
-                client_rack=rack, queued_max_messages_kbytes=262144,
-            )  # fmt: skip
+            _read(leader.bootstrap, rack, count)
             rates[rack].append(count * _RECORD_BYTES / 1e6 / (time.monotonic() - start))
             if rack == "replica":
                 crossing.append(100 * (_fetched_bytes(leader) - before) / (count * _RECORD_BYTES))
@@ -38,6 +38,17 @@ def read_replica(bench: Bench) -> list[Row]:
             notes=[f"through the {rack} {middle(each):.0f} MB/s ({spread(each)})" for rack, each in rates.items()],
         )
     ]  # fmt: skip
+
+
+def _read(bootstrap: str, rack: str, count: int) -> None:
+    """Not with the load program: the system's librdkafka may be one that tells no leader epoch, and stays with the leader."""
+    settings = {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "client.rack": rack}
+    deadline = time.monotonic() + _READ_S_MAX
+    with closing(Consumer({**settings, "queued.max.messages.kbytes": 262144, "fetch.queue.backoff.ms": 1})) as consumer:
+        consumer.assign([TopicPartition(_TOPIC, index, 0) for index in range(_PARTITIONS)])
+        while count > 0:
+            assert time.monotonic() < deadline, f"{count} records did not come"
+            count -= sum(record.error() is None for record in consumer.consume(min(count, 10_000), 1))
 
 
 def _start_with_backlog(cluster: Cluster, count: int) -> BrokerProcess:

@@ -8,17 +8,13 @@ from twins.broker_process import BrokerProcess
 from twins.kafka_peer import KafkaPeer
 
 from bench import programs
+from bench.full_log import KEEP_IN_WAL, PARTITIONS, demand_waiting, fill
 from bench.lanes import Bench, Server, create_topic
 from bench.outcome import Demand, NotMeasured, Row, middle, spread
 from bench.rows_memory import create_partitions
 
 _MIB = 1 << 20
-# Nothing is uploaded on its own, so that the whole load waits in the log for recovery.
-_KEEP_IN_WAL = {
-    "s3.wal.capacity": str(2048 * _MIB),
-    "s3.wal.upload.threshold": str(1024 * _MIB),
-    "s3.wal.upload.interval.ms": "3600000",
-}
+_RECOVERED_MIB = 512
 
 
 def starts(bench: Bench) -> list[Row]:
@@ -51,36 +47,20 @@ def _many_partitions(bench: Bench) -> Row:
 
 def _recovery(bench: Bench) -> Row:
     samples = []
-    with bench.another_subject(settings=_KEEP_IN_WAL) as server:
-        _fill(server, "filled", 490)
-        _assert_nothing_uploaded(server)
+    with bench.another_subject(settings=KEEP_IN_WAL) as server:
+        assert isinstance(server, BrokerProcess)
+        create_topic(server.bootstrap, "filled", partitions=PARTITIONS)
+        fill(server.bootstrap, "filled", _RECOVERED_MIB, server.metrics)
         for _ in range(bench.rounds):
-            assert isinstance(server, BrokerProcess)
+            demand_waiting(server.metrics(), _RECOVERED_MIB)
             server.kill()
             samples.append(server.start(60))
-        _assert_nothing_uploaded(server)
     return _row("exec to serving, 512 MiB of WAL to recover", samples, Demand(must=10, is_least=False))
 
 
-def _assert_nothing_uploaded(server: Server) -> None:
-    """The figure is worth nothing if the log had been emptied into the bucket before the kill."""
-    objects = list((server.directory / "data" / "bucket").rglob("data/*/*"))
-    stored = sum(file.stat().st_size for file in objects if file.is_file()) / _MIB
-    if stored > 32:
-        raise NotMeasured(f"{stored:.0f} MiB had been uploaded already; the log was not full")
-
-
-def _fill(server: Server, topic: str, mebibytes: int) -> None:
-    create_topic(server.bootstrap, topic, partitions=4)
-    programs.run(
-        "rdkafka_load", "produce", server.bootstrap, topic, messages=mebibytes * 1024, size=1000, partitions=4,
-        acks="all", linger_ms=5, batch_size=262144,
-    )  # fmt: skip
-
-
 def restart_after_kill(bench: Bench) -> list[Row]:
-    """kill -9 under full load with up to 512 MiB un-trimmed; exec to the first new ack; Kafka alike."""
-    ours = bench.start_subject(settings=_KEEP_IN_WAL)
+    """kill -9 under a load of 60 MB/s; exec to the first new ack; Kafka alike."""
+    ours = bench.start_subject(settings=KEEP_IN_WAL)
     samples: dict[str, list[float]] = {"ours": [], "kafka": []}
     try:
         for lane, server in (("ours", ours), ("kafka", bench.kafka())):
