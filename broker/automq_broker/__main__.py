@@ -16,7 +16,7 @@ def main() -> None:
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
     _write_whole_lines()
-    _replace_closed_stderr()
+    _replace_closed_streams()
     leave(run(sys.argv[1:]))
 
 
@@ -28,11 +28,13 @@ def _write_whole_lines() -> None:
         sys.stdout = io.TextIOWrapper(buffer, given.encoding, given.errors, line_buffering=True)
 
 
-def _replace_closed_stderr() -> None:
-    """Under 2>&- the next file would get that number, and the event loop aborts the process when it closes such a one."""
-    if sys.stderr is None:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
-        sys.stderr = os.fdopen(2, "w", errors="backslashreplace")
+def _replace_closed_streams() -> None:
+    """Under <&-, >&- or 2>&- the next file would get that number, and the event loop aborts the process when it closes
+    such a one. `sys.__stdin__` and `sys.__stdout__` stay None, for commands that cannot do without."""
+    for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
+        if getattr(sys, name) is None:
+            os.dup2(os.open(os.devnull, os.O_RDWR), number)
+            setattr(sys, name, os.fdopen(number, mode, errors="backslashreplace"))
 
 
 if __name__ == "__main__":

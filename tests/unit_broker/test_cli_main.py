@@ -234,3 +234,26 @@ def test_a_code_that_a_command_hands_to_click_is_the_exit_code(monkeypatch: pyte
 def test_a_closed_stream_does_not_turn_success_into_failure(closing: str) -> None:
     command = ["sh", "-c", f'"$@" {closing}', "sh", sys.executable, "-m", "automq_broker", "config", "node.id"]
     assert subprocess.run(command, capture_output=True, timeout=20, check=False).returncode == cli.OK
+
+
+def _with_closed(closing: str, *words: object) -> subprocess.CompletedProcess[str]:
+    command = ["sh", "-c", f'"$@" {closing}', "sh", sys.executable, "-m", "automq_broker", *map(str, words)]
+    return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+
+
+@pytest.mark.parametrize("closing", ["<&-", ">&-", "<&- >&- 2>&-"])
+def test_the_event_loop_does_not_get_the_number_of_a_closed_stream(closing: str, tmp_path: Path) -> None:
+    assert _with_closed(closing, "verify", "--bucket", tmp_path).returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("closing", "words", "said"),
+    [
+        ("<&-", "produce t", "standard input is closed"),
+        (">&-", "consume t --group g", "standard output is closed"),
+        ("<&-", "topic delete t", "say --yes"),
+    ],
+)
+def test_a_closed_stream_that_is_needed_is_refused(closing: str, words: str, said: str) -> None:
+    ended = _with_closed(closing, *words.split(), "--bootstrap-server", "127.0.0.1:1")
+    assert (ended.returncode, said in ended.stderr) == (cli.REFUSED, True)

@@ -83,6 +83,8 @@ def command(
     chosen = tuple((columns or "").split(",")) if columns else ()
     if unknown := [name for name in chosen if name not in _COLUMNS]:
         raise click.UsageError(f"--with {unknown[0]!r}: there are {', '.join(_COLUMNS)}")
+    if sys.__stdout__ is None:  # a group would commit what nobody has seen
+        raise Refused("standard output is closed; >/dev/null throws records away")
     if from_beginning:
         cluster = cluster.having(auto_offset_reset="earliest")
     reader = _Reader(cluster, topic, group, "earliest" if from_beginning else "latest")

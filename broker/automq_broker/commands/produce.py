@@ -64,6 +64,8 @@ def command(
     wanted = pairs(headers, "--header")
     if key_separator == "":
         raise click.UsageError("--key-separator must not be empty")
+    if path is None and sys.__stdin__ is None:
+        raise Refused("standard input is closed; --file names another input")
     if is_given("acks"):
         cluster = cluster.having(acks=acks)
     if is_given("compression"):
