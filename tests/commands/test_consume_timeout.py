@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from commands.world import automq, produce, started
@@ -100,3 +101,13 @@ def test_a_member_ends_although_its_broker_is_frozen(broker: BrokerProcess, is_c
         finally:
             member.kill()
             os.kill(broker.process.pid, signal.SIGCONT)
+
+
+def test_the_wait_for_a_group_to_form_is_no_silence_of_the_topic(tmp_path: Path) -> None:
+    slow = started(tmp_path, **{"group.initial.rebalance.delay.ms": "3000"})
+    try:
+        produce(slow, "t", ["one"])
+        options = ("--group", "g", "--from-beginning", "--timeout", 2, "--bootstrap-server", slow.bootstrap)
+        assert automq("consume", "t", *options) == (0, "one\n", "")
+    finally:
+        slow.stop()

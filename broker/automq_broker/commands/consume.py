@@ -20,6 +20,8 @@ from automq_broker.kernel.errors import Refused
 _POLL_S = 0.2
 _QUIET_MIN_S = 0.1
 """Less would pass between two records that are both there."""
+_JOINING_S = 10.0
+"""A group without members waits for more of them, 3 s by default, in every run: a shorter --timeout would never read."""
 _PENDING_CHARACTERS_MAX = 8192
 _STILL_S = 10.0
 """So long nothing may come before the end until that is told: clients ask again for what a broker cannot read, for ever."""
@@ -71,7 +73,8 @@ def command(
     """Print the records of TOPIC: the value per line, or one JSON object per line.
 
     Runs until Ctrl-C unless --max-messages, --until-end or --timeout ends it. A group goes on where its last run ended,
-    in every partition; only after kill -9 or a second Ctrl-C is the last second printed again.
+    in every partition; only after kill -9 or a second Ctrl-C is the last second printed again. With a group,
+    --timeout counts from when it has given out its partitions; that is waited for as long, and at least 10 s.
     Exit codes: 0 done, 1 refused, or --timeout came before --max-messages or --until-end.
     """
     if offset is not None and partition is None:
@@ -178,7 +181,10 @@ class _Reader:
         is_told = False
         while not signals and (self._ends is None or self._ends):
             self._watch.look(self._waited_s)
+            was_joining = self._is_joining()
             message = self._poll()
+            if was_joining and not self._is_joining():
+                quiet_since = self._waited_s
             if message is not None and message.error() is None:
                 if self._is_wanted(message):
                     quiet_since = self._waited_s
@@ -193,11 +199,19 @@ class _Reader:
             if self._ends and not is_told and self._waited_s - quiet_since >= _STILL_S:
                 is_told = True
                 click.echo(f"nothing came for {_STILL_S:g} s: {self.left()}", err=True)
-            is_quiet = timeout_s is not None and self._waited_s - quiet_since >= max(timeout_s, _QUIET_MIN_S)
-            if is_quiet and self._member is not None and not self._member.has_joined:
-                click.echo(_NOT_JOINED, err=True)
-            if is_quiet or self._printed == max_messages:
+            if self._printed == max_messages or self._times_out(self._waited_s - quiet_since, timeout_s):
                 return
+
+    def _is_joining(self) -> bool:
+        return self._member is not None and not self._member.has_joined
+
+    def _times_out(self, quiet_s: float, timeout_s: float | None) -> bool:
+        """Says so if that is before the member had its partitions."""
+        if timeout_s is None or quiet_s < max(timeout_s, _JOINING_S if self._is_joining() else _QUIET_MIN_S):
+            return False
+        if self._is_joining():
+            click.echo(_NOT_JOINED, err=True)
+        return True
 
     def _poll(self) -> Any:
         began = time.monotonic()
