@@ -296,3 +296,11 @@ def test_a_broker_that_keeps_starting_gets_no_question_while_another_one_serves(
     with serving(None, node_id=2) as starting:
         urls = ("--admin", starting, "--admin", local.admin[-1])
         assert shell.cluster("status", *urls, "--token-file", local.token_file).code == OK
+
+
+@pytest.mark.parametrize(
+    "url", ["http://127.0.0.1:1o", "http://127.0.0.1:96440", "http://[::1:1", "http://127.0.0..1:1"]
+)
+def test_a_mistyped_address_is_named(shell: Shell, url: str) -> None:
+    ended = shell.cluster("status", "--admin", url)
+    assert (ended.code, f"{url!r} is no address of an admin page" in ended.err) == (REFUSED, True)

@@ -3,6 +3,7 @@
 import http.client
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
@@ -182,16 +183,14 @@ class AdminClient:
             connection.close()
 
     def _connection(self, url: str) -> http.client.HTTPConnection:
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise Refused(f"{url!r} is no address of an admin page; it is like {DEFAULT_ADMIN_URL}")
-        if parts.scheme == "http":
-            return http.client.HTTPConnection(parts.hostname, parts.port, timeout=self._timeout_s)
+        scheme, host, port = _parts_of(url)
+        if scheme == "http":
+            return http.client.HTTPConnection(host, port, timeout=self._timeout_s)
         try:
             context = client_context(self._ca_file)
         except OSError as error:
             raise Refused(f"--ca-file: {error}") from error
-        return http.client.HTTPSConnection(parts.hostname, parts.port, timeout=self._timeout_s, context=context)
+        return http.client.HTTPSConnection(host, port, timeout=self._timeout_s, context=context)
 
 
 def connect(*, urls: Sequence[str], token_file: Path | None, ca_file: Path | None, data: Path) -> AdminClient:
@@ -203,6 +202,15 @@ def connect(*, urls: Sequence[str], token_file: Path | None, ca_file: Path | Non
     urls = [_as_listed(url, local.admin) for url in urls]
     token = _read_token(Path(local.token_file)) if set(urls) & set(local.admin) else ""
     return AdminClient(urls, token=token, token_urls=local.admin, ca_file=ca_file)
+
+
+def _parts_of(url: str) -> tuple[str, str, int | None]:
+    """Scheme, host and port. Raises Refused."""
+    with suppress(ValueError):  # a bracket, a port or a host's label that cannot be one
+        parts = urlsplit(url)
+        if parts.scheme in ("http", "https") and parts.hostname:
+            return parts.scheme, parts.hostname.encode("idna").decode(), parts.port
+    raise Refused(f"{url!r} is no address of an admin page; it is like {DEFAULT_ADMIN_URL}")
 
 
 def _as_listed(url: str, listed: Sequence[str]) -> str:
