@@ -6,11 +6,13 @@ import socket
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 from uuid import UUID
 
 import pytest
 from automq_broker.cli import OK, REFUSED, run
+from automq_broker.commands import cluster_changes
 from automq_broker.commands.cluster_options import DEGRADED
 from automq_broker.contract.local import CLUSTER_FILE, LocalCluster
 from automq_broker.kernel.ids import NodeId, ObjectId
@@ -183,6 +185,21 @@ def test_a_drain_says_where_the_partitions_go_and_can_be_cancelled(shell: Shell)
     assert "may get partitions again" in " ".join(shell.cluster("drain", "1", "--cancel").out.split())
     assert "draining" not in shell.cluster("brokers").out
     assert "drain" in shell.cluster("decisions", "--json").out
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_the_wait_for_a_drain_ends_with_it_and_does_not_undo_a_cancel(
+    shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch, is_cancelled: bool
+) -> None:
+    def close_one() -> None:
+        world.close(world.state.open_streams_of(NodeId(1))[0].stream_id)
+
+    meanwhile = [lambda: shell.cluster("drain", "1", "--cancel")] if is_cancelled else []
+    steps = iter([close_one, *meanwhile, close_one])
+    monkeypatch.setattr(cluster_changes, "time", SimpleNamespace(sleep=lambda _: next(steps)()))
+    ended = shell.cluster("drain", "1", "--wait")
+    assert (ended.code, "was cancelled" in ended.err) == (REFUSED if is_cancelled else OK, is_cancelled)
+    assert ("draining" in shell.cluster("brokers").out) != is_cancelled
 
 
 def test_a_fence_uses_the_epoch_at_which_the_broker_is(shell: Shell, world: MetaWorld) -> None:

@@ -25,7 +25,7 @@ Examples:
 """
 )
 @click.argument("node", type=click.IntRange(0, admin.NODE_ID_MAX))
-@click.option("--wait", "is_waiting", is_flag=True, help="Return once the broker is empty.")
+@click.option("--wait", "is_waiting", is_flag=True, help="Return once the broker is empty; with 1 after a --cancel.")
 @click.option("--cancel", "is_cancelled", is_flag=True, help="Let the broker have partitions again.")
 @client_options
 def drain(client: AdminClient, as_json: bool, node: int, is_waiting: bool, is_cancelled: bool) -> None:
@@ -35,7 +35,14 @@ def drain(client: AdminClient, as_json: bool, node: int, is_waiting: bool, is_ca
     first = answer
     while is_waiting and not is_cancelled and answer.partitions_left:
         time.sleep(_POLL_S)
-        answer = client.ask(admin.DRAIN, admin.Drained, question)
+        # Only a look while partitions leave: asking again would undo a --cancel from elsewhere.
+        broker = _broker(client, node)
+        if not broker.is_cordoned:
+            raise Refused(
+                f"the drain of broker {node} was cancelled; {broker.partitions_open} partitions are open there"
+            )
+        if broker.partitions_assigned or not broker.partitions_open:
+            answer = client.ask(admin.DRAIN, admin.Drained, question)
     show(
         answer,
         as_json,
