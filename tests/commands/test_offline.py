@@ -473,3 +473,8 @@ def test_meta_dump_streams_json_and_filters_by_topic_and_stream(running: BrokerP
     ended = automq("meta", "dump", "--topic", "nope", *data(directory))
     assert (ended.code, ended.err) == (1, "automq: no topic 'nope' in the metadata\n")
     assert automq("meta", "dump", "rubbish", *data(directory)).code == 2
+
+
+@pytest.mark.parametrize("wrong", [("--config", "absent.properties"), ("--set", "no.such.key=1")])
+def test_verify_does_not_take_wrong_settings_for_a_disagreement(tmp_path: Path, wrong: tuple[str, str]) -> None:
+    assert automq("verify", "--data", tmp_path, *wrong).code == 2

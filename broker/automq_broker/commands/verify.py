@@ -1,5 +1,7 @@
 """`automq verify`: do bucket and metadata agree?"""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,6 +25,17 @@ class CouldNotRun(click.ClickException):
     exit_code = COULD_NOT_RUN
 
 
+@contextmanager
+def _refusals_are_no_verdict() -> Iterator[None]:
+    """Those of the settings too: their usual exit code is the one of a disagreement."""
+    try:
+        yield
+    except AutomqError as error:
+        if isinstance(error, Bug):
+            raise
+        raise CouldNotRun(str(error)) from error
+
+
 @click.command(
     epilog="""\b
 Examples:
@@ -33,6 +46,7 @@ Examples:
 )
 @click.option("--deep", "is_deep", is_flag=True, help="Read every byte and check the CRC of every block.")
 @click.option("--json", "as_json", is_flag=True, help="For machines.")
+@_refusals_are_no_verdict()
 @settings_options
 def command(settings: Settings, is_deep: bool, as_json: bool) -> None:
     """Check that every object is there and whole, and that the ranges of every stream follow each other.
@@ -43,13 +57,8 @@ def command(settings: Settings, is_deep: bool, as_json: bool) -> None:
 
     Exit codes: 0 they agree, 1 they do not, 2 it could not be found out.
     """
-    try:
-        with progress("reading", is_shown=not as_json) as bar:
-            report = run_offline(_verify(settings, is_deep, bar))
-    except AutomqError as error:
-        if isinstance(error, Bug):
-            raise
-        raise CouldNotRun(str(error)) from error
+    with progress("reading", is_shown=not as_json) as bar:
+        report = run_offline(_verify(settings, is_deep, bar))
     if as_json:
         print_json(_as_json(report, is_deep))
     else:
