@@ -7,6 +7,7 @@ from automq_broker.commands.rescue_logs import see_logs
 from automq_broker.commands.settings_options import settings_from
 from automq_broker.commands.wal import inspect
 from automq_broker.commands.wal_copy import accept_copy
+from automq_broker.contract.local import CLUSTER_FILE
 from automq_operator.platforms.local.layout import lay_out
 from click import Command
 from click.testing import CliRunner
@@ -39,3 +40,10 @@ def test_the_log_that_a_rescue_is_given_does_not_hide_the_others(tmp_path: Path)
     _mistyped(tmp_path)
     seen = see_logs(settings_from(None, {"data": tmp_path, "bucket": tmp_path, "wal": "s3"}, ()), ())
     assert "brokers/2/wal/wal.bin" in seen.describe("c")
+
+
+def test_a_node_that_is_not_there_is_told_with_those_that_are(tmp_path: Path) -> None:
+    _mistyped(tmp_path)
+    (tmp_path / CLUSTER_FILE).touch()
+    ended = CliRunner().invoke(inspect, ["--data", str(tmp_path), "--node", "7"])
+    assert "holds no broker 7; there are 1, 2" in str(ended.exception)

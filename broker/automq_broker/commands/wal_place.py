@@ -49,6 +49,10 @@ def broker_settings(node_id: int | None, settings: Settings, *, winning: Collect
         flags = settings.static_layers[-1]
         return _where_it_is_now(own, data, tuple(f"{each.key}={each.value}" for each in flags if each.key in winning))
     if (data / CLUSTER_FILE).is_file():
+        if node_id is not None:
+            raise Refused(
+                f"{data} holds no broker {node_id}; there are {', '.join(map(str, brokers_of_up(data))) or 'none'}"
+            )
         raise Refused(f"{data} holds the logs of several brokers, as `automq up` made them; name one with --node")
     return settings
 
