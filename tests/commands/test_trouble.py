@@ -143,6 +143,30 @@ def test_commands_begun_at_a_kill_are_answered_by_the_brokers_that_take_over(tmp
         up.end_leftovers()
 
 
+@pytest.mark.thorough
+def test_a_group_is_described_although_a_partition_has_no_leader(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path, settings=["offsets.topic.num.partitions=1"])
+
+    def said(words: str) -> Ended:
+        return automq(*words.split(), "--bootstrap-server", up.bootstrap)
+
+    try:
+        up.start()
+        up.wait_told("3 of 3 brokers serve", 30)
+        assert said("topic create demo --partitions 3").code == 0
+        assert said("group reset-offsets g --topic demo --to 0 --execute").code == 0
+        coordinators, partitions = (
+            each["partitions"] for each in said("topic describe __consumer_offsets demo --json").json
+        )
+        frozen = next(row for row in partitions if row["leader"] != coordinators[0]["leader"])
+        up.signal(frozen["leader"], signal.SIGSTOP)
+        ended = said("group describe g --json")
+        assert (ended.code, f"demo-{frozen['partition']}" in ended.err) == (1, True)
+        assert [row["lag"] for row in ended.json["partitions"]] == [None if row is frozen else 0 for row in partitions]
+    finally:
+        up.end_leftovers()
+
+
 def listens(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

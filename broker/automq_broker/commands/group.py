@@ -46,11 +46,22 @@ def list_groups(cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="For machines.")
 @cluster_options
 def describe(cluster: Cluster, name: str, as_json: bool) -> None:
-    """Show members, and per partition the committed offset (of a share group, the start offset), the end and the lag."""
+    """Show members, and per partition the committed offset (of a share group, the start offset), the end and the lag.
+
+    Where a partition of a consumer group stays without a leader, the rest is shown, and the exit code is 1.
+    """
     group = group_views.description(cluster, cluster.admin(), name)
     if as_json:
         print_json(group)
-        return
+    else:
+        _print_group(name, group)
+    if not_served := group.get(group_views.NOT_SERVED):
+        raise Refused(
+            f"end and lag are not known without a leader: {', '.join(not_served)}; see `automq cluster status`"
+        )
+
+
+def _print_group(name: str, group: dict[str, Any]) -> None:
     click.echo(f"Group {name}: {_headline(group)}\n")
     columns = ("topic", "partition ", "offset ", "end offset ", "lag ", "client")
     print_table("", columns, (row.values() for row in group["partitions"]))

@@ -16,6 +16,8 @@ from automq_broker.wire.codes import ErrorCode
 
 OTHER = "other"
 """The protocol of a group whose type could not be asked for."""
+NOT_SERVED = "not_served"
+"""In a description, the partitions whose end is not known because they have no leader."""
 _UNKNOWN = "UNKNOWN"
 """Also what librdkafka makes of the states Assigning and Reconciling."""
 _BY_NAME_S = 2.0
@@ -62,7 +64,7 @@ def description(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
     }
     members = [{"client": each.client_id, "host": each.host, "member": each.member_id} for each in group.members]
     (summary,) = _completed(cluster, [_summary(group)])
-    return {**summary, "members": members, "partitions": _partitions(cluster, admin, name, owners)}
+    return {**summary, "members": members, **_partitions(cluster, admin, name, owners)}
 
 
 def positions(cluster: Cluster, admin: Any, name: str) -> Positions:
@@ -98,29 +100,58 @@ def _all_names(cluster: Cluster, admin: Any) -> set[str]:
         return {each.id for each in patiently(cluster, admin, lambda timeout_s: admin.list_groups(timeout=timeout_s))}
 
 
-def _partitions(cluster: Cluster, admin: Any, name: str, owners: dict[tuple[str, int], str]) -> list[dict[str, Any]]:
+def _partitions(cluster: Cluster, admin: Any, name: str, owners: dict[tuple[str, int], str]) -> dict[str, Any]:
+    """The rows as "partitions", and NOT_SERVED if there are such."""
     offsets = _committed(cluster, admin, name)
+    places = sorted({*offsets, *owners})
     # A member keeps partitions of a deleted topic until it joins again, which may take minutes.
+    existing = list(_leaders(cluster, admin, places))
+    ends = _ends_of_served(cluster, admin, existing)
+    rows = []
+    for topic, number in places:
+        offset, end = offsets.get((topic, number)), ends.get((topic, number))
+        rows.append(
+            {
+                "topic": topic,
+                "partition": number,
+                "offset": offset,
+                "end_offset": end,
+                "lag": None if offset is None or end is None else max(0, end - offset),
+                "client": owners.get((topic, number)),
+            }
+        )
+    not_served = [f"{topic}-{number}" for topic, number in existing if (topic, number) not in ends]
+    return {"partitions": rows, **({NOT_SERVED: not_served} if not_served else {})}
+
+
+def _leaders(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    """Of those that exist, in their order; -1 where there is none."""
     with answers(cluster):
         topics = admin.list_topics(timeout=TIMEOUT_S).topics
-    rows = []
-    for topic, places in groupby(sorted({*offsets, *owners}), key=itemgetter(0)):
-        partitions = [number for _, number in places]
-        existing = [number for number in partitions if topic in topics and number in topics[topic].partitions]
-        ends = offsets_at(cluster, admin, topic, existing, "latest") if existing else {}
-        for number in partitions:
-            offset, end = offsets.get((topic, number)), ends.get(number)
-            rows.append(
-                {
-                    "topic": topic,
-                    "partition": number,
-                    "offset": offset,
-                    "end_offset": end,
-                    "lag": None if offset is None or end is None else max(0, end - offset),
-                    "client": owners.get((topic, number)),
-                }
-            )
-    return rows
+    return {
+        (topic, number): topics[topic].partitions[number].leader
+        for topic, number in places
+        if topic in topics and number in topics[topic].partitions
+    }
+
+
+def _ends_of_served(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    """A move or takeover is waited for; partitions that have no leader even then are left out."""
+    try:
+        return _ends(cluster, admin, places)
+    except Refused:
+        leaders = _leaders(cluster, admin, places)
+        if min(leaders.values(), default=0) >= 0:
+            raise
+        return _ends(cluster, admin, [place for place, leader in leaders.items() if leader >= 0])
+
+
+def _ends(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    return {
+        (topic, number): end
+        for topic, own in groupby(places, key=itemgetter(0))
+        for number, end in offsets_at(cluster, admin, topic, map(itemgetter(1), own), "latest").items()
+    }
 
 
 def _summary(group: Any) -> dict[str, str]:
@@ -155,7 +186,7 @@ def _unlisted(cluster: Cluster, admin: Any, name: str, listed: _Listed) -> dict[
         return None
     (summary,) = _completed(cluster, [_name_only(name)])
     if summary["protocol"] == OTHER:
-        return {**summary, "members": [], "partitions": _partitions(cluster, admin, name, {})}
+        return {**summary, "members": [], **_partitions(cluster, admin, name, {})}
     from automq_broker.commands import other_groups  # noqa: PLC0415 - commands start fast
 
     return other_groups.description(cluster, name)
@@ -218,4 +249,4 @@ def _coordinators(admin: Any) -> dict[int, int]:
     return {} if topic is None else {number: each.leader for number, each in topic.partitions.items()}
 
 
-__all__ = ["OTHER", "Positions", "description", "positions", "summaries"]
+__all__ = ["NOT_SERVED", "OTHER", "Positions", "description", "positions", "summaries"]
