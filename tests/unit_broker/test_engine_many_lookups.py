@@ -9,6 +9,7 @@ import pytest
 from automq_broker.handlers import list_offsets
 from automq_broker.metadata import tables
 from automq_broker.metadata.commands import CreateTopic
+from automq_broker.objects.compaction_plan import CompactionPlan, object_of, slice_of
 from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from automq_broker.wire.codes import ErrorCode as E
@@ -93,3 +94,20 @@ async def test_a_lookup_makes_no_row_of_the_ranges_that_it_passes_over() -> None
                 answer = await list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life))
                 assert answer.topics[0].partitions[0].offset == offset
                 assert len(made) < 10
+
+
+@story
+async def test_a_lookup_does_not_jump_over_what_lies_between_two_ranges_of_one_object() -> None:
+    """The first range promises the time by a record that is deleted."""
+    async with World().life() as life:
+        (partition,) = await opened(life, cleanup_policy="delete", retention_ms="-1")
+        engine = life.running.engine
+        for times in [500, 100], [400], [600]:
+            await partition.append(encode_batch([Record(timestamp=each, value=b"v") for each in times]))
+            await upload(life)
+        outer = life.control.state.stream(partition.stream_id).ranges[::2]
+        inputs, output = tuple(each.object_id for each in outer), object_of([slice_of([each]) for each in outer])
+        assert await engine.compactor.carry_out(CompactionPlan(inputs=inputs, outputs=(output,), reason="test"))
+        await engine.trimmer.advance_start(partition, 1)
+        found = [await engine.timestamps.first_at_or_after(partition, each) for each in (100, 300, 450)]
+        assert [each.offset for each in found] == [1, 2, 3]

@@ -167,6 +167,8 @@ class TimeLookup:
         if row is None:
             raise _Moved(f"object {span.object_id} was replaced meanwhile")
         for entry in await self._cold.entries(row, partition.stream_id):
+            if entry.first_offset >= span.end:  # a later slice in this object may lie behind ranges of other objects
+                break
             if entry.max_timestamp < timestamp or entry.last_offset < partition.log.start_offset:
                 continue
             found = await self._in_block(partition, span, entry, timestamp)
