@@ -98,6 +98,7 @@ class BackgroundParts(Parts):
             metadata=self.metadata,
             open_partitions=self.open_partitions,
             reader=self.reader,
+            cold=self.cold,
             reads=self.compactor.reads,
             clock=self.outside.clock,
         )

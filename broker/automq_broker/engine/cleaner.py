@@ -161,7 +161,7 @@ class Cleaner:
                 return False
             if progress.compacted_to is None:
                 progress.compacted_to = await self._survey.compacted_to(partition)
-            progress.dirt = await self._survey.dirt(partition, progress.compacted_to, progress.dirt.since_ms, config)
+            progress.dirt = await self._survey.dirt(partition, progress.compacted_to, progress.dirt, config)
         except (ClientFault, NotMine) as change:  # the next look sees it
             log.debug("compaction by key skipped", extra={**_named(partition), "reason": str(change)})
             return False

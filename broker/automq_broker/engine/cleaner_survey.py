@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Container
 
+from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionReads, Unreadable
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
@@ -17,9 +18,13 @@ from automq_broker.metadata.topic_configs import parse
 from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy, Dirt, judge
 from automq_broker.objects.values import ObjectKind
 from automq_broker.ports import Clock, Metadata, NotFound
+from automq_broker.wire import records
 
 _RANGES_AT_ONCE = 500
 """Walked between two turns of the loop: 5 ms. A partition that gets records every minute has a hundred."""
+
+_NO_LAG_MS = 1 << 62
+"""A maximum lag from here on is none."""
 
 
 def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> CleaningPolicy:
@@ -42,6 +47,13 @@ def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> Clean
     )
 
 
+def _has_new_deadline(dirt: Dirt, last: Dirt) -> bool:
+    """Whether a maximum lag runs that the last look did not follow: after an opening, a pass or a change of configs."""
+    if dirt.is_due or dirt.policy is None or dirt.policy == last.policy:
+        return False
+    return dirt.policy.max_compaction_lag_ms < _NO_LAG_MS
+
+
 class CleanerSurvey:
     """Raises ClientFault or NotMine for a partition that was deleted or moved, and as reads of the bucket do."""
 
@@ -53,6 +65,7 @@ class CleanerSurvey:
         takes: Callable[[Partition], bool],
         policy_of: Callable[[Partition], CleaningPolicy],
         reader: Reader,
+        cold: ColdReader,
         reads: CompactionReads,
         clock: Clock,
     ) -> None:
@@ -61,6 +74,7 @@ class CleanerSurvey:
         self._takes = takes
         self._policy_of = policy_of
         self._reader = reader
+        self._cold = cold
         self._reads = reads
         self._clock = clock
         self._silent: set[ObjectId] = set()
@@ -97,10 +111,12 @@ class CleanerSurvey:
                     return found
         return Offset(0)
 
-    async def dirt(
-        self, partition: Partition, compacted_to: Offset, since_ms: int | None, config: CleaningConfig
-    ) -> Dirt:
-        """See `judge`. COST: transactions are looked up in the bucket only where a pass would be due without them."""
+    async def dirt(self, partition: Partition, compacted_to: Offset, last: Dirt, config: CleaningConfig) -> Dirt:
+        """See `judge`; `last` is what the last look found.
+
+        COST: transactions are looked up in the bucket only where a pass would be due without them.
+        """
+        since_ms = last.since_ms
 
         def below(stable_end: int) -> Dirt:
             state, stream = self._metadata.state, self._stream(partition)
@@ -121,7 +137,29 @@ class CleanerSurvey:
             self._ranges_walked = 0
             await asyncio.sleep(0)
         dirt = below(OFFSET_MAX)
+        if _has_new_deadline(dirt, last) and (first_ms := await self._first_dirty_ms(partition, compacted_to)):
+            since_ms = min(first_ms, since_ms or first_ms)
+            dirt = below(OFFSET_MAX)
         return below(await self._stable_end(partition)) if dirt.is_due else dirt
+
+    async def _first_dirty_ms(self, partition: Partition, compacted_to: Offset) -> int | None:
+        """The time of the first dirty batch, if no range before it tells its age: a merge may have made its object younger."""
+        spans = self._metadata.state.ranges_from(partition.stream_id, 0, 1)
+        if not spans or spans[0].end <= compacted_to or spans[0].object_id in self._silent:
+            return None
+        offset = max(compacted_to, partition.log.start_offset)
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                piece = await self._cold.block(partition.stream_id, offset, "cleaner")
+        except TimeoutError:
+            self._silent.add(spans[0].object_id)
+            return None
+        except (NotFound, Corrupt, Refused):  # the pass reports it
+            return None
+        headers = (header for _, header in records.iter_headers(memoryview(piece.block)))
+        return next(
+            (each.max_timestamp for each in headers if each.last_offset >= offset and each.max_timestamp > 0), None
+        )
 
     async def _stable_end(self, partition: Partition) -> Offset:
         """SAFETY: a commit marker counts once the bucket has it. One that is lost with its WAL volume may leave a

@@ -82,7 +82,7 @@ class Dirt(NamedTuple):
     records: int = 0
     """Not compacted; there are no more keys than that."""
     since_ms: int | None = None
-    """When the first dirty record came into the bucket, at the latest."""
+    """When the first dirty record came into the bucket, at the latest; or its timestamp, where that was read."""
     policy: CleaningPolicy | None = None
     is_due: bool = False
     slack_ms: int = 0

@@ -1,0 +1,82 @@
+"""`max.compaction.lag.ms` counts from the first dirty record, although a merge makes its object younger."""
+
+import asyncio
+
+import pytest
+from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.rows import ResourceType
+from automq_broker.objects.keys import data_key
+from twins.engine_world import World
+from twins.group_broker import story
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cleaner import SMALL, opened, put, read, upload
+
+LAG = {"max.compaction.lag.ms": "600000"}
+
+
+async def merged(world: World, configs: dict[str, str], *, is_begun: bool = False) -> None:
+    """Nine minutes of records, in one new object; with `is_begun`, behind a compacted one."""
+    async with world.life(config=SMALL) as life:
+        (partition,) = await opened(life, min_cleanable_dirty_ratio="1", **configs)
+        engine, levels = life.running.engine, {"transaction.version": "2"}
+        await life.control.submit(
+            SetConfigs(resource_type=ResourceType.BROKER, resource_name="features", upserts=levels)
+        )
+        if is_begun:
+            await put(life, partition, {b"k": b"v"})
+            await upload(life)
+            await asyncio.sleep(601)
+            assert await engine.cleaner.look() == 1
+        for number in range(10 - is_begun):
+            await asyncio.sleep(540 / (9 - is_begun) if number else 0)
+            await put(life, partition, {b"k": b"v"})
+            await upload(life)
+        await engine.compactor.compact()
+        assert len(life.control.state.stream(partition.stream_id).ranges) == 1
+
+
+@pytest.mark.parametrize("is_begun", [False, True])
+def test_the_next_owner_keeps_the_maximum_lag(is_begun: bool) -> None:
+    run_virtual(next_owner(is_begun=is_begun))
+
+
+async def next_owner(*, is_begun: bool) -> None:
+    world = World()
+    await merged(world, LAG, is_begun=is_begun)
+    async with world.life(config=SMALL) as life:
+        (partition,), cleaner = await opened(life), life.running.engine.cleaner
+        assert await cleaner.look() == 0
+        gets = life.bucket.requests["get"]
+        assert await cleaner.look() == 0
+        assert life.bucket.requests["get"] == gets
+        await asyncio.sleep(61)
+        assert await cleaner.look() == 1
+        assert len(await read(partition)) == 1
+
+
+@story
+async def test_records_are_not_read_for_their_age_until_the_topic_has_a_maximum_lag() -> None:
+    world = World()
+    await merged(world, {})
+    async with world.life(config=SMALL) as life:
+        await opened(life)
+        engine = life.running.engine
+        await asyncio.sleep(61)
+        assert (await engine.cleaner.look(), engine.cold.bytes_total) == (0, 0)
+        await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=LAG))
+        assert await engine.cleaner.look() == 1
+
+
+@story
+async def test_a_record_that_cannot_be_read_is_as_old_as_its_object() -> None:
+    world = World()
+    await merged(world, LAG)
+    async with world.life(config=SMALL) as life:
+        (partition,), cleaner = await opened(life), life.running.engine.cleaner
+        key = data_key(life.control.state.stream(partition.stream_id).ranges[0].object_id)
+        stored = world.store.objects.pop(key)
+        assert await cleaner.look() == 0
+        assert not cleaner.progress[partition.stream_id].is_failing
+        world.store.objects[key] = stored
+        await asyncio.sleep(601)
+        assert await cleaner.look() == 1
