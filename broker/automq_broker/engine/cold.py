@@ -7,7 +7,7 @@ the block cache before they begin, and everything here awaits the network, never
 import asyncio
 import contextlib
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from typing import Any, NamedTuple, TypeVar
 
 from automq_broker.cache.blocks import BlockCache
@@ -66,6 +66,7 @@ class Piece(NamedTuple):
 
     entry: objects.IndexEntry
     block: Buffer
+    object_id: ObjectId
 
 
 class ColdReader:
@@ -132,11 +133,11 @@ class ColdReader:
         for (row, entry), wait in zip(places, waits, strict=True):
             try:
                 if wait.done():
-                    pieces.append(Piece(entry, wait.result()))
+                    pieces.append(Piece(entry, wait.result(), row.object_id))
                 else:
                     # Shielded: others may wait for the same block when this reader's connection goes.
                     async with asyncio.timeout_at(ends_at):
-                        pieces.append(Piece(entry, await asyncio.shield(wait)))
+                        pieces.append(Piece(entry, await asyncio.shield(wait), row.object_id))
                     self._cache.taken(row.object_id, entry.position, (stream_id, reader))
             except (_Lapsed, *_TROUBLES):
                 if not pieces:
@@ -153,6 +154,11 @@ class ColdReader:
     def holds(self, stream_id: StreamId, offset: Offset) -> bool:
         """Whether a committed range has this offset."""
         return any(span.start <= offset for span in self._metadata.state.ranges_from(stream_id, offset, 1))
+
+    def check_live(self, objects_read: Iterable[ObjectId]) -> None:
+        """Raises NotFound if one of them has left the metadata."""
+        if gone := [each for each in objects_read if each not in self._metadata.state.objects]:
+            raise NotFound(f"object {gone[0]} was replaced meanwhile")
 
     def served(self, stream_id: StreamId, reader: str, offset: Offset, next_offset: Offset, size_bytes: int) -> None:
         """An answer from `offset` up to `next_offset` left: fetch early what this reader will want."""

@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
@@ -19,7 +20,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.resumable_reads import ResumableReads
 from automq_broker.engine.ring_reads import RingReads
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
-from automq_broker.kernel.ids import Offset, StreamId
+from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation, PartitionLog
 from automq_broker.log.transactions import Aborted
 from automq_broker.objects.objects import IndexEntry
@@ -164,11 +165,14 @@ class Reader:
                 continue
             tail_start = self._cache.tail_start(partition.stream_id)
             aborted: Sequence[Aborted] = ()
+            sources: set[ObjectId] = set()
             try:
                 if tail_start is not None and offset >= tail_start:
                     segments, size, end = await self._from_ring(partition, offset, limit, max_bytes)
                 else:
-                    segments, size, end = await self.from_bucket(partition.stream_id, offset, limit, max_bytes, reader)
+                    segments, size, end = await self.from_bucket(
+                        partition.stream_id, offset, limit, max_bytes, reader, sources=sources
+                    )
                     if isolation is Isolation.READ_COMMITTED:
                         known_from = partition.log.producers.transactions.aborted_from
                         segments, size, end = await self.decided(
@@ -176,6 +180,8 @@ class Reader:
                         )
                 if isolation is Isolation.READ_COMMITTED:
                     aborted = await self.aborted.among(partition, offset, end)
+                    # SAFETY: the log cleaner's checkpoints need not tell of aborted records that it took out.
+                    self._cold.check_live(sources)
             except (NotFound, Corrupt, Refused, Retry) as error:  # Retry: trimmed from the ring meanwhile
                 if not partition.is_held:  # it is no longer told what the next owner deletes
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, str(error)) from error
@@ -218,13 +224,24 @@ class Reader:
         return segments, size, end
 
     async def from_bucket(
-        self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str
+        self,
+        stream_id: StreamId,
+        offset: Offset,
+        limit: Offset,
+        max_bytes: int,
+        reader: str,
+        *,
+        sources: set[ObjectId] | None = None,
     ) -> tuple[list[memoryview], int, Offset]:
-        """Batches without records do not count as an answer's first: kafkajs never gets past an answer of those alone."""
-        segments, size, end = await self._from_blocks(stream_id, offset, limit, max_bytes, reader)
+        """Batches without records do not count as an answer's first: kafkajs never gets past an answer of those alone.
+
+        The objects that were read are added to `sources`.
+        """
+        read = partial(self._from_blocks, stream_id, reader=reader, sources=set() if sources is None else sources)
+        segments, size, end = await read(offset, limit, max_bytes)
         more = segments
         while end < limit and not _has_records(more) and self._cold.holds(stream_id, end):
-            more, more_size, end = await self._from_blocks(stream_id, end, limit, max(1, max_bytes - size), reader)
+            more, more_size, end = await read(end, limit, max(1, max_bytes - size))
             segments, size = segments + more, size + more_size
         return segments, size, end
 
@@ -244,16 +261,17 @@ class Reader:
         return segments, sum(map(len, segments)), end
 
     async def _from_blocks(
-        self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str
+        self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, *, reader: str, sources: set[ObjectId]
     ) -> tuple[list[memoryview], int, Offset]:
         """The bucket has more than `limit`, once the partition went to another broker."""
         segments: list[memoryview] = []
         size, next_offset = 0, offset
         if offset < self._cold.start_offset(stream_id):
             raise NotFound(f"offset {offset} of stream {stream_id} was deleted meanwhile")
-        for entry, data in await self._cold.read(stream_id, offset, max_bytes, reader):
+        for entry, data, object_id in await self._cold.read(stream_id, offset, max_bytes, reader):
             if entry.first_offset >= limit:
                 break
+            sources.add(object_id)
             block = memoryview(data)
             begin, end, next_offset = _cut(block, entry, offset, limit, max_bytes - size, is_first=not segments)
             if end > begin:
