@@ -151,6 +151,20 @@ def test_when_a_few_new_records_are_due(configs: dict[str, str], wait_s: float, 
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize(("segment_mib", "is_due"), [(1, True), (2, False)])
+def test_new_records_that_would_fill_a_small_segment_are_due(segment_mib: int, is_due: bool) -> None:
+    async def scenario() -> None:
+        cleaning = CleaningConfig(interval_s=1e6, head_ms=0)
+        async with World().life(config=dataclasses.replace(SMALL, cleaning=cleaning)) as life:
+            (partition,) = await opened(life, segment_bytes=str(segment_mib << 20))
+            for seed in range(2):
+                await put(life, partition, {b"k": random.Random(seed).randbytes(600_000)})
+            await upload(life)
+            assert await life.running.engine.cleaner.look() == is_due
+
+    run_virtual(scenario())
+
+
 def test_more_keys_than_memory_has_room_for_are_more_passes() -> None:
     async def scenario() -> None:
         cleaning = dataclasses.replace(SMALL.cleaning, map_bytes_max=1)

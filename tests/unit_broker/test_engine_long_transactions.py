@@ -10,6 +10,7 @@ from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.kernel.ids import Offset
+from automq_broker.objects.keys import data_key
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
 from twins.transactions import marker, transactional
@@ -94,5 +95,28 @@ def test_checkpoints_between_the_answer_and_the_marker_are_read_side_by_side() -
             life.bucket.faults = Faults(latency_s=(0.1, 0.1))
             async with asyncio.timeout(UPLOADS * 0.1 / 4):
                 await life.running.engine.reader.aborted.decided_end(partition.stream_id, Offset(0), Offset(1), UPLOADS)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_replica", [False, True])
+def test_what_is_decided_before_a_lost_checkpoint_is_also_delivered_to_the_second_reader(is_replica: bool) -> None:
+    """The first one has left a stretch, in which a transaction is still open."""
+    decided = [transactional(1, 0, 0, b"decided"), marker(1, 0, is_commit=True)]
+    later = [transactional(1, 0, 1, b"open"), marker(1, 0, is_commit=False), transactional(1, 0, 2, b"last")]
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            partition, _ = await started(life)
+            for each in [*decided, *later, marker(1, 0, is_commit=True)]:
+                await partition.append(each)
+                await life.running.engine.uploader.upload_round()
+        async with world.life() as life:
+            partition, _ = await started(life)
+            del world.store.objects[data_key(life.control.state.stream(partition.stream_id).ranges[3].object_id)]
+            for _ in range(2):
+                answer = await first_answer(life, partition, is_replica=is_replica)
+                assert answer.size_bytes == sum(map(len, decided))
 
     run_virtual(scenario())
