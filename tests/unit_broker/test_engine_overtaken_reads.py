@@ -4,6 +4,9 @@ import asyncio
 import random
 import uuid
 
+import pytest
+from automq_broker.engine.read_replica import read_as_replica
+from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from twins.engine_world import World
@@ -15,7 +18,19 @@ from unit_broker.test_engine_forgotten import CONFIG, keyed, newest_object_away,
 from unit_broker.test_engine_transactions import committed
 
 
-def test_a_read_that_the_log_cleaner_overtakes_gives_no_aborted_record() -> None:
+async def at_the_leader(engine, partition) -> list[bytes]:
+    return await committed(engine, partition, 0, 1)
+
+
+async def at_a_replica(engine, partition) -> list[bytes] | None:
+    """None sends the consumer to the leader."""
+    state, isolation = engine.metadata.state, Isolation.READ_COMMITTED
+    answer = await read_as_replica(engine.reader, state, partition.stream_id, 0, 1, "", isolation)
+    return answer and [bytes(each) for each in answer.segments]
+
+
+@pytest.mark.parametrize("read", [at_the_leader, at_a_replica])
+def test_a_read_that_the_log_cleaner_overtakes_gives_no_aborted_record(read) -> None:
     """The new object has neither the record nor a word of its transaction."""
 
     async def scenario() -> None:
@@ -36,12 +51,13 @@ def test_a_read_that_the_log_cleaner_overtakes_gives_no_aborted_record() -> None
             first = state.stream(partition.stream_id).ranges[0]
             await engine.cold.streams(state.objects[first.object_id])  # so that only its block is late
             await committed(engine, partition, 1, 1 << 20)
+            await engine.reader.aborted.stable_end_at(state.stream(partition.stream_id).ranges[-1])
             life.bucket.faults = Faults(latency_s=(1.0, 1.0))
-            reading = asyncio.create_task(committed(engine, partition, 0, 1))
+            reading = asyncio.create_task(read(engine, partition))
             await asyncio.sleep(0.01)
             life.bucket.faults = Faults()
             assert await engine.cleaner.look() == 1
             assert not reading.done()
-            assert await reading == [value]
+            assert await reading == ([value] if read is at_the_leader else None)
 
     run_virtual(scenario())

@@ -180,8 +180,7 @@ class Reader:
                         )
                 if isolation is Isolation.READ_COMMITTED:
                     aborted = await self.aborted.among(partition, offset, end)
-                    # SAFETY: the log cleaner's checkpoints need not tell of aborted records that it took out.
-                    self._cold.check_live(sources)
+                    self.check_sources(sources)
             except (NotFound, Corrupt, Refused, Retry) as error:  # Retry: trimmed from the ring meanwhile
                 if not partition.is_held:  # it is no longer told what the next owner deletes
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, str(error)) from error
@@ -224,26 +223,26 @@ class Reader:
         return segments, size, end
 
     async def from_bucket(
-        self,
-        stream_id: StreamId,
-        offset: Offset,
-        limit: Offset,
-        max_bytes: int,
-        reader: str,
-        *,
-        sources: set[ObjectId] | None = None,
+        self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str, *, sources: set[ObjectId]
     ) -> tuple[list[memoryview], int, Offset]:
         """Batches without records do not count as an answer's first: kafkajs never gets past an answer of those alone.
 
         The objects that were read are added to `sources`.
         """
-        read = partial(self._from_blocks, stream_id, reader=reader, sources=set() if sources is None else sources)
+        read = partial(self._from_blocks, stream_id, reader=reader, sources=sources)
         segments, size, end = await read(offset, limit, max_bytes)
         more = segments
         while end < limit and not _has_records(more) and self._cold.holds(stream_id, end):
             more, more_size, end = await read(end, limit, max(1, max_bytes - size))
             segments, size = segments + more, size + more_size
         return segments, size, end
+
+    def check_sources(self, sources: set[ObjectId]) -> None:
+        """The last step of a committed read. Raises NotFound if an object that it has read from was replaced meanwhile.
+
+        SAFETY: the log cleaner's checkpoints need not tell of aborted records that it took out.
+        """
+        self._cold.check_live(sources)
 
     async def decided(
         self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int, reader: str

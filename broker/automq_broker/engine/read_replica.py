@@ -2,7 +2,7 @@
 
 from automq_broker.engine.read import ReadAnswer, Reader
 from automq_broker.kernel.errors import Corrupt, Refused, Retry
-from automq_broker.kernel.ids import Offset, StreamId
+from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.state import State
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
@@ -27,15 +27,17 @@ async def read_as_replica(
     if head is None or not last:
         return None
     is_committed = isolation is Isolation.READ_COMMITTED
+    sources: set[ObjectId] = set()
     try:
         limit = await reader.aborted.stable_end_at(last[0]) if is_committed else head.committed_end
         if offset >= limit:
             return None
-        segments, size, end = await reader.from_bucket(stream_id, offset, limit, max_bytes, name)
+        segments, size, end = await reader.from_bucket(stream_id, offset, limit, max_bytes, name, sources=sources)
         aborted = []
         if is_committed:
             segments, size, end = await reader.decided(stream_id, segments, offset, end, head.committed_end, name)
             aborted = await reader.aborted.in_bucket(stream_id, offset, end, head.committed_end)
+            reader.check_sources(sources)
     except (NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused, Retry):
         return None
     return ReadAnswer(
