@@ -38,6 +38,7 @@ from automq_broker.groups.values import (
 )
 from automq_broker.groups.written import CommittedOffset, GroupRecord, OffsetRecord, Record
 from automq_broker.kernel.machines import Now, Token
+from automq_broker.kernel.rounds import Rounds
 from automq_broker.kernel.timers import Timers
 from automq_broker.wire.codes import ErrorCode
 
@@ -57,6 +58,7 @@ class Coordinator:
         self.topics = NoTopics() if topics is None else topics
         self.groups: dict[str, AnyGroup] = {}
         self._timers: Timers[TimerKey] = Timers()
+        self._expiry = Rounds(config.offsets_check_interval_ms)
         self._continuations: dict[int, Continuation] = {}
         self._tickets = 0
         self._transacting: dict[int, set[str]] = {}
@@ -323,9 +325,14 @@ class Coordinator:
         return group
 
     def _expire(self, turn: Turn) -> None:
-        self._timers.set(_EXPIRY_KEY, turn.now.monotonic_ms + self.config.offsets_check_interval_ms)
-        for group in list(self.groups.values()):
+        def look(group_id: str) -> int:
+            if (group := self.groups.get(group_id)) is None:
+                return 1
+            weight = 1 + len(group.offsets)
             ending.expire(turn, group)
+            return weight
+
+        self._timers.set(_EXPIRY_KEY, self._expiry.step(turn.now.monotonic_ms, self.groups, look))
 
 
 __all__ = ["Coordinator", "Decide"]

@@ -12,6 +12,7 @@ from itertools import count
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.machines import Append, Now, Reply, Token
+from automq_broker.kernel.rounds import Rounds
 from automq_broker.kernel.timers import Timers
 from automq_broker.transactions import decisions
 from automq_broker.transactions.config import TransactionConfig
@@ -34,10 +35,6 @@ from automq_broker.wire.codes import ErrorCode
 
 _AGAIN_MS = 1000
 """What no request waits for, and the log refused, is tried again after this."""
-
-_GRACE_MS = 10_000
-"""What a loaded transaction has left at least: it began by another broker's clock, and its producer has to find this one.
-Kafka looks for overdue transactions that often."""
 
 
 class TimerKind(Enum):
@@ -78,6 +75,7 @@ class Coordinator:
         self._floor = floor
         self._entries: dict[str, Entry] = {}
         self._timers: Timers[tuple[str, TimerKind]] = Timers()
+        self._expiry = Rounds(config.expiration_check_ms)
         self._written: dict[int, Written] = {}
         self._for_ids: dict[int, tuple[str, Decide, Token | None]] = {}
         self._tickets = 0
@@ -301,13 +299,14 @@ class Coordinator:
 
     def _expire(self, now: Now) -> list[Effect]:
         """Forget ids that no producer used for long: there is one for each task and checkpoint of some applications."""
-        self._timers.set(_EXPIRY_KEY, now.monotonic_ms + self.config.expiration_check_ms)
-        before_ms = now.wall_ms - self.config.expiration_ms
         effects: list[Effect] = []
-        for entry in self._entries.values():
-            value = entry.value
-            if value is not None and value.state.is_idle and value.updated_ms <= before_ms and not entry.is_changing:
-                effects += self._change(entry, None, _nobody_waits)
+
+        def look(name: str) -> int:
+            if (entry := self._entries.get(name)) and entry.is_idle_since(now.wall_ms - self.config.expiration_ms):
+                effects.extend(self._change(entry, None, _nobody_waits))
+            return 1
+
+        self._timers.set(_EXPIRY_KEY, self._expiry.step(now.monotonic_ms, self._entries, look))
         return effects
 
     # --- loading and unloading ------------------------------------------------------------------------------------------
@@ -330,7 +329,8 @@ class Coordinator:
                 effects += self._change(entry, None, _nobody_waits)
                 continue
             if entry.value.state is State.ONGOING:
-                self._timers.set((entry.name, TimerKind.TIMEOUT), now.monotonic_ms + _left_ms(entry.value, now))
+                left_ms = decisions.left_ms(entry.value, now.wall_ms)
+                self._timers.set((entry.name, TimerKind.TIMEOUT), now.monotonic_ms + left_ms)
             effects += self._go_on(entry, entry.value, now)
         return effects
 
@@ -382,10 +382,6 @@ class Coordinator:
     def _ticket(self) -> int:
         self._tickets += 1
         return self._tickets
-
-
-def _left_ms(loaded: Transaction, now: Now) -> int:
-    return min(max(loaded.started_ms + loaded.timeout_ms - now.wall_ms, _GRACE_MS), loaded.timeout_ms)
 
 
 def _given_up(name: str, value: Transaction, fault: ErrorCode, _: Now) -> list[Effect]:

@@ -16,6 +16,10 @@ from automq_broker.transactions.transaction import NO_ID, Identity, State, Trans
 from automq_broker.transactions.values import AddRequest, Answer, EndRequest, InitRequest, VerifyAnswer
 from automq_broker.wire.codes import ErrorCode
 
+_GRACE_MS: Final = 10_000
+"""What a loaded transaction has left at least: it began by another broker's clock, and its producer has to find this one.
+Kafka looks for overdue transactions that often."""
+
 
 class Decision(NamedTuple):
     """`value` is written before the answer leaves.
@@ -163,8 +167,13 @@ def abort(present: Transaction, level: int, new_id: int, now_ms: int) -> Transac
     return present.ended_for_good(level, new_id, now_ms, is_commit=False)
 
 
+def left_ms(loaded: Transaction, now_ms: int) -> int:
+    """How long an open transaction may go on at a coordinator that has just loaded it."""
+    return min(max(loaded.started_ms + loaded.timeout_ms - now_ms, _GRACE_MS), loaded.timeout_ms)
+
+
 def _granted(value: Transaction) -> Decision:
     return Decision(Answer(ErrorCode.NONE, value.identity), value)
 
 
-__all__ = ["Decision", "abort", "add", "end", "init", "verify"]
+__all__ = ["Decision", "abort", "add", "end", "init", "left_ms", "verify"]

@@ -43,6 +43,11 @@ class Entry:
         """A producer that asks now is to come again."""
         return self.is_changing or (self.value is not None and self.value.state.is_prepared)
 
+    def is_idle_since(self, since_ms: int) -> bool:
+        """No producer has used it after this wall time."""
+        value = self.value
+        return value is not None and value.state.is_idle and value.updated_ms <= since_ms and not self.is_changing
+
     def take_adds(self) -> tuple[AddRequest, list[Token]] | None:
         """The first that wait, as one request, while they are for more partitions of the same producer.
 
