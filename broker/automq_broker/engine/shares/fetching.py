@@ -2,15 +2,18 @@
 
 A read reserves nothing: records are acquired in one step of the loop after it, by the state of that moment. Once an answer
 has records it waits for nothing more, since their locks run.
+
+A partition whose read is late or fails is left to a probe: the same read in a task of its own, for which no fetch waits.
+The store may withhold an object for ever, and one object holds records of many partitions.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.failed_reads import FAILED_S
-from automq_broker.engine.read import ReadAnswer
+from automq_broker.engine.read import ReadAnswer, Reader
 from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
@@ -24,8 +27,8 @@ from automq_broker.wire.codes import ErrorCode
 _READ_BYTES_LEAST, _READ_BYTES_MAX = 16 << 10, 4 << 20
 _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
-_YIELDS_S: Final = 30.0
-"""The store may withhold one object for ever, and each answer with records of other partitions would wait for it first."""
+_PROBES_MAX: Final = 64
+"""So many other partitions are probed by a fetch that met trouble: each may be in the same, and cost a fetch of its own."""
 
 
 class AnswerMemory(Protocol):
@@ -62,6 +65,8 @@ class ShareFetch:
         self._isolation = Isolation.READ_COMMITTED if is_committed else Isolation.READ_UNCOMMITTED
         self._loop = asyncio.get_running_loop()
         self._reads_end: float | None = None
+        self._has_met_trouble = False
+        self._probes_left = _PROBES_MAX
 
     async def run(self, attachments: Sequence[Attachment], min_bytes: int, deadline: float) -> None:
         """Until there is something to tell, or the loop's time is `deadline`."""
@@ -71,8 +76,8 @@ class ShareFetch:
             ready = [each.leader for each in attachments if self._is_ready(each)]
             awaited = min(min_bytes, self.acquisition.bytes_left)  # no more than the answer may hold
             is_enough = is_late or awaited <= 1 or self._has_bytes(ready, awaited)
-            if is_enough:
-                await self._serve_ready(ready, attachments)
+            for leader in ready if is_enough else ():
+                await self._serve(leader)
             if self.found or is_late or self._is_bucket_late:
                 return
             if ready and is_enough:
@@ -98,10 +103,13 @@ class ShareFetch:
         if not attachment.stored.done() or (offset := self._next_offset(leader)) is None:
             return False
         last = leader.unreadable
-        if last is not None and last.offset == offset and self._loop.time() < last.until:
+        if last is None or last.offset != offset:
+            return not leader.is_probed(offset)
+        if self._loop.time() < last.until:
             self.refused[leader.key] = last.fault
-            return False
-        return True
+        else:
+            self._probe(leader, offset, self._read_bytes(leader))
+        return False
 
     def _next_offset(self, leader: ShareLeader) -> Offset | None:
         """Where to read; None if there is nothing to acquire."""
@@ -129,57 +137,46 @@ class ShareFetch:
                 return True
         return False
 
-    async def _serve_ready(self, ready: Sequence[ShareLeader], attachments: Sequence[Attachment]) -> None:
-        """Those that yield come last, and are waited for only until another partition may have records."""
-        now = self._loop.time()
-        yielding = dict.fromkeys(leader for leader in ready if leader.yields_until > now)
-        await self._serve_each([leader for leader in ready if leader not in yielding])
-        if not yielding or self.acquisition.has_any or not self._is_wanted:
-            await self._serve_each(yielding)  # from memory alone
-            return
-        others = [each.leader.partition for each in attachments if each.leader not in yielding]
-        # Later than the reads end by themselves, which prolongs the yielding.
-        news = self._session.waiting = self._engine.waiters.wait(others, 1, self._loop.time() + 2 * _READS_S)
-        async with asyncio.TaskGroup() as group:
-            serving = group.create_task(self._serve_each(yielding))
-            await asyncio.wait([serving, news], return_when=asyncio.FIRST_COMPLETED)
-            serving.cancel()
-            news.cancel()
-
-    async def _serve_each(self, leaders: Iterable[ShareLeader]) -> None:
-        for leader in leaders:
-            await self._serve(leader)
-
     async def _serve(self, leader: ShareLeader) -> None:
         if not self._is_wanted or (offset := self._next_offset(leader)) is None:
             return
         try:
             read = await self._read(leader, offset)
         except ClientFault as fault:
-            if fault.code != ErrorCode.OFFSET_OUT_OF_RANGE:  # retention was faster: the next look archives them
-                self.found[leader.key] = told = ClientFault(fault.code, fault.message)  # without the read's frames
-                leader.unreadable = Unreadable(offset, told, self._loop.time() + FAILED_S)
+            if (told := _note_fault(leader, offset, fault)) is not None:
+                self.found[leader.key], self._has_met_trouble = told, True
             return
         if read is not None:
             self._acquire(leader, offset, read)
 
-    async def _read(self, leader: ShareLeader, offset: Offset) -> ReadAnswer | None:
-        acquisition, reader, partition = self.acquisition, self._engine.reader, leader.partition
+    def _read_bytes(self, leader: ShareLeader) -> int:
+        acquisition = self.acquisition
         expected = min(acquisition.records_left, acquisition.config.record_locks_max) * leader.record_bytes
-        size = max(1, min(expected + _READ_BYTES_LEAST, _READ_BYTES_MAX, acquisition.bytes_left))
-        read = reader.read_now(partition, offset, size, self._isolation)
-        if read is not None or acquisition.has_any or self._is_bucket_late:
+        return max(1, min(expected + _READ_BYTES_LEAST, _READ_BYTES_MAX, acquisition.bytes_left))
+
+    async def _read(self, leader: ShareLeader, offset: Offset) -> ReadAnswer | None:
+        size = self._read_bytes(leader)
+        if (read := self._engine.reader.read_now(leader.partition, offset, size, self._isolation)) is not None:
             return read
+        if self._has_met_trouble and self._probes_left:
+            self._probes_left -= 1
+            self._probe(leader, offset, 1)
+        if self._has_met_trouble or self.acquisition.has_any or self._is_bucket_late:
+            return None
         self._reads_end = self._reads_end or self._loop.time() + _READS_S
         self._memory.reserve(size)
         try:
             async with asyncio.timeout_at(self._reads_end):
-                # The group is one reader to the read-ahead: its members go through the log together.
-                return await reader.read(partition, offset, size, f"share/{leader.group_id}", self._isolation)
+                return await _read_cold(self._engine.reader, leader, offset, size, self._isolation)
         except TimeoutError:
-            leader.yields_until = self._loop.time() + _YIELDS_S
-            self._go_last(leader)
+            self._has_met_trouble = True
+            self._probe(leader, offset, size)
             return None
+
+    def _probe(self, leader: ShareLeader, offset: Offset, size: int) -> None:
+        if not leader.fault and not leader.is_probed(offset):
+            probe = _try_read(self._engine.reader, leader, offset, size, self._isolation)
+            leader.watch_probe(offset, self._loop.create_task(probe, name="share probe"))
 
     def _acquire(self, leader: ShareLeader, offset: Offset, read: ReadAnswer) -> None:
         if leader.state is None or not self._is_wanted:
@@ -200,6 +197,30 @@ class ShareFetch:
         wanted = self._session.wanted
         if leader.key in wanted:
             wanted[leader.key] = wanted.pop(leader.key)
+
+
+async def _read_cold(
+    reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation
+) -> ReadAnswer:
+    """The group is one reader to the read-ahead: its members go through the log together."""
+    return await reader.read(leader.partition, offset, size, f"share/{leader.group_id}", isolation)
+
+
+async def _try_read(reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation) -> None:
+    """The next fetch finds the records in the block cache, or the fault at the leader."""
+    try:
+        await _read_cold(reader, leader, offset, size, isolation)
+    except ClientFault as fault:
+        _note_fault(leader, offset, fault)
+
+
+def _note_fault(leader: ShareLeader, offset: Offset, fault: ClientFault) -> ClientFault | None:
+    """What fetches are told of a failed read. None if retention was faster: the next look archives the records."""
+    if fault.code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        return None
+    told = ClientFault(fault.code, fault.message)  # without the read's frames
+    leader.unreadable = Unreadable(offset, told, asyncio.get_running_loop().time() + FAILED_S)
+    return told
 
 
 __all__ = ["AnswerMemory", "ShareFetch"]

@@ -63,8 +63,6 @@ class ShareLeader:
         self.fault = ErrorCode.NONE
         self.record_bytes = _RECORD_BYTES_GUESS
         """The size of the last records that were delivered: tells how much a fetch has to read."""
-        self.yields_until = 0.0
-        """Loop time. The bucket did not hand out its records in time: until then other partitions are served first."""
         self.unreadable: Unreadable | None = None
         self._around = around
         self._loop = asyncio.get_running_loop()
@@ -76,6 +74,8 @@ class ShareLeader:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = 0
         self._search: asyncio.Timeout | None = None
+        self._probe: asyncio.Task[None] | None = None
+        self._probed_offset = NO_OFFSET
 
     def attach(self, member_id: str, wake: Callable[[], None]) -> Stored:
         """A session begins to use it; `wake` is called when records may have become available.
@@ -134,6 +134,17 @@ class ShareLeader:
         self._timer_ms = expires_ms
         self._timer = self._loop.call_later(max(expires_ms - self._around.now_ms(), 1) / 1000, self._expire)
 
+    def watch_probe(self, offset: int, probe: "asyncio.Task[None]") -> None:
+        """A read from `offset` that no fetch waits for. It replaces the one before, and fetches look again at its end."""
+        if self._probe is not None:
+            self._probe.cancel()
+        self._probe, self._probed_offset, self.unreadable = probe, offset, None
+        probe.add_done_callback(lambda _: self._wake())
+
+    def is_probed(self, offset: int) -> bool:
+        """Whether such a read from this offset still waits for the bucket."""
+        return self._probe is not None and self._probed_offset == offset and not self._probe.done()
+
     def end(self, fault: ErrorCode = ErrorCode.NOT_LEADER_OR_FOLLOWER) -> None:
         """Nothing more is delivered or written. A write that is on its way is still answered by its outcome."""
         if self.fault:
@@ -143,6 +154,8 @@ class ShareLeader:
             self._timer.cancel()
         if self._search is not None:
             self._search.reschedule(0)  # it may wait for an object that the store withholds for ever
+        if self._probe is not None:
+            self._probe.cancel()
         if self._next is not None:
             self._next.set_result(fault)
             self._next = None

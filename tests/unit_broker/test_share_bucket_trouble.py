@@ -1,0 +1,88 @@
+"""One object holds records of many partitions of a queue, and the bucket does not hand it out."""
+
+import asyncio
+import uuid
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.wire import records
+from twins.engine_world import World
+from twins.group_broker import story
+from twins.share_requests import ShareRequests
+from twins.virtual_time import LoopClock, run_virtual
+from unit_broker.test_share_groups import Queue, queue
+
+WIDE_ID = uuid.UUID(int=99)
+HIT = 80
+"""Partitions below this have a record in the object, and this one has none."""
+
+
+async def put(q: Queue, partition: int) -> None:
+    record = records.Record(timestamp=LoopClock().now_ms(), key=None, value=b"job")
+    await q.engine.partition("wide", partition).append(records.encode_batch([record]))
+
+
+@asynccontextmanager
+async def wide_queue(trouble: str) -> AsyncIterator[tuple[Queue, ShareRequests, Callable[[], None]]]:
+    """Partition HIT has 20 records in a sound object; the function ends the trouble."""
+    world = World()
+    async with queue(world) as q:
+        await q.engine.metadata.submit(CreateTopic(name="wide", topic_id=WIDE_ID, partitions=HIT + 1))
+        await asyncio.sleep(1)
+        await asyncio.gather(*(put(q, HIT) for _ in range(20)))
+        await q.engine.uploader.upload_all()
+        sound = set(world.store.keys("data/"))
+        await asyncio.gather(*(put(q, each) for each in range(HIT)))
+        await q.engine.uploader.upload_all()
+    async with queue(world) as q:
+        keys, faults = frozenset(world.store.keys("data/")) - sound, q.engine.outside.bucket.faults
+        lost = {key: world.store.objects.pop(key) for key in keys if trouble == "lost"}
+        faults.withheld, faults.latency_s = keys.difference(lost), (0.02, 0.02)
+
+        def restore() -> None:
+            world.store.objects.update(lost)
+            faults.withheld = frozenset()
+
+        yield q, ShareRequests("g", "wide", WIDE_ID), restore
+
+
+async def next_partitions(q: Queue, worker: ShareRequests) -> set[int]:
+    """Those of which one fetch of a single record gets any."""
+    answer = await q.ask(worker.fetch(partitions=() if worker.epoch else range(HIT + 1), max_records=1))
+    return {row.partition_index for topic in answer.responses for row in topic.partitions if row.acquired_records}
+
+
+@pytest.mark.parametrize("trouble", ["lost", "withheld"])
+def test_the_other_partition_goes_on_and_all_come_back_while_it_is_busy(trouble: str) -> None:
+    async def scenario() -> None:
+        async with wide_queue(trouble) as (q, worker, restore):
+            async with asyncio.timeout(10):
+                for _ in range(20):
+                    while not await next_partitions(q, worker):
+                        pass
+            for _ in range(20):
+                await asyncio.sleep(2)
+                await put(q, HIT)
+                assert await asyncio.wait_for(next_partitions(q, worker), 0.05) == {HIT}
+            restore()
+            served: set[int] = set()
+            async with asyncio.timeout(30):
+                while len(served) <= HIT:
+                    await put(q, HIT)
+                    await asyncio.sleep(0.1)
+                    served |= await next_partitions(q, worker)
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_withheld_object_is_not_asked_for_once_the_workers_are_gone() -> None:
+    async with wide_queue("withheld") as (q, worker, _):
+        await next_partitions(q, worker)
+        await q.ask(worker.close())
+        await asyncio.sleep(90)
+        asked = q.engine.outside.bucket.requests["get"]
+        await asyncio.sleep(60)
+        assert q.engine.outside.bucket.requests["get"] == asked
