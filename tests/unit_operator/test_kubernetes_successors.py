@@ -38,6 +38,42 @@ def test_a_spot_notice_empties_that_broker_at_once_and_no_other(zones: str, lack
     assert carrying(world) == [0, 2]
 
 
+@pytest.mark.parametrize("how", ["is withdrawn", "is carried out while no operator runs"])
+@pytest.mark.parametrize("zones", ["b", "abc"])
+def test_one_that_was_emptied_serves_again_when_its_notice(zones: str, how: str) -> None:
+    world, reconciler = moving(zones, "node")
+    node = world.pod(1)["spec"]["nodeName"]
+    world.controllers.taint(node, "karpenter.sh/disrupted")
+    world.run(reconciler, 2)
+    if how == "is withdrawn":
+        world.controllers.node(node)["spec"]["taints"] = []
+    else:
+        world.controllers.add_node("n10", "a")
+        world.api.remove(world.pod(1))
+        for _ in range(6):
+            world.pass_time()
+    world.run(reconciler := world.operator(), 3)
+    assert carrying(world) == [0, 1, 2]
+    assert "drained" not in world.condition("Progressing")["message"]
+    world.run(reconciler, 10, seconds=60.0)
+    assert (carrying(world), world.pod(2)) == ([0, 1] if zones == "b" else [0], None)
+
+
+def test_so_do_stand_ins_after_the_wait_but_none_that_a_person_has_cordoned() -> None:
+    world, reconciler = moving("b", "node")
+    world.run(reconciler, 10, seconds=60.0)
+    node = world.pod(0)["spec"]["nodeName"]
+    world.controllers.taint(node, "node.kubernetes.io/unschedulable")
+    world.run(reconciler, 3)
+    assert carrying(world) == [1]
+    world.controllers.node(node)["spec"]["taints"] = []
+    world.run(reconciler, 3)
+    assert carrying(world) == [0, 1]
+    world.brokers[0].cordoned, world.brokers[0].cordoned_by = True, ""
+    world.run(reconciler, 3)
+    assert carrying(world) == [1]
+
+
 @pytest.mark.parametrize("lack", ["address", "node", "volume", "image"])
 def test_the_next_operator_goes_on_with_the_wait(lack: str) -> None:
     world, _ = moving("abc", lack)

@@ -27,7 +27,9 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
     drains |= {each.node_id for each in world.brokers if is_ours(each, memory)} - (
         {memory.rolling} if is_rolling else set()
     )
-    stand_ins = _stand_ins(world)
+    spare = _spare(world, memory) - paused
+    stand_ins = _stand_ins(world, spare)
+    needed: set[int] = set()
     for broker in world.brokers:
         reason, is_urgent = _why_it_leaves(world, broker)
         if not reason:
@@ -41,16 +43,20 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
         wait = wait or _why_successor_may_come(world, memory, broker.node_id)
         if wait and not is_urgent:
             deferrals.append(Deferral(subject=f"broker {broker.node_id}", gate="busy", reason=f"{reason}, but {wait}"))
+            if not busy and (broker.node_id in spare or not broker.is_cordoned):
+                needed.add(broker.node_id)
             continue
         drains.add(broker.node_id)
         steps.extend(_empty_then_stop(world, broker, reason))
     steps.extend(_give_away_kept(world, paused))
     steps.extend(_vacate(world, paused))
     stays = {broker.node_id for broker in world.brokers if not _why_it_leaves(world, broker)[0]}
-    for node_id in sorted((drains & stays) - paused):
+    for node_id in sorted((drains & (stays | needed)) - paused):
         broker = next(each for each in world.brokers if each.node_id == node_id)
         if not is_ours(broker, memory):
             drains.discard(node_id)
+        elif node_id in needed:
+            steps.append(uncordon(broker, "it was drained by the operator and is needed until its successors serve"))
         elif broker.status is Status.ACTIVE:
             steps.append(uncordon(broker, "it was drained by the operator and is wanted"))
         elif broker.status is Status.STOPPED:
@@ -74,7 +80,18 @@ def _why_successor_may_come(world: World, memory: Memory, node_id: int) -> str |
     return f"broker {min(coming)} may still come" if coming else None
 
 
-def _stand_ins(world: World) -> list[int]:
+def _spare(world: World, memory: Memory) -> set[int]:
+    """Brokers that the operator has emptied and that could serve again: a notice was withdrawn, or they have another machine.
+
+    SAFETY: one stays empty whose stop was asked for, or whose volume goes with its pod.
+    """
+    emptied = {each.node_id for each in world.brokers if is_ours(each, memory)}
+    emptied -= {each.node_id for each in world.volumes if each.is_going}
+    well = {each.node_id for each in world.instances if is_well(world, each) and not each.is_stopping}
+    return {node_id for node_id in emptied & well if not _is_end_announced(world, node_id)}
+
+
+def _stand_ins(world: World, spare: set[int]) -> list[int]:
     """While no wanted broker serves, others serve on: drains would pile all partitions on one, and never end.
 
     One less than are wanted, so that one's end may make the room that those lack; the lowest, since places go from the top.
@@ -83,7 +100,7 @@ def _stand_ins(world: World) -> list[int]:
     active = [each for each in world.brokers if each.status is Status.ACTIVE]
     if any(world.is_wanted(each.node_id) for each in active):
         return []
-    serving = sorted(each.node_id for each in active if not each.is_cordoned)
+    serving = sorted(each.node_id for each in active if not each.is_cordoned or each.node_id in spare)
     places = sorted(each.node_id for each in active)[: max(1, len(world.slots) - 1)]  # an emptied one keeps its place
     lowest = [node_id for node_id in serving if node_id in places] or serving[:1]
     lasting = [node_id for node_id in serving if not _is_end_announced(world, node_id)]
