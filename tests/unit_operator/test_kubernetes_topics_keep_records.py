@@ -167,3 +167,15 @@ def test_a_config_is_taken_back_though_the_operator_ended_just_after_setting_it(
     kafka.apply("payments", partitions=1)
     kafka.reconcile()
     assert kafka.topic("payments") == (1, {})
+
+
+@pytest.mark.parametrize("why", ["the namespace ends", "a policy refuses Events", "nothing"])
+def test_a_namespace_that_may_not_be_looked_at_takes_no_topic_along_before_its_cluster_goes(why: str) -> None:
+    kafka = deleted()
+    api = kafka.world.api
+    api.forbidden = frozenset({"Namespace"})
+    api.ending_namespaces = {"shop"} if why == "the namespace ends" else set()
+    api.denied = frozenset({("create", "Event")} if why == "a policy refuses Events" else ())
+    kafka.reconcile()
+    assert kafka.resource("payments") is None
+    assert (kafka.topic("payments") is not None) == (why == "the namespace ends")

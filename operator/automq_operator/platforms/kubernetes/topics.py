@@ -1,5 +1,6 @@
 """The AutoMQTopics of one cluster: all of them are held against one list of its topics, and what differs is changed at once."""
 
+import asyncio
 import base64
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -17,15 +18,18 @@ from automq_operator.broker_api import check_size
 from automq_operator.decide.topics import CONFLICT, LOST, Claim, DropTopic, Topic, TopicStep, judge, plan_topics
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
-from automq_operator.kube import NotFoundError, Object
-from automq_operator.observe.look import ends_with_its_namespace
+from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of
+from automq_operator.report.events import event
 from automq_operator.spec import AutoMQTopicSpec
 from automq_operator.status import AutoMQTopicStatus
 
 _SPARED_S: Final = 10.0
 """A topic goes so long after its resource was seen to go: a user who deletes everything deletes the cluster meanwhile."""
+_SHUT: Final = "unable to create new content in namespace"
+"""What API servers say to every creation in a namespace that is being deleted."""
+_EVENT_MAX_S: Final = 5.0
 _TOPIC_NAME_MAX: Final = 249
 _NEWEST_S: Final = 180.0
 """So long no answer counts that is older than the newest one. Metadata go back for good when a backup is restored."""
@@ -57,11 +61,12 @@ class TopicReconciler(ClaimReconciler):
         topics = await self._all_topics(brokers, answering, cluster_id)
         steps = plan_topics(claims, topics, self.random(16), unread)
         drops = [uid for uid, step in steps.items() if isinstance(step, DropTopic)]
-        if drops and await self._is_all_ending(by_uid[drops[0]]):
+        spared = await self._spared(drops, topics, cluster_id)
+        due = [by_uid[uid] for uid in drops if uid not in spared]
+        if drops and await self._is_all_ending(due):
             await self.let_go(resources)
             return CALM_S
-        for uid in await self._spared(drops, topics, cluster_id):
-            del steps[uid]
+        steps = {uid: step for uid, step in steps.items() if uid not in spared}
         refused: dict[UUID, str] = {}
         if steps:
             await each_of((each for each in claims if each.uid in steps), partial(self._note_configs, by_uid, topics))
@@ -108,13 +113,33 @@ class TopicReconciler(ClaimReconciler):
             due &= plan_topics(claims, topics, b"", unread).keys()
         return set(drops) - due
 
-    async def _is_all_ending(self, resource: Object) -> bool:
-        """Whether this resource was deleted along with its cluster or its namespace: then the bucket is to stay as it is."""
+    async def _is_all_ending(self, due: Sequence[Object]) -> bool:
+        """Whether resources are deleted along with their cluster or their namespace: then the bucket is to stay as it is.
+
+        SAFETY: a namespace is emptied kind by kind. Behind thousands of resources the cluster's turn comes too late to tell.
+        """
         try:
             owner = await self.api.get(kube.CLUSTER, self.namespace, self.cluster)
         except NotFoundError:
             return True
-        return "deletionTimestamp" in owner["metadata"] or await ends_with_its_namespace(self.api, resource)
+        if "deletionTimestamp" in owner["metadata"]:
+            return True
+        try:
+            return "deletionTimestamp" in (await self.api.get(kube.NAMESPACE, "", self.namespace))["metadata"]
+        except NotFoundError:
+            return False
+        except ForbiddenError:
+            return bool(due) and await self._takes_nothing_new(due[0])
+
+    async def _takes_nothing_new(self, resource: Object) -> bool:
+        """Without a ClusterRole the namespace cannot be looked at; but one that ends refuses an Event, and says why."""
+        last_word = event(self.kind, resource, "Deleting", "its topic is about to be deleted", self.now())
+        try:
+            async with asyncio.timeout(_EVENT_MAX_S):
+                await self.api.create(kube.EVENT, last_word)
+        except (KubeError, TimeoutError) as error:
+            return isinstance(error, ForbiddenError) and _SHUT in str(error)
+        return False
 
     async def _hold(self, by_uid: Mapping[str, Object], first: Mapping[str, Claim], claim: Claim) -> None:
         """SAFETY: only the one that has the say. Its condition tells that too, but only until the cluster is in trouble."""
