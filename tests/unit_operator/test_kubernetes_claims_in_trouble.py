@@ -162,3 +162,21 @@ def test_the_only_user_ends_also_if_the_answer_that_it_was_made_was_lost(monkeyp
     for _ in range(2):
         kafka.reconcile()
     assert not kafka.logs_in("app", kafka.secret("app")["password"])
+
+
+@pytest.mark.parametrize("made", [Topics, Users])
+def test_the_loop_turns_while_many_resources_need_nothing(made: type[Topics | Users]) -> None:
+    kafka, count = made(), 160
+    for number in range(count):
+        kafka.apply(f"app-{number}", **({"authentication": {"type": "OAuth"}} if made is Users else {}))
+    kafka.reconcile()
+
+    async def turns() -> int:
+        work, found = asyncio.create_task(kafka.claim_reconciler.reconcile()), 0
+        while not work.done():
+            await asyncio.sleep(0)
+            found += 1
+        await work
+        return found
+
+    assert asyncio.run(turns()) > count / 5

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from automq_operator.decide.verdicts import Verdict
@@ -26,6 +26,7 @@ from automq_operator.report.status import stamp
 T = TypeVar("T")
 _LOG: Final = logging.getLogger("automq_operator")
 _AT_ONCE: Final = 8
+_IN_ONE_TURN: Final = 50
 _EVENTS_MAX: Final = 50
 """In one round: Events are for people, and each is a write."""
 
@@ -132,18 +133,28 @@ class Claims:
             await self.announce([(resource, "WriteRefused", note, True)])
 
 
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """In their order, and the loop turns in between: reading thousands of resources takes a second."""
+    for count, item in enumerate(items, 1):
+        yield item
+        if count % _IN_ONE_TURN == 0:
+            await asyncio.sleep(0)
+
+
 async def each_of(items: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
     """A few at a time: thousands of writes are not to keep the API server from anybody.
 
     The first error ends all: work that went on beside the next round would write what is no longer true.
     """
-    places = asyncio.Semaphore(_AT_ONCE)
+    waiting = iter(items)
 
-    async def one(item: T) -> None:
-        async with places:
+    async def take_turns() -> None:
+        for item in waiting:
             await work(item)
+            # Most work waits for nothing, and takeovers, the Lease and the health check share this loop.
+            await asyncio.sleep(0)
 
-    tasks = [asyncio.create_task(one(each)) for each in items]
+    tasks = [asyncio.create_task(take_turns()) for _ in range(_AT_ONCE)]
     try:
         await asyncio.gather(*tasks)
     finally:
@@ -151,4 +162,4 @@ async def each_of(items: Iterable[T], work: Callable[[T], Awaitable[object]]) ->
             task.cancel()
 
 
-__all__ = ["Claims", "each_of"]
+__all__ = ["Claims", "each_of", "paced"]

@@ -20,7 +20,7 @@ from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
-from automq_operator.platforms.kubernetes.claims import each_of
+from automq_operator.platforms.kubernetes.claims import each_of, paced
 from automq_operator.report.events import event
 from automq_operator.spec import AutoMQTopicSpec
 from automq_operator.status import AutoMQTopicStatus
@@ -51,7 +51,7 @@ class TopicReconciler(ClaimReconciler):
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: all are held against one list of the topics that there are."""
         cluster_id = str(owner["status"]["clusterId"])
-        claims, wrong = _read_all(resources, cluster_id)
+        claims, wrong = await _read_all(resources, cluster_id)
         by_uid = {each["metadata"]["uid"]: each for each in resources}
         # SAFETY: a resource that is not understood still says that its topic is wanted, and that it is its own.
         unread = [_bare_claim(by_uid[uid]) for uid in wrong]
@@ -108,7 +108,7 @@ class TopicReconciler(ClaimReconciler):
             # SAFETY: the resources were read before brokers were waited for, and from a watch that may be late.
             selector = names.selector_text({names.CLUSTER_LABEL: self.cluster})
             resources = await self.api.list_all(self.kind, self.namespace, selector)
-            claims, wrong = _read_all(resources, cluster_id)
+            claims, wrong = await _read_all(resources, cluster_id)
             unread = [_bare_claim(each) for each in resources if each["metadata"]["uid"] in wrong]
             due &= plan_topics(claims, topics, b"", unread).keys()
         return set(drops) - due
@@ -175,10 +175,10 @@ class TopicReconciler(ClaimReconciler):
         return told | {"conditions": self.claims.condition(resource, verdict)}
 
 
-def _read_all(resources: Sequence[Object], cluster_id: str) -> tuple[list[Claim], dict[str, str]]:
+async def _read_all(resources: Sequence[Object], cluster_id: str) -> tuple[list[Claim], dict[str, str]]:
     """What the resources say; and what is wrong with others, by uid."""
     claims, wrong = [], {}
-    for each in resources:
+    async for each in paced(resources):
         try:
             claims.append(_claim(each, cluster_id))
         except ValidationError as error:

@@ -8,6 +8,7 @@ from pydantic import ValidationError
 from automq_operator.act import users as acts
 from automq_operator.broker_api import check_size
 from automq_operator.kube import Object
+from automq_operator.platforms.kubernetes.claims import paced
 from automq_operator.platforms.kubernetes.user_credentials import principal_name
 from automq_operator.spec import AutoMQUserSpec
 
@@ -29,10 +30,10 @@ class User:
         return self.spec.secret_name or self.name
 
 
-def read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
+async def read_all(resources: Sequence[Object]) -> tuple[list[User], dict[str, str]]:
     """What the resources say; and what is wrong with others, by uid."""
     users, wrong = [], {}
-    for each in resources:
+    async for each in paced(resources):
         metadata = each["metadata"]
         try:
             spec = AutoMQUserSpec.model_validate(each.get("spec") or {})

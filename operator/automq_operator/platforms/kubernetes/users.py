@@ -47,7 +47,7 @@ class UserReconciler(ClaimReconciler):
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: the cluster is told of all users, and changes only what differs."""
         by_uid = {each["metadata"]["uid"]: each for each in resources}
-        users, wrong = read_all(resources)
+        users, wrong = await read_all(resources)
         cluster = cache(partial(spec_of, owner))
         first = await self._first(users, brokers, answering)
         live = [each for each in users if first.get(each.about) is each]
