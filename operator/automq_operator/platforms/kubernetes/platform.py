@@ -26,6 +26,7 @@ from automq_operator.observe.objects import stale_objects, wanted_objects
 from automq_operator.observe.rates import MBPS, Rates
 from automq_operator.observe.stranded import Stranded, at_other_address
 from automq_operator.observe.unflushed import unflushed
+from automq_operator.observe.used import Used
 from automq_operator.observe.waiting import Waiting
 from automq_operator.observe.world import lacking, replacements, suspects, world_of
 from automq_operator.platforms.kubernetes.policy import policy_of
@@ -103,6 +104,7 @@ class KubernetesPlatform:
         self._samples: tuple[tuple[float, float], ...] = ()
         self._waiting = Waiting()
         self._stranded = Stranded()
+        self.used = Used(namespace)
         self._written_at = shared.clock()
         self._measured_at = shared.clock() - _MINUTE_S
         self._loads_seen: tuple[Load, ...] = ()
@@ -143,6 +145,8 @@ class KubernetesPlatform:
         if seen is None:
             raise GoneError(self.title)
         self._resource, self._refusal = seen.resource, None
+        # ORDER: before anything is waited for, or a change after the look would wake nobody.
+        self.used.note(seen)
         self._turns.begin_round()
         memory = self._unwritten.over(seen.resource) if self._unwritten else frame.memory_of(seen.resource)
         seen = await self._with_proofs(self._with_end_overdue(seen), memory)

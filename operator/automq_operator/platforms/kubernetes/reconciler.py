@@ -7,7 +7,7 @@ from typing import Final
 
 from automq_operator import kube, loop
 from automq_operator.decide.values import Plan
-from automq_operator.kube import ConflictError, KubeApi, KubeError, Object, UnavailableError
+from automq_operator.kube import ConflictError, Kind, KubeApi, KubeError, Object, UnavailableError
 from automq_operator.observe.frame import UnreadableError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.report import metrics
@@ -69,6 +69,10 @@ class Reconciler:
                 # broker's answer must not end the process, which looks after all the others.
                 pause_s = await self._fail(error)
             await self._pause(pause_s)
+
+    def is_about(self, kind: Kind, obj: Object) -> bool:
+        """Whether this node, volume or attachment is a reason to look before the pause is over."""
+        return self._platform.used.concerns(kind, obj)
 
     async def _fail(self, error: Exception) -> float:
         """Log the failure and make it a condition of the resource; how long to pause."""

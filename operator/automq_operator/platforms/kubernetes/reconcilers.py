@@ -41,7 +41,8 @@ class Reconcilers(Workers[Reconciler]):
         if kind.is_namespaced:
             self.changed(str(metadata.get("namespace")), str(metadata.get("labels", {}).get(names.INSTANCE_LABEL)))
         elif before is None or matters(obj) != matters(before):
-            self.all_changed()
+            # COST: thousands of nodes and volumes change all the time, and each reconcile goes through all of them.
+            self.some_changed(lambda each: each.is_about(kind, obj))
 
 
 class ClaimReconcilers(Workers[ClaimReconciler]):

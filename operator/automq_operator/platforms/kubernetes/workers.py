@@ -50,10 +50,11 @@ class Workers(Generic[W]):
         if (namespace, name) in self._kept:
             self._kept[namespace, name][0].wake.set()
 
-    def all_changed(self) -> None:
-        """Something that concerns everybody changed."""
+    def some_changed(self, is_concerned: Callable[[W], bool]) -> None:
+        """Something changed that names no cluster."""
         for worker, _ in self._kept.values():
-            worker.wake.set()
+            if is_concerned(worker):
+                worker.wake.set()
 
     def told(self, kind: Kind, obj: Object, before: Object | None) -> None:
         """Something that is followed changed: whom it concerns has a look. See observe.feeds.Told."""
