@@ -111,12 +111,17 @@ Examples:
 )
 def remaining(undo: str | None) -> None:
     """Fail, and name them, while AutoMQClusters exist: without an operator they cannot end in order."""
-    from automq_operator.explain import remaining_clusters  # noqa: PLC0415
+    from automq_operator.explain import remaining_claims, remaining_clusters  # noqa: PLC0415
 
     found = remaining_clusters(_settings())
+    kept = f". To keep them, and the operator: {undo}" if undo else ""
     if found:
-        kept = f". To keep them, and the operator: {undo}" if undo else ""
         raise click.ClickException(f"these AutoMQClusters exist; delete them first: {', '.join(found)}{kept}")
+    if held := remaining_claims(_settings()):
+        raise click.ClickException(
+            f"the operator has not let go of {len(held)} topics and users yet, {held[0]} among them; "
+            f"try again, or see its log{kept}"
+        )
     click.echo("no AutoMQCluster exists")
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import yaml
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
@@ -28,6 +28,11 @@ from automq_operator.settings import Settings
 from automq_operator.shapes.cluster import Installation
 from automq_operator.spec import GROUP, SECURE_VERSION, secure_defaults
 from automq_operator.world import World
+
+_FINALIZERS: Final = ((kube.TOPIC, names.TOPIC_FINALIZER), (kube.USER, names.USER_FINALIZER))
+_LET_GO_S: Final = 60.0
+"""Half of what the chart gives its check."""
+_AGAIN_S: Final = 3.0
 
 
 def resource_of(text: bytes) -> dict[str, Any]:
@@ -120,17 +125,44 @@ def remaining_clusters(settings: Settings) -> list[str]:
 
 
 async def _remaining_clusters(settings: Settings, api: kube.KubeApi) -> list[str]:
+    return [_title(each) for each in await _all(settings, api, kube.CLUSTER)]
+
+
+def remaining_claims(settings: Settings) -> list[str]:
+    """AutoMQTopics and AutoMQUsers that the operator still holds after a while. Raises kube.KubeError."""
+    return asyncio.run(held_claims(settings, connect()))
+
+
+async def held_claims(settings: Settings, api: kube.KubeApi) -> list[str]:
+    """It lets go of thousands well after their cluster is gone, and without it they could never be deleted."""
+    ends_at = asyncio.get_running_loop().time() + _LET_GO_S
+    while True:
+        held = [
+            f"{kind.kind} {_title(each)}"
+            for kind, finalizer in _FINALIZERS
+            for each in await _all(settings, api, kind)
+            if finalizer in (each["metadata"].get("finalizers") or ())
+        ]
+        if not held or asyncio.get_running_loop().time() >= ends_at:
+            return held
+        await asyncio.sleep(_AGAIN_S)
+
+
+def _title(resource: kube.Object) -> str:
+    return f"{resource['metadata']['namespace']}/{resource['metadata']['name']}"
+
+
+async def _all(settings: Settings, api: kube.KubeApi, kind: kube.Kind) -> list[kube.Object]:
     try:
-        lists = [await _clusters_in(api, each) for each in settings.namespaces or ("",)]
+        return [each for namespace in settings.namespaces or ("",) for each in await _all_in(api, kind, namespace)]
     except kube.NotFoundError:
         return []
-    return [f"{each['metadata']['namespace']}/{each['metadata']['name']}" for found in lists for each in found]
 
 
-async def _clusters_in(api: kube.KubeApi, namespace: str) -> list[kube.Object]:
+async def _all_in(api: kube.KubeApi, kind: kube.Kind, namespace: str) -> list[kube.Object]:
     """A namespace that was deleted took its Role along. The operator can end nothing there, so keeping it helps nobody."""
     try:
-        return await api.list_all(kube.CLUSTER, namespace)
+        return await api.list_all(kind, namespace)
     except kube.ForbiddenError:
         if not namespace:
             raise
@@ -147,4 +179,14 @@ def lines(world: World, planned: Plan) -> list[str]:
     return found if planned.steps or planned.deferrals or under_way else [*found, "nothing to do"]
 
 
-__all__ = ["Dump", "from_cluster", "from_dump", "from_nothing", "lines", "remaining_clusters", "resource_of"]
+__all__ = [
+    "Dump",
+    "from_cluster",
+    "from_dump",
+    "from_nothing",
+    "held_claims",
+    "lines",
+    "remaining_claims",
+    "remaining_clusters",
+    "resource_of",
+]

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from automq_operator import names
 from automq_operator.cli import main
-from automq_operator.explain import Dump, from_nothing
+from automq_operator.explain import Dump, from_nothing, held_claims
 from automq_operator.settings import Settings, settings_from
 from automq_operator.spec import AutoMQClusterSpec
 from automq_operator.spec.patterns import IN_WORDS
@@ -18,6 +18,9 @@ from automq_operator.world import World
 from click.testing import CliRunner
 from pydantic import ValidationError
 from twins.kube_world import KubeWorld
+from twins.virtual_time import run_virtual
+from unit_operator.test_kubernetes_topics import Topics
+from unit_operator.test_kubernetes_users import Users
 
 
 def test_a_failover_is_explained_before_it_happens(tmp_path: Path) -> None:
@@ -124,6 +127,36 @@ def test_who_refuses_an_uninstall_names_the_clusters_and_how_to_undo_it(monkeypa
     assert refused.exit_code == 1
     assert "delete them first: shop/orders" in refused.output
     assert undo in refused.output
+
+
+def left_behind(made: type[Topics | Users]) -> Topics | Users:
+    """The cluster is gone, and the operator has not come to `app` yet."""
+    kafka = made()
+    kafka.apply("app", **({"deletionPolicy": "Delete"} if made is Topics else {}))
+    kafka.reconcile()
+    del kafka.world.api.objects["AutoMQCluster", "shop", "orders"]
+    return kafka
+
+
+@pytest.mark.parametrize("made", [Topics, Users])
+def test_so_it_does_while_a_resource_is_held(made: type[Topics | Users], monkeypatch: pytest.MonkeyPatch) -> None:
+    kafka = left_behind(made)
+    monkeypatch.setattr("automq_operator.explain.connect", lambda: kafka.world.api)
+    monkeypatch.setattr("automq_operator.explain._LET_GO_S", 0.0)
+    refused = CliRunner().invoke(main, ["remaining"])
+    assert (refused.exit_code, f"{kafka.kind.kind} shop/app" in refused.output) == (1, True)
+
+
+def test_but_it_waits_for_an_operator_that_is_letting_go() -> None:
+    kafka = left_behind(Users)
+
+    async def go() -> list[str]:
+        check = asyncio.create_task(held_claims(Settings(), kafka.world.api))
+        await asyncio.sleep(30.0)
+        await kafka.claim_reconciler.reconcile()
+        return await check
+
+    assert run_virtual(go()) == []
 
 
 def test_an_unknown_setting_is_refused() -> None:
