@@ -6,11 +6,13 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import pytest
+from automq_broker.engine.read import ReadAnswer
+from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, LateAnswers
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
 from twins.engine_world import World
 from twins.group_broker import story
-from twins.share_requests import ShareRequests
+from twins.share_requests import ShareRequests, acquired
 from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_share_groups import Queue, queue
 
@@ -19,8 +21,8 @@ HIT = 80
 """Partitions below this have a record in the object, and this one has none."""
 
 
-async def put(q: Queue, partition: int) -> None:
-    record = records.Record(timestamp=LoopClock().now_ms(), key=None, value=b"job")
+async def put(q: Queue, partition: int, value: bytes = b"job") -> None:
+    record = records.Record(timestamp=LoopClock().now_ms(), key=None, value=value)
     await q.engine.partition("wide", partition).append(records.encode_batch([record]))
 
 
@@ -86,3 +88,42 @@ async def test_a_withheld_object_is_not_asked_for_once_the_workers_are_gone() ->
         asked = q.engine.outside.bucket.requests["get"]
         await asyncio.sleep(60)
         assert q.engine.outside.bucket.requests["get"] == asked
+
+
+@story
+async def test_a_log_in_a_bucket_that_is_slower_than_a_fetch_waits_still_delivers() -> None:
+    async with queue(World(has_disk=False)) as q:
+        await q.got(q.one.fetch(max_wait_ms=5000))
+        await q.put(*[1000] * 12)  # more than the tail cache holds
+        q.engine.outside.bucket.faults.latency_s = (4, 4)
+        async with asyncio.timeout(10):
+            while not acquired(await q.ask(q.one.fetch())):
+                pass
+
+
+@story
+async def test_a_slow_bucket_delivers_although_probes_push_each_other_out_of_the_block_cache() -> None:
+    world, worker = World(), ShareRequests("g", "wide", WIDE_ID)
+    async with queue(world) as q:
+        await q.engine.metadata.submit(CreateTopic(name="wide", topic_id=WIDE_ID, partitions=HIT + 1))
+        await asyncio.sleep(1)
+        await asyncio.gather(*(put(q, each, bytes(100_000)) for each in range(30)))
+        await q.engine.uploader.upload_all()
+    async with queue(world) as q:
+        await q.ask(worker.fetch(partitions=[HIT], max_wait_ms=5000))
+        await q.ask(worker.fetch(partitions=range(30), max_records=0))
+        q.engine.outside.bucket.faults.latency_s = (4, 4)
+        served: set[int] = set()
+        async with asyncio.timeout(60):
+            while len(served) < 30:
+                served |= await next_partitions(q, worker)
+
+
+@story
+async def test_late_answers_are_few_and_go_if_no_fetch_takes_them() -> None:
+    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
+    for number in range(ANSWERS_MAX + 1):
+        kept.keep(number, answer)
+    assert [kept.take(each) for each in (0, 0, ANSWERS_MAX)] == [answer, None, None]
+    await asyncio.sleep(KEPT_S + 1)
+    assert kept.take(1) is None

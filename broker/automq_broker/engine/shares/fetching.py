@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.failed_reads import FAILED_S
 from automq_broker.engine.read import ReadAnswer, Reader
+from automq_broker.engine.shares.late_answers import LateAnswers
 from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
@@ -155,6 +156,8 @@ class ShareFetch:
         return max(1, min(expected + _READ_BYTES_LEAST, _READ_BYTES_MAX, acquisition.bytes_left))
 
     async def _read(self, leader: ShareLeader, offset: Offset) -> ReadAnswer | None:
+        if (late := self._around.late_answers.take((leader, offset, self._isolation))) is not None:
+            return late
         size = self._read_bytes(leader)
         if (read := self._engine.reader.read_now(leader.partition, offset, size, self._isolation)) is not None:
             return read
@@ -175,7 +178,9 @@ class ShareFetch:
 
     def _probe(self, leader: ShareLeader, offset: Offset, size: int) -> None:
         if not leader.fault and not leader.is_probed(offset):
-            probe = _try_read(self._engine.reader, leader, offset, size, self._isolation)
+            probe = _try_read(
+                self._engine.reader, leader, offset, size, self._isolation, kept=self._around.late_answers
+            )
             leader.watch_probe(offset, self._loop.create_task(probe, name="share probe"))
 
     def _acquire(self, leader: ShareLeader, offset: Offset, read: ReadAnswer) -> None:
@@ -206,10 +211,12 @@ async def _read_cold(
     return await reader.read(leader.partition, offset, size, f"share/{leader.group_id}", isolation)
 
 
-async def _try_read(reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation) -> None:
-    """The next fetch finds the records in the block cache, or the fault at the leader."""
+async def _try_read(
+    reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation, *, kept: LateAnswers
+) -> None:
+    """The next fetch finds the records in `kept` or in the block cache, or the fault at the leader."""
     try:
-        await _read_cold(reader, leader, offset, size, isolation)
+        kept.keep((leader, offset, isolation), await _read_cold(reader, leader, offset, size, isolation))
     except ClientFault as fault:
         _note_fault(leader, offset, fault)
 

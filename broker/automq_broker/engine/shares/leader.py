@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.shares.late_answers import LateAnswers
 from automq_broker.engine.timestamps import Found, TimeLookup
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.ports import Clock
@@ -38,6 +39,7 @@ class Surroundings:
     call: Callable[[StateCall], Awaitable[StateAnswer]]
     config_of: Callable[[str], DeliveryConfig]
     outcomes: Counter[str] = field(default_factory=Counter)
+    late_answers: LateAnswers = field(default_factory=LateAnswers)
 
     def now_ms(self) -> int:
         """The time of locks."""

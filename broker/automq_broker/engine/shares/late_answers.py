@@ -1,0 +1,40 @@
+"""What probes have read, kept for the next fetch.
+
+No cache holds what comes from a log in the bucket, and a busy block cache not for long. If the fetch read again, a bucket that
+is slower than a fetch waits would deliver nothing.
+"""
+
+import asyncio
+from collections.abc import Hashable
+from typing import Final
+
+from automq_broker.engine.read import ReadAnswer
+
+ANSWERS_MAX: Final = 16
+"""COST: each may have 4 MiB. The first ones stay, since fetches come to their partitions first."""
+
+KEPT_S: Final = 30.0
+"""For workers that do not come back."""
+
+
+class LateAnswers:
+    """Those of one broker, by what was asked for."""
+
+    def __init__(self) -> None:
+        self._kept: dict[Hashable, tuple[ReadAnswer, asyncio.TimerHandle]] = {}
+
+    def keep(self, asked: Hashable, answer: ReadAnswer) -> None:
+        """Unless there are too many."""
+        if asked not in self._kept and len(self._kept) < ANSWERS_MAX:
+            self._kept[asked] = answer, asyncio.get_running_loop().call_later(KEPT_S, self.take, asked)
+
+    def take(self, asked: Hashable) -> ReadAnswer | None:
+        """It is given once."""
+        if asked not in self._kept:
+            return None
+        answer, expiry = self._kept.pop(asked)
+        expiry.cancel()
+        return answer
+
+
+__all__ = ["ANSWERS_MAX", "KEPT_S", "LateAnswers"]
