@@ -10,6 +10,7 @@ from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, LateAnswers
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
+from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import World
 from twins.group_broker import story
 from twins.share_requests import ShareRequests, acquired
@@ -127,3 +128,19 @@ async def test_late_answers_are_few_and_go_if_no_fetch_takes_them() -> None:
     assert [kept.take(each) for each in (0, 0, ANSWERS_MAX)] == [answer, None, None]
     await asyncio.sleep(KEPT_S + 1)
     assert kept.take(1) is None
+
+
+@story
+async def test_probes_that_fail_wake_no_fetch_and_a_long_poll_tells_their_faults() -> None:
+    async with wide_queue("lost") as (q, worker, _):
+        for _ in range(3):
+            await q.ask(worker.fetch(partitions=range(HIT)))
+        await asyncio.sleep(6)
+        fetch = asyncio.create_task(q.ask(worker.fetch(partitions=(), max_wait_ms=20_000)))
+        await asyncio.sleep(0.001)
+        session = q.shares.sessions._sessions["g", worker.name]
+        waiting = session.waiting
+        await asyncio.sleep(1)
+        assert not waiting.done()
+        codes = [row.error_code for topic in (await fetch).responses for row in topic.partitions]
+        assert codes == [ErrorCode.KAFKA_STORAGE_ERROR] * HIT

@@ -65,6 +65,7 @@ class ShareFetch:
         is_committed = acquisition.config.is_read_committed
         self._isolation = Isolation.READ_COMMITTED if is_committed else Isolation.READ_UNCOMMITTED
         self._loop = asyncio.get_running_loop()
+        self._began = self._loop.time()
         self._reads_end: float | None = None
         self._has_met_trouble = False
         self._probes_left = _PROBES_MAX
@@ -106,9 +107,9 @@ class ShareFetch:
         last = leader.unreadable
         if last is None or last.offset != offset:
             return not leader.is_probed(offset)
-        if self._loop.time() < last.until:
+        if self._began < last.until:  # also one that came and lapsed while this fetch waited
             self.refused[leader.key] = last.fault
-        else:
+        if self._loop.time() >= last.until:
             self._probe(leader, offset, self._read_bytes(leader))
         return False
 

@@ -137,11 +137,11 @@ class ShareLeader:
         self._timer = self._loop.call_later(max(expires_ms - self._around.now_ms(), 1) / 1000, self._expire)
 
     def watch_probe(self, offset: int, probe: "asyncio.Task[None]") -> None:
-        """A read from `offset` that no fetch waits for. It replaces the one before, and fetches look again at its end."""
+        """A read from `offset` that no fetch waits for. It replaces the one before."""
         if self._probe is not None:
             self._probe.cancel()
         self._probe, self._probed_offset, self.unreadable = probe, offset, None
-        probe.add_done_callback(lambda _: self._wake())
+        probe.add_done_callback(self._probe_ended)
 
     def is_probed(self, offset: int) -> bool:
         """Whether such a read from this offset still waits for the bucket."""
@@ -257,6 +257,11 @@ class ShareLeader:
         if self.state is not None:
             self.watch_locks(self.state.expire_locks(self._config, self._around.now_ms()))
             self.changed()
+
+    def _probe_ended(self, _: "asyncio.Task[None]") -> None:
+        """COST: a fault wakes no fetch. Each would look at all its partitions again, for each that a lost object holds."""
+        if self.unreadable is None or self.unreadable.offset != self._probed_offset:
+            self._wake()
 
     def _wake(self) -> None:
         for wake in self._members.values():
