@@ -6,6 +6,7 @@ import pytest
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.keys import data_key
+from automq_broker.wire import records
 from twins.engine_world import World
 from twins.group_broker import story
 from twins.virtual_time import run_virtual
@@ -80,3 +81,41 @@ async def test_a_record_that_cannot_be_read_is_as_old_as_its_object() -> None:
         world.store.objects[key] = stored
         await asyncio.sleep(601)
         assert await cleaner.look() == 1
+
+
+@story
+async def test_a_look_waits_little_for_the_ages_of_many_and_later_looks_read_the_rest() -> None:
+    world = World()
+    await merged(world, LAG)
+    async with world.life(config=SMALL) as life:
+        (partition,), cleaner = await opened(life), life.running.engine.cleaner
+        sound = frozenset(world.store.keys("data/"))
+        for each in await opened(life, 4, "withheld", max_compaction_lag_ms="86400000"):
+            await put(life, each, {b"k": b"v"})
+            await upload(life)
+        life.bucket.faults.withheld = frozenset(world.store.keys("data/")) - sound
+        by_stream = life.running.engine.open_partitions.by_stream
+        by_stream[partition.stream_id] = by_stream.pop(partition.stream_id)  # it is looked at last
+        await asyncio.sleep(61)
+        assert sum([await asyncio.wait_for(cleaner.look(), 21) for _ in range(5)]) == 1
+        assert len(await read(partition)) == 1
+
+
+@story
+async def test_a_withheld_object_is_waited_for_once_for_the_ages_of_all_its_partitions() -> None:
+    async with World().life(config=SMALL) as life:
+        for each in await opened(life, 3, **LAG):
+            await put(life, each, {b"k": b"v"})
+        await upload(life)
+        life.bucket.faults.withheld = frozenset(life.bucket.store.keys("data/"))
+        cleaner = life.running.engine.cleaner
+        assert await cleaner.look() == await asyncio.wait_for(cleaner.look(), 1) == 0
+
+
+@story
+async def test_a_record_without_a_timestamp_is_not_taken_for_an_old_one() -> None:
+    async with World().life(config=SMALL) as life:
+        (partition,) = await opened(life, **LAG)
+        await partition.append(records.encode_batch([records.Record(timestamp=-1, key=b"k", value=b"v")]))
+        await upload(life)
+        assert await life.running.engine.cleaner.look() == 0

@@ -26,6 +26,10 @@ _RANGES_AT_ONCE = 500
 _NO_LAG_MS = 1 << 62
 """A maximum lag from here on is none."""
 
+_AGES_S = 10.0
+"""A read of a record's age is given up after so long, and a look begins none once they took so long together. All passes wait
+for the look, and thousands of partitions may be opened at once."""
+
 
 def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> CleaningPolicy:
     """The topic's configs in force."""
@@ -49,7 +53,7 @@ def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> Clean
 
 def _has_new_deadline(dirt: Dirt, last: Dirt) -> bool:
     """Whether a maximum lag runs that the last look did not follow: after an opening, a pass or a change of configs."""
-    if dirt.is_due or dirt.policy is None or dirt.policy == last.policy:
+    if dirt.is_due or dirt.policy is None or (dirt.policy == last.policy and not last.is_age_put_off):
         return False
     return dirt.policy.max_compaction_lag_ms < _NO_LAG_MS
 
@@ -79,11 +83,16 @@ class CleanerSurvey:
         self._clock = clock
         self._silent: set[ObjectId] = set()
         """Not handed out in time during this look. Thousands of partitions may end in one, and all others wait for them."""
+        self._late: set[ObjectId] = set()
+        """The same for reads of ages, which wait less."""
+        self._ages_s = 0.0
         self._ranges_walked = 0
 
     def begin(self) -> None:
         """A look begins: every object is asked for again."""
         self._silent.clear()
+        self._late.clear()
+        self._ages_s = 0.0
 
     def partitions(self) -> list[Partition]:
         """Those that are served here, and that this cleaner takes."""
@@ -137,25 +146,34 @@ class CleanerSurvey:
             self._ranges_walked = 0
             await asyncio.sleep(0)
         dirt = below(OFFSET_MAX)
-        if _has_new_deadline(dirt, last) and (first_ms := await self._first_dirty_ms(partition, compacted_to)):
-            since_ms = min(first_ms, since_ms or first_ms)
-            dirt = below(OFFSET_MAX)
+        if _has_new_deadline(dirt, last) and (object_id := self._object_to_date(partition, compacted_to)) is not None:
+            if self._ages_s >= _AGES_S:
+                return dirt._replace(is_age_put_off=True)
+            if first_ms := await self._first_dirty_ms(partition, compacted_to, object_id):
+                since_ms = min(first_ms, since_ms or first_ms)
+                dirt = below(OFFSET_MAX)
         return below(await self._stable_end(partition)) if dirt.is_due else dirt
 
-    async def _first_dirty_ms(self, partition: Partition, compacted_to: Offset) -> int | None:
-        """The time of the first dirty batch, if no range before it tells its age: a merge may have made its object younger."""
+    def _object_to_date(self, partition: Partition, compacted_to: Offset) -> ObjectId | None:
+        """That of the first dirty batch, if no range before it tells its age: a merge may have made it younger."""
         spans = self._metadata.state.ranges_from(partition.stream_id, 0, 1)
-        if not spans or spans[0].end <= compacted_to or spans[0].object_id in self._silent:
+        if not spans or spans[0].end <= compacted_to or spans[0].object_id in self._late:
             return None
-        offset = max(compacted_to, partition.log.start_offset)
+        return spans[0].object_id
+
+    async def _first_dirty_ms(self, partition: Partition, compacted_to: Offset, object_id: ObjectId) -> int | None:
+        """The time of that batch."""
+        offset, began = max(compacted_to, partition.log.start_offset), self._clock.monotonic()
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(_AGES_S):
                 piece = await self._cold.block(partition.stream_id, offset, "cleaner")
         except TimeoutError:
-            self._silent.add(spans[0].object_id)
+            self._late.add(object_id)
             return None
         except (NotFound, Corrupt, Refused):  # the pass reports it
             return None
+        finally:
+            self._ages_s += self._clock.monotonic() - began
         headers = (header for _, header in records.iter_headers(memoryview(piece.block)))
         return next(
             (each.max_timestamp for each in headers if each.last_offset >= offset and each.max_timestamp > 0), None

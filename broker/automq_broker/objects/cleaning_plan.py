@@ -89,6 +89,8 @@ class Dirt(NamedTuple):
     """For how long its pass may be put off: not beyond the maximum lag, and not where a short `segment.ms` asks for haste."""
     is_nearly_due: bool = False
     """It would be due if its objects had rested."""
+    is_age_put_off: bool = False
+    """The look had no time left to read the first dirty record's timestamp."""
 
     @property
     def ratio(self) -> float:
