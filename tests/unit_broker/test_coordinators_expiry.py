@@ -2,9 +2,9 @@
 
 from automq_broker.groups.values import CommitRequest, OffsetToCommit
 from automq_broker.transactions import records
-from automq_broker.transactions.values import TransactionRecord
+from automq_broker.transactions.values import InitRequest, TransactionRecord
 from twins.group_log import Bench
-from twins.transaction_harness import NAME, Harness
+from twins.transaction_harness import NAME, TIMEOUT_MS, Harness
 
 WEEK_MS = 7 * 24 * 3600 * 1000
 RETENTION_MS, CHECK_MS = 20_000, 60_000
@@ -51,3 +51,14 @@ def test_groups_with_many_offsets_go_one_at_a_time() -> None:
     assert bench.coordinator.names() == ["g1", "g2"]
     bench.advance(1000)
     assert not bench.coordinator.groups
+
+
+def test_an_id_whose_new_producer_waits_for_the_log_does_not_expire() -> None:
+    harness = Harness()
+    harness.init()
+    harness.is_holding = True
+    request = InitRequest(NAME, TIMEOUT_MS, None)
+    harness.carry_out(harness.coordinator.on_init(request, [], harness.now))
+    harness.wait(WEEK_MS)
+    harness.release()
+    assert harness.coordinator.names() == [NAME]

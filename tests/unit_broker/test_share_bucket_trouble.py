@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, LateAnswers
-from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.commands import AdvanceStart, CreateTopic
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import World
@@ -144,3 +144,32 @@ async def test_probes_that_fail_wake_no_fetch_and_a_long_poll_tells_their_faults
         assert not waiting.done()
         codes = [row.error_code for topic in (await fetch).responses for row in topic.partitions]
         assert codes == [ErrorCode.KAFKA_STORAGE_ERROR] * HIT
+
+
+def probes() -> int:
+    return sum(task.get_name() == "share probe" for task in asyncio.all_tasks())
+
+
+@story
+async def test_a_fetch_starts_few_probes_and_one_that_gets_its_records_ends_a_long_poll() -> None:
+    async with wide_queue("withheld") as (q, worker, restore):
+        while probes() <= 1:
+            await q.ask(worker.fetch(partitions=range(HIT)))
+        assert probes() < HIT
+        while probes() < HIT:
+            await q.ask(worker.fetch(partitions=()))
+        fetch = asyncio.create_task(q.ask(worker.fetch(partitions=(), max_wait_ms=30_000)))
+        await asyncio.sleep(1)
+        restore()
+        assert acquired(await asyncio.wait_for(fetch, 20))
+
+
+@story
+async def test_a_partition_goes_on_behind_records_that_were_deleted_while_their_probe_waits() -> None:
+    async with wide_queue("withheld") as (q, worker, _):
+        await q.ask(worker.fetch(max_wait_ms=10_000))
+        assert probes() == 1
+        await put(q, 0)
+        stream_id = q.engine.partition("wide", 0).stream_id
+        await q.engine.metadata.submit(AdvanceStart(stream_id=stream_id, start_offset=1, now_ms=LoopClock().now_ms()))
+        assert acquired(await q.ask(worker.fetch())) == [(1, 1, 1)]
