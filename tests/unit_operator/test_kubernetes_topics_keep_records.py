@@ -1,6 +1,7 @@
 """AutoMQTopics beside slow brokers, late watches, other clocks and typing errors: no record goes that was to stay."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -179,3 +180,22 @@ def test_a_namespace_that_may_not_be_looked_at_takes_no_topic_along_before_its_c
     kafka.reconcile()
     assert kafka.resource("payments") is None
     assert (kafka.topic("payments") is not None) == (why == "the namespace ends")
+
+
+def test_nor_where_its_role_goes_just_before_the_event() -> None:
+    kafka = deleted()
+    api = kafka.world.api
+    api.forbidden, api.denied = frozenset({"Namespace"}), frozenset({("create", "Event")})
+    api.before_create = lambda _: setattr(api, "forbidden", frozenset({"Namespace", "AutoMQCluster"}))
+    with suppress(kube.ForbiddenError):
+        kafka.reconcile()
+    assert kafka.topic("payments") is not None
+
+
+def test_nor_does_a_cluster_that_is_deleted_while_the_event_is_waited_for() -> None:
+    kafka = deleted()
+    api = kafka.world.api
+    api.forbidden = frozenset({"Namespace"})
+    api.before_create = lambda _: api.remove(kafka.world.resource)
+    kafka.reconcile()
+    assert kafka.topic("payments") is not None

@@ -118,12 +118,16 @@ class TopicReconciler(ClaimReconciler):
 
         SAFETY: a namespace is emptied kind by kind. Behind thousands of resources the cluster's turn comes too late to tell.
         """
+        if await self._is_namespace_ending(due):
+            return True
+        # ORDER: last. An Event may take seconds, and says nothing once the Role or the API server is gone: then this raises.
         try:
             owner = await self.api.get(kube.CLUSTER, self.namespace, self.cluster)
         except NotFoundError:
             return True
-        if "deletionTimestamp" in owner["metadata"]:
-            return True
+        return "deletionTimestamp" in owner["metadata"]
+
+    async def _is_namespace_ending(self, due: Sequence[Object]) -> bool:
         try:
             return "deletionTimestamp" in (await self.api.get(kube.NAMESPACE, "", self.namespace))["metadata"]
         except NotFoundError:
