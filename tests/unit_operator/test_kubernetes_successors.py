@@ -59,6 +59,17 @@ def test_one_that_was_emptied_serves_again_when_its_notice(zones: str, how: str)
     assert (carrying(world), world.pod(2)) == ([0, 1] if zones == "b" else [0], None)
 
 
+def test_but_not_once_its_place_is_gone_and_its_pod_is_about_to_follow() -> None:
+    world, reconciler = moving("b", "node")
+    node = world.pod(2)["spec"]["nodeName"]
+    world.controllers.taint(node, "karpenter.sh/disrupted")
+    world.run(reconciler, 1)
+    asyncio.run(reconciler.reconcile())  # it is stopped, and the controller of StatefulSets is late
+    world.controllers.node(node)["spec"]["taints"] = []
+    asyncio.run(world.operator().reconcile())
+    assert carrying(world) == [0, 1]
+
+
 def test_so_do_stand_ins_after_the_wait_but_none_that_a_person_has_cordoned() -> None:
     world, reconciler = moving("b", "node")
     world.run(reconciler, 10, seconds=60.0)

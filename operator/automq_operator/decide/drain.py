@@ -86,6 +86,7 @@ def _spare(world: World, memory: Memory) -> set[int]:
     SAFETY: one stays empty whose stop was asked for, or whose volume goes with its pod.
     """
     emptied = {each.node_id for each in world.brokers if is_ours(each, memory)}
+    emptied &= {place.node_id for place in world.places}  # a place goes before its pod is told to
     emptied -= {each.node_id for each in world.volumes if each.is_going}
     well = {each.node_id for each in world.instances if is_well(world, each) and not each.is_stopping}
     return {node_id for node_id in emptied & well if not _is_end_announced(world, node_id)}
