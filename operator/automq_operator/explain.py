@@ -136,10 +136,12 @@ def remaining_claims(settings: Settings) -> list[str]:
 async def held_claims(settings: Settings, api: kube.KubeApi) -> list[str]:
     """It lets go of thousands well after their cluster is gone, and without it they could never be deleted."""
     ends_at = asyncio.get_running_loop().time() + _LET_GO_S
+    # An installation may lack these definitions and the rights on them, and API servers check the right first.
+    defined = [(kind, finalizer) for kind, finalizer in _FINALIZERS if await api.knows(kind)]
     while True:
         held = [
             f"{kind.kind} {_title(each)}"
-            for kind, finalizer in _FINALIZERS
+            for kind, finalizer in defined
             for each in await _all(settings, api, kind)
             if finalizer in (each["metadata"].get("finalizers") or ())
         ]

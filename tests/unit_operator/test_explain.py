@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from automq_operator import names
+from automq_operator import kube, names
 from automq_operator.cli import main
 from automq_operator.explain import Dump, from_nothing, held_claims
 from automq_operator.settings import Settings, settings_from
@@ -17,6 +17,7 @@ from automq_operator.spec.patterns import IN_WORDS
 from automq_operator.world import World
 from click.testing import CliRunner
 from pydantic import ValidationError
+from twins.kube_api import KubeTwin
 from twins.kube_world import KubeWorld
 from twins.virtual_time import run_virtual
 from unit_operator.test_kubernetes_topics import Topics
@@ -157,6 +158,18 @@ def test_but_it_waits_for_an_operator_that_is_letting_go() -> None:
         return await check
 
     assert run_virtual(go()) == []
+
+
+class OnlyClusters(KubeTwin):
+    """The definitions of topics and users were never installed."""
+
+    async def knows(self, kind: kube.Kind) -> bool:
+        return kind not in kube.CLAIMS
+
+
+def test_and_needs_no_right_on_kinds_that_are_not_defined() -> None:
+    api = OnlyClusters(forbidden=frozenset({"AutoMQTopic", "AutoMQUser"}))
+    assert run_virtual(held_claims(Settings(), api)) == []
 
 
 def test_an_unknown_setting_is_refused() -> None:
