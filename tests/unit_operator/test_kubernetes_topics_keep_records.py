@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 from typing import Any
 
 import pytest
@@ -190,6 +191,24 @@ def test_nor_where_its_role_goes_just_before_the_event() -> None:
     with suppress(kube.ForbiddenError):
         kafka.reconcile()
     assert kafka.topic("payments") is not None
+
+
+@pytest.mark.parametrize(("unanswered", "is_ending"), [(3, True), (10**6, False)])
+def test_an_event_without_an_answer_is_sent_again_for_a_while(unanswered: int, is_ending: bool) -> None:
+    kafka, tries = deleted(), count(1)
+    api = kafka.world.api
+
+    def admit(_: kube.Object) -> None:
+        if next(tries) <= unanswered:
+            raise kube.UnavailableError("too many requests")
+
+    api.forbidden, api.before_create = frozenset({"Namespace"}), admit
+    api.ending_namespaces = {"shop"} if is_ending else set()
+    for _ in range(30):
+        with suppress(kube.UnavailableError):
+            kafka.reconcile()
+    assert kafka.resource("payments") is None
+    assert (kafka.topic("payments") is not None) == is_ending
 
 
 def test_nor_does_a_cluster_that_is_deleted_while_the_event_is_waited_for() -> None:

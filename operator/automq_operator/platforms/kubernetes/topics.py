@@ -18,7 +18,7 @@ from automq_operator.broker_api import check_size
 from automq_operator.decide.topics import CONFLICT, LOST, Claim, DropTopic, Topic, TopicStep, judge, plan_topics
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
-from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object
+from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of, paced
 from automq_operator.report.events import event
@@ -30,6 +30,8 @@ _SPARED_S: Final = 10.0
 _SHUT: Final = "unable to create new content in namespace"
 """What API servers say to every creation in a namespace that is being deleted."""
 _EVENT_MAX_S: Final = 5.0
+_UNSURE_S: Final = 120.0
+"""So long that Event is sent again: an ending namespace keeps the API server busy, but a webhook may hang for good."""
 _TOPIC_NAME_MAX: Final = 249
 _NEWEST_S: Final = 180.0
 """So long no answer counts that is older than the newest one. Metadata go back for good when a backup is restored."""
@@ -141,7 +143,10 @@ class TopicReconciler(ClaimReconciler):
         try:
             async with asyncio.timeout(_EVENT_MAX_S):
                 await self.api.create(kube.EVENT, last_word)
-        except (KubeError, TimeoutError) as error:
+        except (UnavailableError, TimeoutError) as error:
+            if self.now() - self._doomed[resource["metadata"]["uid"]] < _UNSURE_S:
+                raise UnavailableError("no answer tells whether the namespace is being deleted") from error
+        except KubeError as error:
             return isinstance(error, ForbiddenError) and _SHUT in str(error)
         return False
 
