@@ -103,6 +103,28 @@ def test_partitions_whose_wave_has_not_come_are_served_meanwhile() -> None:
     run_virtual(in_cluster(scenario))
 
 
+class SlowToAssign(Link):
+    """An assignment takes as long as a write to a bucket."""
+
+    async def submit(self, command: Command[Any]) -> Any:
+        if isinstance(command, AssignStreams):
+            await asyncio.sleep(0.1)
+        return await super().submit(command)
+
+
+def test_a_wave_is_closed_in_one_go_however_many_brokers_share_it() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        (first, *_), streams = await some_nodes(cluster, 4, partitions=9)
+        first.link = SlowToAssign(cluster.control, first.fate)
+        partitions = first.running.engine.open_partitions
+        await first.run(hand_over(first.link, partitions, first.node_id, LIMIT_S, first.outside.clock.now_ms()))
+        await asyncio.sleep(1)
+        assert not held(first) & set(streams)
+        assert first.running.engine.closer.waves_total == 1
+
+    run_virtual(in_cluster(scenario))
+
+
 def test_heartbeats_that_find_their_way_late_do_not_come_after_the_last_word() -> None:
     async def scenario(cluster: Cluster) -> None:
         (node,), _ = await some_nodes(cluster, 1, partitions=2)

@@ -81,12 +81,21 @@ async def _until_nothing_is_held(metadata: Metadata, partitions: OpenPartitions,
 
 
 async def _assign(metadata: Metadata, wave: Wave) -> None:
-    for target, streams in wave.items():
-        try:
-            await metadata.submit(AssignStreams(stream_ids=tuple(streams), node_id=target))
-        except (Retry, NotMine, ClientFault) as refusal:  # the target is gone or a topic is; the next round knows
-            log.info("hand-over put off", extra={"to": target, "count": len(streams), "reason": str(refusal)})
-            await asyncio.sleep(_PAUSE_S)
+    """COST: to all targets at once. One after the other, the first share is uploaded and closed as a wave of its own."""
+    shares = [asyncio.create_task(_assign_share(metadata, target, streams)) for target, streams in wave.items()]
+    try:
+        await asyncio.gather(*shares)
+    finally:
+        for share in shares:  # after a refusal none goes on beside the stop
+            share.cancel()
+
+
+async def _assign_share(metadata: Metadata, target: NodeId, streams: list[StreamId]) -> None:
+    try:
+        await metadata.submit(AssignStreams(stream_ids=tuple(streams), node_id=target))
+    except (Retry, NotMine, ClientFault) as refusal:  # the target is gone or a topic is; the next round knows
+        log.info("hand-over put off", extra={"to": target, "count": len(streams), "reason": str(refusal)})
+        await asyncio.sleep(_PAUSE_S)
 
 
 async def _wait_given_up(partitions: OpenPartitions, streams: Collection[StreamId]) -> None:
