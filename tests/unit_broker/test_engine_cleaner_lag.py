@@ -119,3 +119,29 @@ async def test_a_record_without_a_timestamp_is_not_taken_for_an_old_one() -> Non
         await partition.append(records.encode_batch([records.Record(timestamp=-1, key=b"k", value=b"v")]))
         await upload(life)
         assert await life.running.engine.cleaner.look() == 0
+
+
+@story
+async def test_an_age_that_the_bucket_withheld_for_half_a_minute_is_read_later() -> None:
+    world = World()
+    await merged(world, LAG)
+    async with world.life(config=SMALL) as life:
+        await opened(life)
+        cleaner = life.running.engine.cleaner
+        life.bucket.faults.withheld = frozenset(world.store.keys("data/"))
+        asyncio.get_running_loop().call_later(30, setattr, life.bucket.faults, "withheld", frozenset())
+        assert await cleaner.look() == await cleaner.look() == 0
+        await asyncio.sleep(61)
+        assert await cleaner.look() == 1
+
+
+@story
+async def test_an_age_that_is_withheld_for_ever_is_asked_for_twice() -> None:
+    async with World().life(config=SMALL) as life:
+        for each in await opened(life, 3, **LAG):
+            await put(life, each, {b"k": b"v"})
+        await upload(life)
+        life.bucket.faults.withheld = frozenset(life.bucket.store.keys("data/"))
+        for patience_s in (11, 11, 1, 1):
+            assert await asyncio.wait_for(life.running.engine.cleaner.look(), patience_s) == 0
+            await asyncio.sleep(61)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Container
 
 from automq_broker.engine.cold import ColdReader
@@ -84,7 +85,9 @@ class CleanerSurvey:
         self._silent: set[ObjectId] = set()
         """Not handed out in time during this look. Thousands of partitions may end in one, and all others wait for them."""
         self._late: set[ObjectId] = set()
-        """The same for reads of ages, which wait less."""
+        """The same for reads of ages, which wait less, at their second try."""
+        self._second_try_at: dict[ObjectId, float] = {}
+        """A short outage must not cost an age. With more tries, withheld objects would use up every look's time for ages."""
         self._ages_s = 0.0
         self._ranges_walked = 0
 
@@ -92,6 +95,8 @@ class CleanerSurvey:
         """A look begins: every object is asked for again."""
         self._silent.clear()
         self._late.clear()
+        live = self._metadata.state.objects
+        self._second_try_at = {each: at for each, at in self._second_try_at.items() if each in live}
         self._ages_s = 0.0
 
     def partitions(self) -> list[Partition]:
@@ -147,11 +152,12 @@ class CleanerSurvey:
             await asyncio.sleep(0)
         dirt = below(OFFSET_MAX)
         if _has_new_deadline(dirt, last) and (object_id := self._object_to_date(partition, compacted_to)) is not None:
-            if self._ages_s >= _AGES_S:
+            if self._ages_s >= _AGES_S or self._clock.monotonic() < self._second_try_at.get(object_id, -math.inf):
                 return dirt._replace(is_age_put_off=True)
             if first_ms := await self._first_dirty_ms(partition, compacted_to, object_id):
                 since_ms = min(first_ms, since_ms or first_ms)
                 dirt = below(OFFSET_MAX)
+            dirt = dirt._replace(is_age_put_off=object_id in self._second_try_at)
         return below(await self._stable_end(partition)) if dirt.is_due else dirt
 
     def _object_to_date(self, partition: Partition, compacted_to: Offset) -> ObjectId | None:
@@ -164,11 +170,15 @@ class CleanerSurvey:
     async def _first_dirty_ms(self, partition: Partition, compacted_to: Offset, object_id: ObjectId) -> int | None:
         """The time of that batch."""
         offset, began = max(compacted_to, partition.log.start_offset), self._clock.monotonic()
+        is_second_try = self._second_try_at.pop(object_id, None) is not None
         try:
             async with asyncio.timeout(_AGES_S):
                 piece = await self._cold.block(partition.stream_id, offset, "cleaner")
         except TimeoutError:
-            self._late.add(object_id)
+            if is_second_try:
+                self._late.add(object_id)
+            else:
+                self._second_try_at[object_id] = began + PATIENCE_S
             return None
         except (NotFound, Corrupt, Refused):  # the pass reports it
             return None

@@ -90,7 +90,7 @@ class Dirt(NamedTuple):
     is_nearly_due: bool = False
     """It would be due if its objects had rested."""
     is_age_put_off: bool = False
-    """The look had no time left to read the first dirty record's timestamp."""
+    """The first dirty record's timestamp is still to be read: the look had no time left, or the bucket was late."""
 
     @property
     def ratio(self) -> float:
