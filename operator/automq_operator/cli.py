@@ -110,7 +110,10 @@ Examples:
     "--undo", envvar="AUTOMQ_UNINSTALL_UNDO", help="Told besides: what undoes an uninstall that this refuses."
 )
 def remaining(undo: str | None) -> None:
-    """Fail, and name them, while AutoMQClusters exist: without an operator they cannot end in order."""
+    """Fail, and name them, while AutoMQClusters exist: without an operator they cannot end in order.
+
+    It also waits up to a minute for the operator to let go of AutoMQTopics and AutoMQUsers, and fails if any is left.
+    """
     from automq_operator.explain import remaining_claims, remaining_clusters  # noqa: PLC0415
 
     found = remaining_clusters(_settings())

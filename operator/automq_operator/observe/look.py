@@ -226,7 +226,7 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
     except NotFoundError:
         shared.forget_secret(namespace, name)
         return None
-    if await ends_with_its_namespace(api, resource):
+    if await _ends_with_its_namespace(api, resource):
         return Look(resource=resource, left=await _pods_left(shared, namespace, name))
     kinds = [each for each in kube.SHAPED if each is not kube.STATEFUL_SET]
     is_signing = "generated" in ((resource["spec"].get("security") or {}).get("tls") or {})
@@ -290,15 +290,22 @@ async def _autoscalers(shared: Shared, namespace: str, name: str) -> list[Object
     return None if found is None else [each for each in found if target_of(each) == (namespace, name)]
 
 
-async def ends_with_its_namespace(api: KubeApi, resource: Object) -> bool:
+async def is_namespace_deleted(api: KubeApi, name: str) -> bool:
+    """Whether Kubernetes is emptying it. Raises ForbiddenError where the operator has no ClusterRole."""
+    try:
+        return "deletionTimestamp" in (await api.get(kube.NAMESPACE, "", name))["metadata"]
+    except NotFoundError:
+        return False
+
+
+async def _ends_with_its_namespace(api: KubeApi, resource: Object) -> bool:
     """Then Kubernetes deletes everything in it, our permission to see it too: only our finalizer is left to be taken away."""
     if "deletionTimestamp" not in resource["metadata"]:
         return False
     try:
-        namespace = await api.get(kube.NAMESPACE, "", resource["metadata"]["namespace"])
-    except (ForbiddenError, NotFoundError):
+        return await is_namespace_deleted(api, resource["metadata"]["namespace"])
+    except ForbiddenError:
         return False
-    return "deletionTimestamp" in namespace["metadata"]
 
 
 async def _pods_left(shared: Shared, namespace: str, name: str) -> list[Object]:
@@ -362,4 +369,4 @@ async def _used_places(shared: Shared, resource: Object) -> set[Place]:
     return used_places(await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CONFIG_MAP))
 
 
-__all__ = ["Look", "Polled", "Shared", "Views", "ends_with_its_namespace", "look"]
+__all__ = ["Look", "Polled", "Shared", "Views", "is_namespace_deleted", "look"]

@@ -78,8 +78,9 @@ class ShareFetch:
             ready = [each.leader for each in attachments if self._is_ready(each)]
             awaited = min(min_bytes, self.acquisition.bytes_left)  # no more than the answer may hold
             is_enough = is_late or awaited <= 1 or self._has_bytes(ready, awaited)
-            for leader in ready if is_enough else ():
-                await self._serve(leader)
+            if is_enough:
+                for leader in ready:
+                    await self._serve(leader)
             if self.found or is_late or self._is_bucket_late:
                 return
             if ready and is_enough:

@@ -19,6 +19,7 @@ from automq_operator.decide.topics import CONFLICT, LOST, Claim, DropTopic, Topi
 from automq_operator.decide.verdicts import Verdict, first_of
 from automq_operator.decide.waits import elapsed
 from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object, UnavailableError
+from automq_operator.observe.look import is_namespace_deleted
 from automq_operator.platforms.kubernetes.claim_reconciler import CALM_S, SOON_S, ClaimReconciler
 from automq_operator.platforms.kubernetes.claims import each_of, paced
 from automq_operator.report.events import event
@@ -131,9 +132,7 @@ class TopicReconciler(ClaimReconciler):
 
     async def _is_namespace_ending(self, due: Sequence[Object]) -> bool:
         try:
-            return "deletionTimestamp" in (await self.api.get(kube.NAMESPACE, "", self.namespace))["metadata"]
-        except NotFoundError:
-            return False
+            return await is_namespace_deleted(self.api, self.namespace)
         except ForbiddenError:
             return bool(due) and await self._takes_nothing_new(due[0])
 
