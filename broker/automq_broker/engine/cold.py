@@ -7,11 +7,13 @@ the block cache before they begin, and everything here awaits the network, never
 import asyncio
 import contextlib
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
 
 from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
+from automq_broker.engine.cold_lane import REPEATED_S, ColdLane, Lapsed
 from automq_broker.engine.cold_plan import Place, StreamEntries, runs, whole, without_rest
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.store import Store
@@ -22,8 +24,6 @@ from automq_broker.objects import keys, objects
 from automq_broker.objects.block_table import BlockTable
 from automq_broker.ports import BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
 from automq_broker.store.damage import read_intact
-
-T = TypeVar("T")
 
 _GET_BYTES = 8 << 20
 """Adjacent blocks are fetched together, about this many bytes: a store was seen to spend 0.7 s of CPU per GB on GETs of
@@ -42,23 +42,12 @@ a reader needs several on their way (docs/benchmarks.md, Cold read)."""
 _TROUBLES = (NotFound, Corrupt, Refused, BucketUnavailable, BucketDenied, TimeoutError)
 """What one object may meet while others are read."""
 
-_FAILED_S = 0.05
-"""COST: so long a failed GET keeps its place in the lane. Thousands of reads may wait for the end of an outage, and each asks
-again every few seconds."""
-
 _REST_S = 1.0
 """What was read is delivered without what takes so much longer: the store may withhold the next object for ever.
 It counts for all the rest together: a backlog may lie in more objects than a fetch waits for, or the cache has indexes of."""
 
-_REPEATED_S = 60.0
-"""A failing GET outlives its readers, but not by more than this: those of withheld objects would add up and fill the lane."""
-
 CacheReader = tuple[StreamId, str]
 """Whose share of the block cache a block takes: each stream of a consumer reads ahead for itself."""
-
-
-class _Lapsed(AutomqError):
-    """A GET is not repeated any more; a reader that still waits asks anew."""
 
 
 class Piece(NamedTuple):
@@ -89,7 +78,7 @@ class ColdReader:
         self._config = config
         self._start_task = start_task
         self._get_bytes = min(_GET_BYTES, cache.budget_bytes // _GETS_IN_CACHE)
-        self._lane = asyncio.Semaphore(config.catch_up_concurrency)
+        self._lane = ColdLane(store, config.catch_up_concurrency)
         self._indexes: OrderedDict[ObjectId, BlockTable] = OrderedDict()
         self._index_entries = 0
         self._loading: dict[tuple[ObjectId, int], asyncio.Future[Buffer]] = {}
@@ -108,7 +97,7 @@ class ColdReader:
         although object compaction replaces what is ahead of it.
         """
         while True:
-            with contextlib.suppress(_Lapsed):
+            with contextlib.suppress(Lapsed):
                 return await self._read(stream_id, offset, max_bytes, reader, reads_ahead=reads_ahead)
 
     async def block(self, stream_id: StreamId, offset: Offset, reader: str) -> Piece:
@@ -139,7 +128,7 @@ class ColdReader:
                     async with asyncio.timeout_at(ends_at):
                         pieces.append(Piece(entry, await asyncio.shield(wait), row.object_id))
                     self._cache.taken(row.object_id, entry.position, (stream_id, reader))
-            except (_Lapsed, *_TROUBLES):
+            except (Lapsed, *_TROUBLES):
                 if not pieces:
                     raise
                 break
@@ -191,7 +180,7 @@ class ColdReader:
     async def _load_ahead(self, stream_id: StreamId, offset: Offset, size_bytes: int, reader: str) -> None:
         """Best effort: what cannot be read now is met again, with its error, by the reader itself."""
         with contextlib.suppress(*_TROUBLES), self._planning(stream_id, reader):
-            async with asyncio.timeout(_REPEATED_S):
+            async with asyncio.timeout(REPEATED_S):
                 ahead = await self._places(stream_id, offset, size_bytes)
             places = without_rest(ahead, self._get_bytes // _RESTS_IN_GET)
             if places:
@@ -254,7 +243,7 @@ class ColdReader:
             self._indexes.move_to_end(row.object_id)
             return index
         while True:
-            with contextlib.suppress(_Lapsed):
+            with contextlib.suppress(Lapsed):
                 return await asyncio.shield(self._index_task(row))
             # ORDER: a task that has just ended is listed until the next turn, and would answer without a wait.
             await asyncio.sleep(0)
@@ -269,39 +258,14 @@ class ColdReader:
         return task
 
     async def _load_index(self, row: ObjectRow) -> BlockTable:
-        index = await self._for_a_while(lambda: read_intact(lambda: self._index_bytes(row), BlockTable))
+        get = partial(self._store.get_once, keys.data_key(row.object_id), row.index_position, row.size)
+        index = await self._lane.answer(row.object_id, lambda: read_intact(get, BlockTable))
         self._indexes[row.object_id] = index
         self._index_entries += index.weight
         while self._index_entries > self._config.index_cache_entries and len(self._indexes) > 1:
             _, old = self._indexes.popitem(last=False)
             self._index_entries -= old.weight
         return index
-
-    async def _for_a_while(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        """The first answer; raises _Lapsed. No attempt is cut short, so a bucket that is merely slow still delivers."""
-        now = asyncio.get_running_loop().time
-        ends_at = now() + _REPEATED_S
-
-        async def unless_lapsed() -> T:
-            if now() >= ends_at:
-                raise _Lapsed("the bucket does not hand it out")
-            return await attempt()
-
-        return await self._store.until_answered(unless_lapsed)
-
-    @contextlib.asynccontextmanager
-    async def _attempt(self) -> AsyncIterator[None]:
-        """A place in the lane for one GET: what the store withholds must not keep it from what the store hands out."""
-        async with self._lane:
-            try:
-                yield
-            except (BucketUnavailable, BucketDenied):
-                await asyncio.sleep(_FAILED_S)
-                raise
-
-    async def _index_bytes(self, row: ObjectRow) -> Buffer:
-        async with self._attempt():
-            return await self._store.get_once(keys.data_key(row.object_id), row.index_position, row.size)
 
     def _request(self, places: list[Place], reader: CacheReader) -> list[asyncio.Future[Buffer]]:
         """A future per block: cached, already on its way, or asked for now (adjacent blocks in one GET)."""
@@ -327,13 +291,12 @@ class ColdReader:
     async def _load(self, row: ObjectRow, run: StreamEntries, reader: CacheReader) -> list[Buffer | Corrupt]:
         """One attempt: the blocks of a run, checked. While they are on their way they have room in the cache."""
         start, end = run[0].position, run[-1].position + run[-1].length
-        async with self._attempt():
-            reserved = self._cache.reserve(end - start, reader)
-            try:
-                data = memoryview(await self._store.get_once(keys.data_key(row.object_id), start, end))
-                blocks = await _checked(data, run)
-            finally:
-                self._cache.release(reserved)
+        reserved = self._cache.reserve(end - start, reader)
+        try:
+            data = memoryview(await self._store.get_once(keys.data_key(row.object_id), start, end))
+            blocks = await _checked(data, run)
+        finally:
+            self._cache.release(reserved)
         self.bytes_total += len(data)
         return blocks
 
@@ -341,7 +304,7 @@ class ColdReader:
         """One ranged GET; its error belongs to those who wait for its blocks, not to the process."""
         futures = [self._loading[row.object_id, entry.position] for entry in run]
         try:
-            blocks = await self._for_a_while(lambda: self._load(row, run, reader))
+            blocks = await self._lane.answer(row.object_id, lambda: self._load(row, run, reader))
             placed = zip(run, blocks, strict=True)
             if sound := [(entry.position, block) for entry, block in placed if not isinstance(block, Corrupt)]:
                 self._cache.put(row.object_id, sound, reader)

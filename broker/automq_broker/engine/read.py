@@ -89,6 +89,7 @@ class Reader:
         self._evicted = ResumableReads(self.ring.batches) if device.waits_out_outages else self.ring
         self.overdue = OverdueReads()
         self.failed = FailedReads()
+        self._logged = FailedReads()
         self.tail_bytes_total = 0
         self.storage_errors_total = 0
 
@@ -187,12 +188,18 @@ class Reader:
                 trouble = error
                 continue
             return _answer(partition.log, segments, size, aborted, end < limit)
+        raise self._storage_error(partition, offset, str(trouble))
+
+    def _storage_error(self, partition: Partition, offset: Offset, reason: str) -> ClientFault:
+        """COST: the log has each reason once in a while. One lost object is that of thousands of partitions."""
         self.storage_errors_total += 1
-        log.error(
-            "stored data cannot be read",
-            extra={"topic": partition.topic, "partition": partition.index, "offset": offset, "reason": str(trouble)},
-        )
-        raise ClientFault(ErrorCode.KAFKA_STORAGE_ERROR, str(trouble))
+        if self._logged.next_look_at(reason) is None:
+            self._logged.note(reason)
+            log.error(
+                "stored data cannot be read",
+                extra={"topic": partition.topic, "partition": partition.index, "offset": offset, "reason": reason},
+            )
+        return ClientFault(ErrorCode.KAFKA_STORAGE_ERROR, reason)
 
     async def _confirm_end(self, partition: Partition, offset: Offset) -> None:
         """Raise OFFSET_OUT_OF_RANGE, upon which consumers start over or skip records, unless the log has come that far.

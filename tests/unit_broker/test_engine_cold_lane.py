@@ -1,0 +1,128 @@
+"""One object holds records of hundreds of partitions, and all their readers keep asking for it while it is in trouble."""
+
+import asyncio
+import contextlib
+import uuid
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+import pytest
+from automq_broker.engine.failed_reads import FAILED_S
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.ids import Offset
+from automq_broker.metadata.commands import CreateTopic
+from automq_broker.objects import keys
+from twins.engine_world import Life, World
+from twins.group_broker import story
+from twins.memory_bucket import Faults
+from twins.virtual_time import run_virtual
+from unit_broker.test_handlers_cold_fetch import BATCH
+
+WIDE = 400
+"""Partitions below this share the object; the next one has an object of its own for each of its records."""
+SOUND = 10
+
+
+@dataclass
+class Wide:
+    world: World
+    life: Life
+    key: str
+
+    async def read(self, partition: int, offset: int = 0) -> None:
+        engine = self.life.running.engine
+        assert (await engine.reader.read(engine.partition("wide", partition), Offset(offset), 1)).size_bytes
+
+    async def keep_reading(self, partition: int) -> None:
+        await asyncio.sleep(FAILED_S * partition / WIDE)
+        while True:
+            with contextlib.suppress(ClientFault):
+                return await self.read(partition)
+            await asyncio.sleep(FAILED_S)
+
+    def readers(self, partitions=range(WIDE)) -> asyncio.Future:
+        return asyncio.gather(*map(self.keep_reading, partitions))
+
+
+async def opened(life: Life) -> None:
+    while len(life.running.engine.open_partitions.by_stream) <= WIDE:
+        await asyncio.sleep(0.1)
+
+
+@contextlib.asynccontextmanager
+async def wide() -> AsyncIterator[Wide]:
+    """The object's index is at hand, so each reader has a GET of its own."""
+    world = World()
+    async with world.life() as life:
+        await life.start()
+        await life.control.submit(CreateTopic(name="wide", topic_id=uuid.UUID(int=1), partitions=WIDE + 1))
+        await opened(life)
+        engine = life.running.engine
+        for partitions in [range(WIDE), *[[WIDE]] * SOUND]:
+            await asyncio.gather(*(engine.partition("wide", each).append(BATCH) for each in partitions))
+            await engine.uploader.upload_all()
+    async with world.life() as life:
+        await life.start()
+        await opened(life)
+        engine, state = life.running.engine, life.control.state
+        (span,) = state.ranges_from(engine.partition("wide", 0).stream_id, Offset(0), 1)
+        assert len(await engine.cold.streams(state.objects[span.object_id])) == WIDE
+        life.bucket.faults = Faults(latency_s=(0.03, 0.03))
+        yield Wide(world, life, keys.data_key(span.object_id))
+
+
+def test_a_lost_one_floods_neither_bucket_nor_log_and_all_go_on_when_it_is_back(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def scenario() -> None:
+        async with wide() as w:
+            lost, gets = w.world.store.objects.pop(w.key), w.life.bucket.requests["get"]
+            readers = w.readers()
+            await asyncio.sleep(8)
+            assert w.life.running.engine.reader.storage_errors_total > WIDE
+            assert w.life.bucket.requests["get"] - gets < 8 * 10
+            told = [each for each in caplog.records if each.msg == "stored data cannot be read"]
+            assert len(told) == 2
+            assert all(w.key in each.reason for each in told)
+            w.world.store.objects[w.key] = lost
+            await asyncio.wait_for(readers, FAILED_S + 2)
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_stray_404_fails_no_reader() -> None:
+    async with wide() as w:
+        for partition in range(10):
+            lost = w.world.store.objects.pop(w.key)
+            read = asyncio.create_task(w.read(partition))
+            await asyncio.sleep(0.04)
+            w.world.store.objects[w.key] = lost
+            await read
+
+
+@story
+async def test_a_withheld_one_delays_no_other_and_all_go_on_together_when_it_is_back() -> None:
+    async with wide() as w:
+        faults = w.life.bucket.faults
+        faults.withheld, faults.latency_s = frozenset([w.key]), (0.06, 0.06)
+        readers = w.readers()
+        await asyncio.sleep(10)
+        for offset in range(SOUND):
+            await asyncio.wait_for(w.read(WIDE, offset), 0.2)
+            await asyncio.sleep(1)
+        faults.withheld = frozenset()
+        await asyncio.wait_for(readers, 6)
+
+
+@story
+async def test_what_the_store_still_hands_out_of_it_does_not_wait_for_the_rest() -> None:
+    async with wide() as w:
+        faults = w.life.bucket.faults
+        faults.withheld, faults.spared_bytes = frozenset([w.key]), 10 * len(BATCH)
+        readers = w.readers(range(20, WIDE))
+        await asyncio.sleep(10)
+        for partition in range(3):
+            await asyncio.wait_for(w.read(partition), 0.1)
+        faults.withheld = frozenset()
+        await readers
