@@ -17,12 +17,14 @@ from automq_broker.metadata.commands import (
     RegisterNode,
     TakeOverNode,
 )
+from automq_broker.metadata.head import build, parse
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.snapshots import state_as_data
 from automq_broker.metadata.state import State
-from automq_broker.objects.keys import DELTA_PREFIX
+from automq_broker.objects.keys import DELTA_PREFIX, HEAD_KEY
 from twins.cluster_world import ClusterWorld, outcome, register
 from twins.control_world import topic
+from twins.memory_bucket import MemoryBucket
 from twins.network import NetworkFaults
 from twins.virtual_time import run_virtual
 
@@ -246,6 +248,28 @@ def test_proof_of_death_is_heeded_also_where_the_dead_ones_machine_answers_nothi
         begun = world.clock.monotonic()
         await second.node.submit(TakeOverNode(node_id=0, expected_epoch=first.broker_epoch, takeover=UUID(int=5)))
         assert world.clock.monotonic() - begun < 1
+        await world.settle()
+
+    run_virtual(scenario())
+
+
+def test_proof_of_death_still_counts_after_a_last_renewal_of_the_dead_one_has_won_the_election():
+    """Its PUT was on the way when it died."""
+
+    async def scenario():
+        world = ClusterWorld()
+        first, second, _ = await world.cluster(3)
+        await asyncio.sleep(10)
+        world.kill(first)
+        second.bucket.faults.latency_s = (0.1, 0.1)
+        begun = world.clock.monotonic()
+        takeover = TakeOverNode(node_id=0, expected_epoch=first.broker_epoch, takeover=UUID(int=5))
+        granted = asyncio.create_task(second.node.submit(takeover))
+        await asyncio.sleep(0.15)
+        head = parse(world.store.objects[HEAD_KEY].data)
+        await MemoryBucket(world.store).put(HEAD_KEY, [build(replace(head, seq=head.seq + 1, nonce="late"))])
+        await granted
+        assert world.clock.monotonic() - begun < 2
         await world.settle()
 
     run_virtual(scenario())

@@ -40,6 +40,9 @@ _LOOKS_PATIENCE = 3
 _RELEASED_JITTER_S = 0.2
 """Followers do not all try released leadership in the same instant: a store answers contention slowly."""
 
+_PROOF_TRIES = 2
+"""The dead controller's last write may still be on its way, and win against the first."""
+
 
 class Candidate:
     """One process that does not lead. `follow` returns when it does."""
@@ -74,6 +77,7 @@ class Candidate:
         self._sign_of_life = (-1, -1)
         self._alive_at = 0.0
         self._proven_dead: UUID | None = None
+        self._proof_tries = 0
         self._wake = asyncio.Event()
         self.ousted: NodeId | None = None
         """The node that was succeeded because it stood still; None if it was free."""
@@ -154,11 +158,11 @@ class Candidate:
     def told_dead(self, node_id: NodeId, incarnation: UUID) -> None:
         """The caller has proof that this process has ended: if the head names it, its session is not waited for.
 
-        Liveness only, and one attempt: the compare-and-swap decides as ever, also if the proof was none.
+        Liveness only, and few attempts: the compare-and-swap decides as ever, also if the proof was none.
         """
         # By the node, since the head that names this very process may not have been read: the next look compares.
         if (controller := self._leadership.controller) is not None and controller.node_id == node_id:
-            self._proven_dead = incarnation
+            self._proven_dead, self._proof_tries = incarnation, _PROOF_TRIES
             self._link.give_up()
             self._wake.set()
 
@@ -186,8 +190,8 @@ class Candidate:
             is_current = await self._unless_linked(self._is_caught_up(found.head))
             if is_current is None:
                 return False
-            silent_s = math.inf if found.head.controller.incarnation == self._proven_dead else now - since
-            if is_current and self._leadership.may_stand(found.head, silent_s):
+            is_dead = self._proof_tries > 0 and found.head.controller.incarnation == self._proven_dead
+            if is_current and self._leadership.may_stand(found.head, math.inf if is_dead else now - since):
                 if found.head.is_released:
                     await asyncio.sleep(self._rng.uniform(0, _RELEASED_JITTER_S))
                 if await self._take(found):
@@ -224,7 +228,7 @@ class Candidate:
                 await self._wake.wait()
 
     async def _take(self, found: Confirmed) -> bool:
-        self._proven_dead = None
+        self._proof_tries = max(0, self._proof_tries - 1)
         commits, size_bytes = self._copy.recent.since(found.head.snapshot_seq)
         if self._copy.recent.floor_seq > found.head.snapshot_seq:
             size_bytes = self._config.control.snapshot_bytes  # more than is remembered: a snapshot is due
@@ -235,7 +239,7 @@ class Candidate:
         self.ousted = None if is_free else found.head.controller.node_id
         self._link.learn(found.head.epoch + 1, self._identity.endpoint)
         self._copy.advance(found.head.seq + 1)
-        self._is_linked = False
+        self._is_linked, self._proof_tries = False, 0
         return True
 
     async def _is_tail_alive(self, wait_s: float) -> bool:
