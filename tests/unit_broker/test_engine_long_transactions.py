@@ -10,6 +10,7 @@ from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.kernel.ids import Offset
+from automq_broker.log.partition import Isolation
 from automq_broker.objects.keys import data_key
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
@@ -65,6 +66,45 @@ def test_small_answers_do_not_each_read_all_checkpoints_up_to_the_marker(is_comm
         async with restarted(is_commit=is_commit) as (life, partition):
             gets = life.bucket.requests["get"]
             assert await committed(life.running.engine, partition, 0, 1) == [b"long"] * UPLOADS * is_commit
+            assert life.bucket.requests["get"] - gets < 2 * UPLOADS
+
+    run_virtual(scenario())
+
+
+@contextlib.asynccontextmanager
+async def with_an_abort_in_each_upload(*, is_commit: bool) -> AsyncIterator[tuple[Life, Partition]]:
+    """Beside the long transaction; each short one has its record in one upload and its marker in the next."""
+    world = World()
+    async with world.life() as life:
+        partition, _ = await started(life)
+        for number in range(UPLOADS):
+            await partition.append(transactional(1, 0, number, b"long"))
+            await partition.append(transactional(2, 0, number, b"short"))
+            await life.running.engine.uploader.upload_round()
+            await partition.append(marker(2, 0, is_commit=False))
+        await partition.append(marker(1, 0, is_commit=is_commit))
+        await life.running.engine.uploader.upload_round()
+    async with world.life() as life:
+        partition, _ = await started(life)
+        await life.running.engine.reader.read(partition, Offset(0), 1 << 20)
+        yield life, partition
+
+
+@pytest.mark.parametrize("is_commit", [False, True])
+def test_fetches_get_through_more_aborts_than_are_remembered(is_commit: bool, monkeypatch) -> None:
+    monkeypatch.setattr(aborted, "_KEPT_MAX", UPLOADS)
+
+    async def scenario() -> None:
+        async with with_an_abort_in_each_upload(is_commit=is_commit) as (life, partition):
+            engine, answer = life.running.engine, None
+            life.bucket.faults = Faults(latency_s=(1.0, 1.0))
+            for _ in range(5):
+                with contextlib.suppress(TimeoutError):
+                    read = engine.reader.read(partition, Offset(0), 1, isolation=Isolation.READ_COMMITTED)
+                    answer = await asyncio.wait_for(read, READS_S)
+            assert answer is not None
+            gets = life.bucket.requests["get"]
+            assert await committed(engine, partition, 0, 1) == [b"long"] * UPLOADS * is_commit
             assert life.bucket.requests["get"] - gets < 2 * UPLOADS
 
     run_virtual(scenario())

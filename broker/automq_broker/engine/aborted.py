@@ -13,11 +13,12 @@ from typing import NamedTuple
 
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.forgotten import ForgottenTransactions
+from automq_broker.engine.outlines import CheckpointKey, Outlines
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import Corrupt, Refused
-from automq_broker.kernel.ids import ObjectId, Offset, StreamId
+from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log.checkpoint import EMPTY_BYTES, decode_transactions
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
@@ -72,10 +73,11 @@ class AbortedTransactions:
         self.forgotten = ForgottenTransactions(cold=cold, metadata=metadata)
         self._store = store
         self._metadata = metadata
-        self._known: OrderedDict[tuple[ObjectId, int], Told] = OrderedDict()
+        self._known: OrderedDict[CheckpointKey, Told] = OrderedDict()
         self._known_size = 0
         self._plain = PlainStretches()
-        self._loading: dict[tuple[ObjectId, int], asyncio.Task[Told]] = {}
+        self._outlines = Outlines()
+        self._loading: dict[CheckpointKey, asyncio.Task[Told]] = {}
 
     async def among(self, partition: Partition, offset: Offset, end: Offset) -> list[Aborted]:
         """Those that a reader of [offset, end) must know of; `end` is at most the last stable offset.
@@ -100,7 +102,7 @@ class AbortedTransactions:
                     break
                 position = plain.end
                 continue
-            stable_end, aborted, _ = await self._walked(span)
+            stable_end, aborted, _ = await self._walked(span, end)
             found += [each for each in aborted if position <= each.marker_offset and each.first_offset < end]
             if stable_end >= end:
                 break
@@ -140,10 +142,9 @@ class AbortedTransactions:
                 if (plain := self._plain.at(stream_id, position)) is not None:
                     decided, position = max(decided, plain.stable_end), plain.end
                 else:
-                    # COST: behind the answer only once a transaction reaches there; its marker may be hundreds away.
-                    self._load_ahead(stream_id, position, min(end, known_from) if position < end else known_from)
+                    self._load_ahead(stream_id, position, end, known_from)
                     async with asyncio.timeout_at(ends_at):
-                        decided, position = max(decided, (await self._walked(span)).stable_end), span.end
+                        decided, position = max(decided, (await self._walked(span, end)).stable_end), span.end
                 if decided > offset:
                     ends_at = ends_at or asyncio.get_running_loop().time() + _REST_S
                 if plain is None and decided < end and not self._is_known_behind(span, known_from):
@@ -155,12 +156,15 @@ class AbortedTransactions:
                 return decided
         return end
 
-    def _load_ahead(self, stream_id: StreamId, offset: Offset, end: int) -> None:
+    def _load_ahead(self, stream_id: StreamId, offset: Offset, end: Offset, known_from: int) -> None:
         """What fails here is met again, with its error, by the reader that needs it."""
+        # COST: behind the answer only once a transaction reaches there; its marker may be hundreds away.
+        until = min(end, known_from) if offset < end else known_from
         for span in self._metadata.state.ranges_from(stream_id, offset, _LOADS_AT_ONCE):
             if len(self._loading) >= _LOADS_AT_ONCE or self._plain.at(stream_id, span.start) is not None:
                 return
-            if span.start < end and span.checkpoint_length > EMPTY_BYTES and _key(span) not in self._known:
+            is_at_hand = _key(span) in self._known or self._outlines.stable_end(_key(span), end) is not None
+            if span.start < until and span.checkpoint_length > EMPTY_BYTES and not is_at_hand:
                 self._load_once(span)
 
     def _span_at(self, stream_id: StreamId, offset: Offset) -> RangeRow:
@@ -174,8 +178,13 @@ class AbortedTransactions:
         """The last stable offset of a log that ends with this range."""
         return (await self._told(span)).stable_end
 
-    async def _walked(self, span: RangeRow) -> Told:
-        """As `_told`; later walks pass over a range that has nothing for them. The last one may still become a seam."""
+    async def _walked(self, span: RangeRow, end: Offset) -> Told:
+        """What `_told` has for a reader up to `end`. Later walks pass over a range that has nothing for any reader.
+
+        Not over the last one, which may still become a seam.
+        """
+        if (stable_end := self._outlines.stable_end(_key(span), end)) is not None:
+            return Told(stable_end, [], {})
         is_inside = self.forgotten.following(span) is not None and not self.forgotten.is_seam(span)
         told = await self._told(span)
         if is_inside and not told.aborted:
@@ -209,12 +218,14 @@ class AbortedTransactions:
             lambda data: Told(*decode_transactions(data)),
         )
 
-    def _loaded(self, key: tuple[ObjectId, int]) -> None:
+    def _loaded(self, key: CheckpointKey) -> None:
         task = self._loading.pop(key)
         if not task.cancelled() and task.exception() is None:
             self._keep(key, task.result())
 
-    def _keep(self, key: tuple[ObjectId, int], told: Told) -> None:
+    def _keep(self, key: CheckpointKey, told: Told) -> None:
+        if told.aborted:
+            self._outlines.add(key, told.stable_end, min(each.first_offset for each in told.aborted))
         if key not in self._known:
             self._known[key] = told
             self._known_size += told.size
@@ -222,7 +233,7 @@ class AbortedTransactions:
             self._known_size -= self._known.popitem(last=False)[1].size
 
 
-def _key(span: RangeView) -> tuple[ObjectId, int]:
+def _key(span: RangeView) -> CheckpointKey:
     return span.object_id, span.checkpoint_position
 
 
