@@ -9,7 +9,7 @@ from uuid import UUID
 
 from automq_broker.admin.cluster_actions import ClusterActions
 from automq_broker.assembly.broker_configs import LiveConfigs
-from automq_broker.assembly.config import topic_settings
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.cluster.balance import Aim, Goal, Rules
 from automq_broker.cluster.moves import Pacing
 from automq_broker.contract.admin import DrainRequest

@@ -8,8 +8,8 @@ from random import Random
 from typing import Any, TypeVar
 
 from automq_broker.assembly.broker_configs import LiveConfigs
-from automq_broker.assembly.config import topic_settings
 from automq_broker.assembly.handlers import join_coordinators
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.topic_facts import TopicFacts
 from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import ClusterConfig, ControllerConfig

@@ -10,7 +10,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from automq_broker.assembly.config import topic_settings
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC

@@ -6,11 +6,15 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from automq_broker.assembly.config import topic_settings
+from automq_broker.assembly.broker_configs import LiveConfigs
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.coordinators.writer import BATCH_BYTES
+from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.rows import TopicRow
+from automq_broker.metadata.rows import ResourceType, TopicRow
 from automq_broker.settings import load_settings
+from twins.meta_port import MetaPort
+from twins.meta_world import MetaWorld
 
 BROKER: Any = SimpleNamespace(row=lambda _: None, settings=load_settings())
 
@@ -85,3 +89,11 @@ def test_no_level_reaches_the_codec_that_would_end_the_broker(
     broker: Any = SimpleNamespace(row=rows.get, settings=settings)
     row = topic(compression_type="gzip", **({"compression_gzip_level": of_topic} if of_topic else {}))
     assert topic_settings(broker).settings_of(row).compression_level == level
+
+
+def test_partitions_of_a_topic_share_their_settings_until_the_brokers_change() -> None:
+    world, row = MetaWorld(nodes=1), topic()
+    settings_of = topic_settings(LiveConfigs(load_settings(), MetaPort(world))).settings_of
+    assert settings_of(row) is settings_of(row)
+    world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts={"message.max.bytes": "5000"}))
+    assert settings_of(row).max_message_bytes == 5000

@@ -36,15 +36,20 @@ def run_loop(main: Coroutine[Any, Any, T]) -> T:
         return runner.run(main)
 
 
-def settle_collector() -> None:
-    """Tell the garbage collector that what exists now is here to stay, and that little of what follows is in cycles.
+def collect_seldom() -> None:
+    """Tell the garbage collector that little of what follows is in cycles.
 
-    Requests and batches die by their reference counts; the collector found nothing among them and took a third of the
-    CPU time of small produce requests (and 120 ms pauses). What is left to it are the traces of failed tasks.
+    Modules and metadata stay; requests and batches die by their reference counts. The collector found nothing among them
+    and took a third of the CPU time of small produce requests (and 120 ms pauses). What is left to it are the traces of
+    failed tasks.
     """
+    gc.set_threshold(*_COLLECT_AFTER)
+
+
+def settle_collector() -> None:
+    """Tell the garbage collector that what exists now is here to stay."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*_COLLECT_AFTER)
 
 
 def _factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
@@ -123,4 +128,4 @@ def raise_open_files_limit() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-__all__ = ["end_after", "on_stop_signals", "raise_open_files_limit", "run_loop", "settle_collector"]
+__all__ = ["collect_seldom", "end_after", "on_stop_signals", "raise_open_files_limit", "run_loop", "settle_collector"]

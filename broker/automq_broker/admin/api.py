@@ -6,6 +6,7 @@ Errors are application/problem+json (RFC 9457), each with one line that says wha
 
 import json
 from collections.abc import Awaitable, Callable
+from functools import cache
 from http import HTTPStatus
 from typing import Any
 
@@ -67,9 +68,8 @@ class ClusterApi:
 
     def routes(self) -> Routes:
         """Every call of the contract, and its description."""
-        page = json.dumps(description(), indent=1).encode()
         found: dict[tuple[str, str], Handler] = {
-            ("GET", admin.OPENAPI_PATH): lambda _: Response(body=page, content_type="application/json")
+            ("GET", admin.OPENAPI_PATH): lambda _: Response(body=_description_page(), content_type="application/json")
         }
         for call in admin.CALLS:
             found[call.method, call.path] = self._handler(call)
@@ -171,6 +171,12 @@ async def _act(actions: ClusterActions, question: admin.Question) -> admin.Answe
     if work is None:
         raise Bug(f"{type(question).__name__} is in the contract and not served")
     return await work(actions, question)
+
+
+@cache
+def _description_page() -> bytes:
+    """COST: made when it is first asked for, not at every start."""
+    return json.dumps(description(), indent=1).encode()
 
 
 def _check_query(call: admin.Call, request: Request) -> None:

@@ -27,6 +27,7 @@ from automq_broker.assembly import config
 from automq_broker.assembly.absent_bucket import refuse_absent_directory
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.inter_broker import caller_tls, cluster_config
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.outside import checked_bucket
 from automq_broker.assembly.wal import bulk_wal
 from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
@@ -85,7 +86,7 @@ async def _run(settings: Settings, broker_epoch: BrokerEpoch, secret_file: str) 
             supervisor=supervisor,
             config=_within_its_memory(config.engine_config(settings)),
             budgets=Budgets(tail_cache_bytes=_CACHE_BYTES, block_cache_bytes=_CACHE_BYTES),
-            topics=config.topic_settings(LiveConfigs(settings, metadata)),
+            topics=topic_settings(LiveConfigs(settings, metadata)),
         )
         return await _unless_failed(adopt(adopter), supervisor, metadata)
 

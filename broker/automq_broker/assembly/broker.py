@@ -31,6 +31,7 @@ from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.handlers import build_coordinators, build_services, serve_with
 from automq_broker.assembly.inter_broker import InterBroker, cluster_config
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
+from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.outside import checked_bucket
 from automq_broker.assembly.security import follow_quotas
 from automq_broker.assembly.shares import build_shares
@@ -160,7 +161,7 @@ class Broker:
             supervisor=self._supervisor,
             config=config.engine_config(self._settings),
             budgets=config.budgets(self._settings),
-            topics=config.topic_settings(self._configs),
+            topics=topic_settings(self._configs),
         )
 
     def _join_others(self, running: Running) -> Balancer | None:

@@ -3,23 +3,16 @@
 from dataclasses import replace
 
 from automq_broker.adapters.wal_bulks import BULK_BYTES_MAX, BULKS_IN_FLIGHT_MAX
-from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.cluster.balance import Aim, Goal, Rules
 from automq_broker.cluster.moves import Pacing
 from automq_broker.controller.balancer import BalancerConfig
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.engine.config import MIB, EngineConfig
-from automq_broker.engine.parts import Budgets, TopicSettings
+from automq_broker.engine.parts import Budgets
 from automq_broker.groups.config import ConsumerGroupConfig, MigrationPolicy, ShareGroupConfig, StreamsGroupConfig
-from automq_broker.handlers.config_rows import effective
 from automq_broker.handlers.context import HandlerSettings
-from automq_broker.kernel.errors import ClientFault
-from automq_broker.log.admission import LogSettings
 from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.metadata.features import GROUP_VERSION, STREAMS_VERSION
-from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.rows import TopicRow
-from automq_broker.metadata.topic_configs import TOPIC_CONFIGS, parse
 from automq_broker.objects.cleaning_plan import CleaningConfig, InternalCleaningConfig
 from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.settings import Settings
@@ -216,48 +209,6 @@ def share_groups(settings: Settings) -> ShareGroupConfig:
     )
 
 
-def topic_settings(configs: LiveConfigs) -> TopicSettings:
-    """How a topic's own configs, over the broker's, become a log's settings."""
-
-    def config_of(topic: TopicRow, name: str) -> str:
-        return effective(topic.configs, name, configs)
-
-    def settings_of(topic: TopicRow) -> LogSettings:
-        limit = int(config_of(topic, "max.message.bytes"))
-        # Coordinators put what many ask for into one batch, and a share state is one record: a refusal would recur for good.
-        if topic.name in INTERNAL_TOPICS:
-            limit = max(limit, LogSettings().max_message_bytes)
-        producer_id_expiration_ms = configs.settings.topics.producer_id_expiration_ms
-        if topic.is_internal:  # written by this broker: nothing to check and, as in Kafka, never recompressed
-            return LogSettings(max_message_bytes=limit, producer_id_expiration_ms=producer_id_expiration_ms)
-        compression_type = config_of(topic, "compression.type")
-        return LogSettings(
-            max_message_bytes=limit,
-            timestamp_type=config_of(topic, "message.timestamp.type"),
-            timestamp_before_max_ms=int(config_of(topic, "message.timestamp.before.max.ms")),
-            timestamp_after_max_ms=int(config_of(topic, "message.timestamp.after.max.ms")),
-            compression_type=compression_type,
-            compression_level=level_of(compression_type, topic),
-            is_compacted="compact" in config_of(topic, "cleanup.policy").split(","),
-            producer_id_expiration_ms=producer_id_expiration_ms,
-        )
-
-    def level_of(compression_type: str, topic: TopicRow) -> int | None:
-        name = f"compression.{compression_type}.level"
-        return _level(name, config_of(topic, name)) if name in TOPIC_CONFIGS else None
-
-    return TopicSettings(settings_of=settings_of, config_of=config_of)
-
-
-def _level(name: str, text: str) -> int | None:
-    """None is the codec's default; also for what it would fail on, since no start judges a broker's level."""
-    try:
-        parse(name, text)
-    except ClientFault:
-        return None
-    return None if int(text) == int(TOPIC_CONFIGS[name].default) else int(text)
-
-
 __all__ = [
     "balancer_config",
     "budgets",
@@ -267,5 +218,4 @@ __all__ = [
     "handler_settings",
     "share_groups",
     "streams_groups",
-    "topic_settings",
 ]

@@ -33,6 +33,9 @@ def command(settings: Settings) -> None:
     """
     _refuse_a_broker_of_many(settings)
     # Imported late: the other commands should not pay for a broker.
+    from automq_broker.adapters.loop import collect_seldom  # noqa: PLC0415
+
+    collect_seldom()  # COST: before the bulk of the imports
     from automq_broker.assembly.run import run  # noqa: PLC0415
 
     set_up_logging(level=settings.node.log_level, form=settings.node.log_format)

@@ -1,0 +1,65 @@
+"""How a topic's own configs, over the broker's, become a log's settings."""
+
+from automq_broker.assembly.broker_configs import LiveConfigs
+from automq_broker.engine.parts import TopicSettings
+from automq_broker.handlers.config_rows import effective
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.log.admission import LogSettings
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
+from automq_broker.metadata.rows import TopicRow
+from automq_broker.metadata.topic_configs import TOPIC_CONFIGS, parse
+from automq_broker.settings import Settings
+
+
+def topic_settings(configs: LiveConfigs) -> TopicSettings:
+    """Those of one broker, as its configs are at each call."""
+    topics = _Topics(configs)
+    return TopicSettings(settings_of=topics.settings_of, config_of=topics.config_of)
+
+
+class _Topics:
+    def __init__(self, configs: LiveConfigs) -> None:
+        self._configs = configs
+        self._last: tuple[TopicRow, Settings, LogSettings] | None = None
+        """COST: a topic's partitions open one after the other, thousands at a start."""
+
+    def config_of(self, topic: TopicRow, name: str) -> str:
+        return effective(topic.configs, name, self._configs)
+
+    def settings_of(self, topic: TopicRow) -> LogSettings:
+        broker = self._configs.settings
+        if self._last is None or self._last[0] is not topic or self._last[1] is not broker:
+            self._last = topic, broker, self._made(topic, broker.topics.producer_id_expiration_ms)
+        return self._last[2]
+
+    def _made(self, topic: TopicRow, producer_id_expiration_ms: int) -> LogSettings:
+        limit = int(self.config_of(topic, "max.message.bytes"))
+        # Coordinators put what many ask for into one batch, and a share state is one record: a refusal would recur for good.
+        if topic.name in INTERNAL_TOPICS:
+            limit = max(limit, LogSettings().max_message_bytes)
+        if topic.is_internal:  # written by this broker: nothing to check and, as in Kafka, never recompressed
+            return LogSettings(max_message_bytes=limit, producer_id_expiration_ms=producer_id_expiration_ms)
+        compression_type = self.config_of(topic, "compression.type")
+        level = f"compression.{compression_type}.level"
+        return LogSettings(
+            max_message_bytes=limit,
+            timestamp_type=self.config_of(topic, "message.timestamp.type"),
+            timestamp_before_max_ms=int(self.config_of(topic, "message.timestamp.before.max.ms")),
+            timestamp_after_max_ms=int(self.config_of(topic, "message.timestamp.after.max.ms")),
+            compression_type=compression_type,
+            compression_level=_level(level, self.config_of(topic, level)) if level in TOPIC_CONFIGS else None,
+            is_compacted="compact" in self.config_of(topic, "cleanup.policy").split(","),
+            producer_id_expiration_ms=producer_id_expiration_ms,
+        )
+
+
+def _level(name: str, text: str) -> int | None:
+    """None is the codec's default; also for what it would fail on, since no start judges a broker's level."""
+    try:
+        parse(name, text)
+    except ClientFault:
+        return None
+    return None if int(text) == int(TOPIC_CONFIGS[name].default) else int(text)
+
+
+__all__ = ["topic_settings"]
