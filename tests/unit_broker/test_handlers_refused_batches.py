@@ -114,6 +114,51 @@ def test_a_batch_behind_one_that_is_refused_for_good_is_a_gap_as_in_kafka():
     run_virtual(scenario())
 
 
+TOO_LARGE, HELD = E.MESSAGE_TOO_LARGE, E.NOT_ENOUGH_REPLICAS
+
+
+@asynccontextmanager
+async def small_batches(largest):
+    """A partition that takes no batch above the size of this one."""
+    async with World().life() as life:
+        (partition,) = await partitions(life)
+        partition.log.configure(LogSettings(max_message_bytes=len(largest)))
+        yield context_of(life)
+
+
+@pytest.mark.parametrize("first", [0, 40], ids=["new producer", "expired producer"])
+def test_no_batch_passes_a_first_one_that_is_too_large_and_comes_again_in_parts(first):
+    async def scenario():
+        async with small_batches(batch(0, count=2)) as context:
+            behind = batch(first + 4), batch(first + 5)
+            assert await send(context, batch(first, count=4), *behind) == [TOO_LARGE, HELD, HELD]
+            parts = batch(first, count=2), batch(first + 2, count=2)
+            assert await send(context, *parts, *behind, batch(first + 6)) == [E.NONE] * 5
+
+    run_virtual(scenario())
+
+
+def test_a_producer_that_gives_up_its_too_large_first_batch_goes_on_with_a_retry():
+    async def scenario():
+        async with small_batches(batch(0)) as context:
+            assert await send(context, batch(0, count=2), batch(2)) == [TOO_LARGE, HELD]
+            assert await send(context, batch(2), batch(3)) == [E.NONE] * 2
+
+    run_virtual(scenario())
+
+
+def test_behind_a_too_large_record_and_for_a_known_producer_the_answers_are_kafkas():
+    async def scenario():
+        async with small_batches(batch(0)) as context:
+            lone = records.encode_batch(
+                [records.Record(timestamp=NOW, value=b"large")], producer_id=7, producer_epoch=0, base_sequence=0
+            )
+            assert await send(context, lone, batch(1)) == [TOO_LARGE, E.NONE]
+            assert await send(context, batch(2, count=2), batch(4)) == [TOO_LARGE, GAP]
+
+    run_virtual(scenario())
+
+
 @asynccontextmanager
 async def new_leader():
     """Of a partition whose previous leader stored `batch(0)`. Its producer state is not loaded yet."""

@@ -11,6 +11,8 @@ the last one and drops the others in silence). A batch behind one that is to be 
 says OUT_OF_ORDER_SEQUENCE_NUMBER (`refused_batches`). After a move or restart, a gap among a producer's first batches, and an
 unknown producer that begins above sequence 0, get NOT_LEADER_OR_FOLLOWER once. A producer of which a partition knows only a
 marker counts as unknown there, where Kafka demands sequence 0; under transaction.version 2 both demand it.
+Behind an unknown producer's batch of several records that is too large, those in flight get NOT_ENOUGH_REPLICAS once: Kafka
+appends them, and then refuses the parts in which Java's producer sends that batch again.
 """
 
 from automq_broker.engine.append import Done
@@ -177,6 +179,8 @@ def _produce(
         judge = partition
         _append(partition, data.records, done, request, context)
     except ClientFault as fault:
+        if fault.code == ErrorCode.MESSAGE_TOO_LARGE and position is not None and judge is not None:
+            refused.expect_parts(position, judge.log.producers)
         done(fault)
 
 

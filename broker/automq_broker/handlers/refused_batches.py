@@ -13,6 +13,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.producer import SEQUENCE_MAX
+from automq_broker.log.producers import ProducerStates
 from automq_broker.metadata.topics import NAME_LENGTH_MAX
 from automq_broker.ports import Buffer
 from automq_broker.wire.apis.k00_produce import TopicProduceResponse
@@ -76,10 +77,23 @@ class RefusedBatches:
         if fault.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
             fault = earlier or fault
         if fault.code in _RETRIABLE:
-            self._codes[pipeline, following] = fault.code
-            if len(self._codes) > REFUSALS_MAX:
-                self._codes.popitem(last=False)
+            self._note(pipeline, following, fault.code)
         return fault
+
+    def expect_parts(self, position: Position, producers: ProducerStates) -> None:
+        """A batch is too large. Java's producer sends it again in parts, which fail if the next batch is taken first.
+
+        Of a known producer the log sees that gap itself. The code is a retriable one, since other clients give the batch up.
+        """
+        pipeline, first, following = position
+        _, _, _, producer_id, _ = pipeline
+        if (following - first) & SEQUENCE_MAX > 1 and producers.find(producer_id) is None:
+            self._note(pipeline, following, ErrorCode.NOT_ENOUGH_REPLICAS)
+
+    def _note(self, pipeline: _Pipeline, following: int, code: int) -> None:
+        self._codes[pipeline, following] = code
+        if len(self._codes) > REFUSALS_MAX:
+            self._codes.popitem(last=False)
 
     def _passed_on(self, pipeline: _Pipeline, sequence: int) -> ClientFault | None:
         code = self._codes.pop((pipeline, sequence), None)
