@@ -12,6 +12,7 @@ from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.objects.keys import data_key
+from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
 from twins.transactions import marker, transactional
@@ -106,6 +107,34 @@ def test_fetches_get_through_more_aborts_than_are_remembered(is_commit: bool, mo
             gets = life.bucket.requests["get"]
             assert await committed(engine, partition, 0, 1) == [b"long"] * UPLOADS * is_commit
             assert life.bucket.requests["get"] - gets < 2 * UPLOADS
+
+    run_virtual(scenario())
+
+
+def test_a_range_without_a_checkpoint_is_not_judged_by_that_of_its_neighbour(monkeypatch) -> None:
+    """A rescue leaves such ranges. In an object, the next checkpoint has the same position."""
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            bare, neighbour = sorted(await started(life), key=lambda each: each.stream_id)
+            await bare.append(encode_batch([Record(timestamp=1, key=None, value=b"plain")]))
+            await neighbour.append(encode_batch([Record(timestamp=1, key=None, value=b"plain")] * 10))
+            await neighbour.append(transactional(1, 0, 0, b"aborted"))
+            await neighbour.append(marker(1, 0, is_commit=False))
+            with monkeypatch.context() as patch:
+                producers, snapshot = type(bare.log.producers), type(bare.log.producers).snapshot
+                patch.setattr(
+                    producers, "snapshot", lambda of, *at: b"" if of is bare.log.producers else snapshot(of, *at)
+                )
+                await life.running.engine.uploader.upload_round()
+            await bare.append(transactional(2, 0, 0, b"aborted"))
+            await bare.append(marker(2, 0, is_commit=False))
+            await life.running.engine.uploader.upload_round()
+        async with world.life() as life:
+            bare, neighbour = sorted(await started(life), key=lambda each: each.stream_id)
+            assert await committed(life.running.engine, neighbour, 0, 1 << 20) == [b"plain"] * 10
+            assert await committed(life.running.engine, bare, 0, 1 << 20) == [b"plain"]
 
     run_virtual(scenario())
 

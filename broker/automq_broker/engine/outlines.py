@@ -12,8 +12,8 @@ from automq_broker.kernel.ids import ObjectId, Offset
 _KEPT_MAX = 50_000
 """Some 15 MB."""
 
-CheckpointKey = tuple[ObjectId, int]
-"""Its object and its position there. What lies there never changes."""
+CheckpointKey = tuple[ObjectId, int, int]
+"""Its object, and its position and length there. What lies there never changes."""
 
 
 class _Outline(NamedTuple):
