@@ -126,3 +126,32 @@ async def test_what_the_store_still_hands_out_of_it_does_not_wait_for_the_rest()
             await asyncio.wait_for(w.read(partition), 0.1)
         faults.withheld = frozenset()
         await readers
+
+
+@pytest.mark.parametrize(("outage_s", "limit_s"), [(0.04, 2), (3, 8)])
+def test_what_it_still_hands_out_does_not_queue_behind_the_rest_after_a_503(outage_s: float, limit_s: float) -> None:
+    async def scenario() -> None:
+        async with wide() as w:
+            faults = w.life.bucket.faults
+            faults.withheld, faults.spared_bytes = frozenset([w.key]), 10 * len(BATCH)
+            readers = w.readers(range(20, WIDE))
+            await asyncio.sleep(20)
+            faults.outage = True
+            read = asyncio.create_task(w.read(0))
+            await asyncio.sleep(outage_s)
+            faults.outage = False
+            await asyncio.wait_for(read, limit_s)
+            faults.withheld = frozenset()
+            await readers
+
+    run_virtual(scenario())
+
+
+@story
+async def test_404s_that_come_together_count_as_one() -> None:
+    async with wide() as w:
+        lost = w.world.store.objects.pop(w.key)
+        reads = asyncio.gather(*map(w.read, range(WIDE)))
+        await asyncio.sleep(0.04)
+        w.world.store.objects[w.key] = lost
+        await reads

@@ -24,11 +24,19 @@ _FAILED_S: Final = 0.05
 """COST: so long a failed GET keeps its place in the lane. Thousands of reads may wait for the end of an outage, and each asks
 again every few seconds."""
 
+_TURN_S: Final = 1.0
+_TURN_GROWTH: Final = 8
+"""A repeat waits so long for its turn, and so many times longer after each wait in vain. It may be of a part that the store
+still hands out, and have met a stray 503."""
+
 _MISSES_BELIEVED: Final = 5
-"""As many as one read tries: a stray 404 fails no reader."""
+"""One after the other, as many as one read tries: a stray 404 fails no reader, nor do many that come together."""
 
 _MISSING_S: Final = 1.0
 """So long after the last of them an object counts as missing without another look."""
+
+_MISSES_KEPT_S: Final = 10.0
+"""COST: until then one more miss is enough."""
 
 
 class Lapsed(AutomqError):
@@ -38,7 +46,7 @@ class Lapsed(AutomqError):
 class _Misses(NamedTuple):
     times: int
     reason: str
-    until: float
+    at: float
 
 
 class _Repeats:
@@ -52,13 +60,23 @@ class _Repeats:
         self._turn = asyncio.Lock()
 
     @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        async with self._turn:
-            if self.is_failing:
-                yield
-                self.is_failing = False
-                return
-        yield
+    async def turn(self, patience_s: float) -> AsyncIterator[bool]:
+        """Tells whether the wait was in vain; the GET then goes out of turn."""
+        try:
+            async with asyncio.timeout(patience_s):
+                await self._turn.acquire()
+        except TimeoutError:
+            is_in_vain = True
+        else:
+            is_in_vain = False
+            try:
+                if self.is_failing:
+                    yield False
+                    self.is_failing = False
+                    return
+            finally:
+                self._turn.release()
+        yield is_in_vain
 
 
 class ColdLane:
@@ -74,10 +92,13 @@ class ColdLane:
         """The first one of `get`; raises Lapsed. No attempt is cut short, so a bucket that is merely slow still delivers."""
         ends_at = _now() + REPEATED_S
         repeats: _Repeats | None = None
+        patience_s = _TURN_S
 
         async def attempt() -> T:
-            nonlocal repeats
-            async with contextlib.nullcontext() if repeats is None else repeats.turn():
+            nonlocal repeats, patience_s
+            async with contextlib.nullcontext(False) if repeats is None else repeats.turn(patience_s) as is_in_vain:
+                if is_in_vain:
+                    patience_s *= _TURN_GROWTH
                 if _now() >= ends_at:
                     raise Lapsed("the bucket does not hand it out")
                 try:
@@ -92,22 +113,27 @@ class ColdLane:
     async def _in_a_place(self, object_id: ObjectId, get: Callable[[], Awaitable[T]]) -> T:
         """For one attempt: what the store withholds must not keep the lane from what the store hands out."""
         async with self._places:
-            if (misses := self._recent_misses(object_id)) is not None and misses.times >= _MISSES_BELIEVED:
-                raise NotFound(misses.reason)
+            before = self._recent_misses(object_id)
+            if before is not None and before.times >= _MISSES_BELIEVED and _now() < before.at + _MISSING_S:
+                raise NotFound(before.reason)
             try:
                 answer = await get()
             except (BucketUnavailable, BucketDenied):
                 await asyncio.sleep(_FAILED_S)
                 raise
             except NotFound as missing:
-                before = self._misses.pop(object_id, None)
-                self._misses[object_id] = _Misses(before.times + 1 if before else 1, str(missing), _now() + _MISSING_S)
+                self._note_miss(object_id, str(missing), before.times if before else 0)
                 raise
         self._misses.pop(object_id, None)
         return answer
 
+    def _note_miss(self, object_id: ObjectId, reason: str, times_before: int) -> None:
+        """It counts unless another one did while its GET was on the way."""
+        times = known.times if (known := self._misses.pop(object_id, None)) else 0
+        self._misses[object_id] = _Misses(times + 1 if times <= times_before else times, reason, _now())
+
     def _recent_misses(self, object_id: ObjectId) -> _Misses | None:
-        while self._misses and next(iter(self._misses.values())).until <= _now():
+        while self._misses and next(iter(self._misses.values())).at + _MISSES_KEPT_S <= _now():
             self._misses.popitem(last=False)
         return self._misses.get(object_id)
 
