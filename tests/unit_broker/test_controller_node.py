@@ -320,6 +320,25 @@ def test_a_false_proof_costs_leadership_and_nothing_that_was_committed():
     run_virtual(scenario())
 
 
+def test_a_false_proof_is_dropped_after_two_lost_elections():
+    async def scenario():
+        world = ClusterWorld()
+        first, second, _ = await world.cluster(3)
+        world.network.isolate(first.endpoint, [second.endpoint])
+        second.bucket.faults.latency_s = (0.3, 0.3)
+        takeover = TakeOverNode(node_id=0, expected_epoch=first.broker_epoch, takeover=UUID(int=5))
+        asked = asyncio.ensure_future(outcome(second.node.submit(takeover)))
+        for number in range(1, 30):
+            await first.node.submit(topic(number))
+            await asyncio.sleep(0.2)
+        await asyncio.sleep(2)
+        assert world.controllers() == [first]
+        assert second.bucket.requests["put_if_match"] == 2
+        asked.cancel()
+
+    run_virtual(scenario())
+
+
 def test_a_controller_that_leaves_in_good_order_is_followed_at_once():
     async def scenario():
         world = ClusterWorld()

@@ -5,11 +5,11 @@ import contextlib
 from collections.abc import AsyncIterator
 
 import pytest
-from automq_broker.engine import aborted, plain_stretches
+from automq_broker.engine import aborted, outlines, plain_stretches
 from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.plain_stretches import PlainStretches, Stretch
-from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.objects.keys import data_key
 from automq_broker.wire.records import Record, encode_batch
@@ -137,6 +137,15 @@ def test_a_range_without_a_checkpoint_is_not_judged_by_that_of_its_neighbour(mon
             assert await committed(life.running.engine, bare, 0, 1 << 20) == [b"plain"]
 
     run_virtual(scenario())
+
+
+def test_the_outline_that_was_not_used_for_the_longest_is_forgotten(monkeypatch) -> None:
+    monkeypatch.setattr(outlines, "_KEPT_MAX", 2)
+    kept, keys = outlines.Outlines(), [(ObjectId(number), 100, 50) for number in range(3)]
+    for key in keys:
+        kept.add(key, Offset(7), 9)
+        assert kept.stable_end(keys[0], Offset(9)) == 7
+    assert [kept.stable_end(key, Offset(9)) for key in keys] == [7, None, 7]
 
 
 def test_stretches_become_one_only_where_they_touch() -> None:
