@@ -12,6 +12,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.objects import keys
+from automq_broker.ports import BucketUnavailable, Buffer
 from twins.engine_world import Life, World
 from twins.group_broker import story
 from twins.memory_bucket import Faults
@@ -155,3 +156,23 @@ async def test_404s_that_come_together_count_as_one() -> None:
         await asyncio.sleep(0.04)
         w.world.store.objects[w.key] = lost
         await reads
+
+
+@story
+async def test_one_whose_gets_hang_leaves_room_for_others() -> None:
+    async with wide() as w:
+        get = w.life.bucket.get
+
+        async def hanging(key: str, start: int = 0, end: int | None = None) -> Buffer:
+            if key == w.key:
+                await asyncio.sleep(30)
+                raise BucketUnavailable("timed out")
+            return await get(key, start, end)
+
+        w.life.bucket.get = hanging
+        readers = w.readers()
+        for offset in range(SOUND):
+            await asyncio.sleep(10)
+            await asyncio.wait_for(w.read(WIDE, offset), 1)
+        w.life.bucket.get = get
+        await asyncio.wait_for(readers, 40)

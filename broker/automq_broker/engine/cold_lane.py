@@ -24,6 +24,9 @@ _FAILED_S: Final = 0.05
 """COST: so long a failed GET keeps its place in the lane. Thousands of reads may wait for the end of an outage, and each asks
 again every few seconds."""
 
+_LEFT_TO_OTHERS: Final = 8
+"""One object's GETs leave this part of the places to others: they may all hang until their timeout."""
+
 _TURN_S: Final = 1.0
 _TURN_GROWTH: Final = 8
 """A repeat waits so long for its turn, and so many times longer after each wait in vain. It may be of a part that the store
@@ -85,6 +88,8 @@ class ColdLane:
     def __init__(self, store: Store, places: int) -> None:
         self._store = store
         self._places = asyncio.Semaphore(places)
+        self._share = places - places // _LEFT_TO_OTHERS
+        self._shares: WeakValueDictionary[ObjectId, asyncio.Semaphore] = WeakValueDictionary()
         self._repeats: WeakValueDictionary[ObjectId, _Repeats] = WeakValueDictionary()
         self._misses: OrderedDict[ObjectId, _Misses] = OrderedDict()
 
@@ -112,7 +117,7 @@ class ColdLane:
 
     async def _in_a_place(self, object_id: ObjectId, get: Callable[[], Awaitable[T]]) -> T:
         """For one attempt: what the store withholds must not keep the lane from what the store hands out."""
-        async with self._places:
+        async with self._shares.setdefault(object_id, asyncio.Semaphore(self._share)), self._places:
             before = self._recent_misses(object_id)
             if before is not None and before.times >= _MISSES_BELIEVED and _now() < before.at + _MISSING_S:
                 raise NotFound(before.reason)
