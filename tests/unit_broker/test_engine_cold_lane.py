@@ -129,7 +129,7 @@ async def test_what_the_store_still_hands_out_of_it_does_not_wait_for_the_rest()
         await readers
 
 
-@pytest.mark.parametrize(("outage_s", "limit_s"), [(0.04, 2), (3, 8)])
+@pytest.mark.parametrize(("outage_s", "limit_s"), [(0.04, 2), (3, 8), (10, 8)])
 def test_what_it_still_hands_out_does_not_queue_behind_the_rest_after_a_503(outage_s: float, limit_s: float) -> None:
     async def scenario() -> None:
         async with wide() as w:

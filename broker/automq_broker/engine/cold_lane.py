@@ -1,4 +1,4 @@
-"""The GETs of cold reads: a few at a time, repeated for a while, and few of them for an object that is in trouble.
+"""The GETs of cold reads: a few at a time, repeated for a while, and never all for one object.
 
 One object holds records of thousands of partitions, and each of their readers asks again every few seconds.
 """
@@ -6,7 +6,7 @@ One object holds records of thousands of partitions, and each of their readers a
 import asyncio
 import contextlib
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
@@ -23,14 +23,6 @@ REPEATED_S: Final = 60.0
 _FAILED_S: Final = 0.05
 """COST: so long a failed GET keeps its place in the lane. Thousands of reads may wait for the end of an outage, and each asks
 again every few seconds."""
-
-_LEFT_TO_OTHERS: Final = 8
-"""One object's GETs leave this part of the places to others: they may all hang until their timeout."""
-
-_TURN_S: Final = 1.0
-_TURN_GROWTH: Final = 8
-"""A repeat waits so long for its turn, and so many times longer after each wait in vain. It may be of a part that the store
-still hands out, and have met a stray 503."""
 
 _MISSES_BELIEVED: Final = 5
 """One after the other, as many as one read tries: a stray 404 fails no reader, nor do many that come together."""
@@ -52,34 +44,14 @@ class _Misses(NamedTuple):
     at: float
 
 
-class _Repeats:
-    """The GETs of one object that have failed before. They go one by one until one of them gets through.
+class _Share:
+    """The places that one object may take."""
 
-    First attempts do not wait for them: a store that keeps an object in chunks may withhold only some.
-    """
-
-    def __init__(self) -> None:
-        self.is_failing = False
-        self._turn = asyncio.Lock()
-
-    @contextlib.asynccontextmanager
-    async def turn(self, patience_s: float) -> AsyncIterator[bool]:
-        """Tells whether the wait was in vain; the GET then goes out of turn."""
-        try:
-            async with asyncio.timeout(patience_s):
-                await self._turn.acquire()
-        except TimeoutError:
-            is_in_vain = True
-        else:
-            is_in_vain = False
-            try:
-                if self.is_failing:
-                    yield False
-                    self.is_failing = False
-                    return
-            finally:
-                self._turn.release()
-        yield is_in_vain
+    def __init__(self, places: int) -> None:
+        self.all = asyncio.Semaphore(places - places // 8)
+        """Its GETs may all hang until their timeout."""
+        self.repeats = asyncio.Semaphore(max(1, places // 2))
+        """For GETs that have failed before. Not fewer: a store that keeps it in chunks may withhold only some of them."""
 
 
 class ColdLane:
@@ -88,36 +60,29 @@ class ColdLane:
     def __init__(self, store: Store, places: int) -> None:
         self._store = store
         self._places = asyncio.Semaphore(places)
-        self._share = places - places // _LEFT_TO_OTHERS
-        self._shares: WeakValueDictionary[ObjectId, asyncio.Semaphore] = WeakValueDictionary()
-        self._repeats: WeakValueDictionary[ObjectId, _Repeats] = WeakValueDictionary()
+        self._size = places
+        self._shares: WeakValueDictionary[ObjectId, _Share] = WeakValueDictionary()
         self._misses: OrderedDict[ObjectId, _Misses] = OrderedDict()
 
     async def answer(self, object_id: ObjectId, get: Callable[[], Awaitable[T]]) -> T:
         """The first one of `get`; raises Lapsed. No attempt is cut short, so a bucket that is merely slow still delivers."""
         ends_at = _now() + REPEATED_S
-        repeats: _Repeats | None = None
-        patience_s = _TURN_S
+        share = self._shares.setdefault(object_id, _Share(self._size))
+        is_repeat = False
 
         async def attempt() -> T:
-            nonlocal repeats, patience_s
-            async with contextlib.nullcontext(False) if repeats is None else repeats.turn(patience_s) as is_in_vain:
-                if is_in_vain:
-                    patience_s *= _TURN_GROWTH
-                if _now() >= ends_at:
-                    raise Lapsed("the bucket does not hand it out")
-                try:
-                    return await self._in_a_place(object_id, get)
-                except (BucketUnavailable, BucketDenied):
-                    repeats = self._repeats.setdefault(object_id, _Repeats())
-                    repeats.is_failing = True
-                    raise
+            nonlocal is_repeat
+            if _now() >= ends_at:
+                raise Lapsed("the bucket does not hand it out")
+            async with share.repeats if is_repeat else contextlib.nullcontext(), share.all:
+                is_repeat = True
+                return await self._in_a_place(object_id, get)
 
         return await self._store.until_answered(attempt)
 
     async def _in_a_place(self, object_id: ObjectId, get: Callable[[], Awaitable[T]]) -> T:
         """For one attempt: what the store withholds must not keep the lane from what the store hands out."""
-        async with self._shares.setdefault(object_id, asyncio.Semaphore(self._share)), self._places:
+        async with self._places:
             before = self._recent_misses(object_id)
             if before is not None and before.times >= _MISSES_BELIEVED and _now() < before.at + _MISSING_S:
                 raise NotFound(before.reason)
