@@ -1,5 +1,6 @@
 """`automq cluster` as a person or a script uses it: what it prints, what it does, how it ends."""
 
+import io
 import json
 import select
 import socket
@@ -11,7 +12,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 import pytest
-from automq_broker.cli import OK, REFUSED, run
+from automq_broker.cli import INTERRUPTED, OK, REFUSED, run
 from automq_broker.commands import cluster_changes
 from automq_broker.commands.cluster_options import DEGRADED
 from automq_broker.contract.local import CLUSTER_FILE, LocalCluster
@@ -202,6 +203,21 @@ def test_the_wait_for_a_drain_ends_with_it_and_does_not_undo_a_cancel(
     assert ("draining" in shell.cluster("brokers").out) != is_cancelled
 
 
+def test_the_wait_for_a_drain_says_once_that_the_broker_does_not_serve(
+    shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def close_all() -> None:
+        world.start(1, rack="a")
+        for stream in world.state.open_streams_of(NodeId(1)):
+            world.close(stream.stream_id)
+
+    steps = iter([lambda: None, lambda: shell.cluster("fence", "1"), lambda: None, lambda: None, close_all])
+    monkeypatch.setattr(cluster_changes, "time", SimpleNamespace(sleep=lambda _: next(steps)()))
+    ended = shell.cluster("drain", "1", "--wait", "--json")
+    assert (ended.code, json.loads(ended.out)["partitions_left"]) == (OK, 0)
+    assert ended.err.count("still waiting: broker 1 is FENCED") == ended.err.count("\n") == 1
+
+
 def test_a_fence_uses_the_epoch_at_which_the_broker_is(shell: Shell, world: MetaWorld) -> None:
     assert shell.cluster("fence", "2").code == OK
     assert world.state.nodes[NodeId(2)].status is NodeStatus.FENCED
@@ -237,6 +253,18 @@ def test_a_lost_log_is_given_up_only_after_its_cost_was_shown_and_agreed_to(shel
     assert [each["committed_end"] for each in json.loads(agreed.out)["lost"]] == [0, 0]
     assert "given up" in shell.cluster("brokers").out
     assert world.state.open_streams_of(NodeId(2)) == []
+
+
+@pytest.mark.parametrize("words", [("accept-wal-loss", "2"), ("sweep-orphans",)])
+@pytest.mark.parametrize(("typed", "code"), [("", REFUSED), ("n\n", INTERRUPTED)])
+def test_a_script_that_cannot_answer_is_told_to_say_yes(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...], typed: str, code: int
+) -> None:
+    shell.cluster("fence", "2")
+    monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+    ended = shell.cluster(*words)
+    assert (ended.code, "--yes" in ended.err) == (code, code == REFUSED)
+    assert "given up" not in shell.cluster("brokers").out
 
 
 def test_many_orphans_go_only_after_their_number_and_size_were_shown_and_agreed_to(

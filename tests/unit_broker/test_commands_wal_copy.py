@@ -19,3 +19,6 @@ def test_a_question_is_no_part_of_the_json(monkeypatch: pytest.MonkeyPatch, tmp_
     assert json.loads(done.stdout) == {"node_id": 1, "volume": "original", "is_new": True}
     assert "out of use for good" in done.stderr
     assert taken == ["original"]
+    unanswered = CliRunner().invoke(wal_copy.accept_copy, [], input="")
+    assert "say --yes" in str(unanswered.exception)
+    assert taken == ["original"]

@@ -8,7 +8,7 @@ from rich.table import Table
 
 from automq_broker.commands.admin_client import AdminClient, Unreachable
 from automq_broker.commands.cluster_options import DEGRADED, client_options, show, table
-from automq_broker.commands.output import console, size_text
+from automq_broker.commands.output import ask_consent, console, size_text
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Refused
 
@@ -33,6 +33,7 @@ def drain(client: AdminClient, as_json: bool, node: int, is_waiting: bool, is_ca
     question = admin.DrainRequest(node_id=node, is_cancelled=is_cancelled)
     answer = client.ask(admin.DRAIN, admin.Drained, question)
     first = answer
+    status = admin.BrokerStatus.ACTIVE
     while is_waiting and not is_cancelled and answer.partitions_left:
         time.sleep(_POLL_S)
         # Only a look while partitions leave: asking again would undo a --cancel from elsewhere.
@@ -41,6 +42,13 @@ def drain(client: AdminClient, as_json: bool, node: int, is_waiting: bool, is_ca
             raise Refused(
                 f"the drain of broker {node} was cancelled; {broker.partitions_open} partitions are open there"
             )
+        if broker.status not in (status, admin.BrokerStatus.ACTIVE) and broker.partitions_open:
+            click.echo(
+                f"still waiting: broker {node} is {broker.status}; its {broker.partitions_open} open partitions "
+                "leave when it serves again or its log is drained",
+                err=True,
+            )
+        status = broker.status
         if broker.partitions_assigned or not broker.partitions_open:
             answer = client.ask(admin.DRAIN, admin.Drained, question)
     show(
@@ -164,7 +172,7 @@ def accept_wal_loss(client: AdminClient, as_json: bool, node: int, yes: bool) ->
         volume = f"volume {broker.volume_uuid} ({broker.volume_handle})"
         shown.print(f"Broker {node} is {broker.status}; its write-ahead log is {volume}.")
         shown.print(_losses(_open_at(client, node)))
-        click.confirm("Give up what only this log holds?", abort=True, err=True)
+        ask_consent("Give up what only this log holds?")
     question = admin.AcceptWalLossRequest(
         node_id=node,
         broker_epoch=broker.broker_epoch,
@@ -207,7 +215,7 @@ def sweep_orphans(client: AdminClient, as_json: bool, is_dry_run: bool, yes: boo
         return
     if not yes:
         console(is_error=True).print(told)
-        click.confirm("Delete the orphans?", abort=True, err=True)
+        ask_consent("Delete the orphans?")
     consent = admin.SweepRequest(orphans=found.orphans, size_bytes=found.size_bytes)
     answer = controller.ask(admin.SWEEP, admin.Swept, consent)
     show(

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import click
 
+from automq_broker.kernel.errors import Refused
+
 if TYPE_CHECKING:
     from rich.console import Console
 
@@ -95,6 +97,17 @@ def console(*, is_error: bool = False) -> "Console":
     return Console(stderr=is_error, width=None if stream.isatty() else _PIPED_WIDTH, highlight=False)
 
 
+def ask_consent(question: str) -> None:
+    """Ask on standard error, for a command that has --yes. Raises click.Abort at a no, Refused at the input's end."""
+    try:
+        click.confirm(question, abort=True, err=True)
+    except click.Abort as end:
+        if not isinstance(end.__context__, EOFError):
+            raise
+        click.echo(err=True)
+        raise Refused("no answer came, so nothing was changed: say --yes to agree without the question") from end
+
+
 def print_json(value: Any, *, is_line: bool = False) -> None:
     """JSON on standard output, indented, or as one line of a stream."""
     click.echo(json.dumps(value, indent=None if is_line else 2, ensure_ascii=False))
@@ -132,4 +145,14 @@ def age_text(age_ms: float) -> str:
     return " ".join(parts[:2])
 
 
-__all__ = ["Bar", "age_text", "console", "print_json", "print_table", "progress", "size_text", "time_text"]
+__all__ = [
+    "Bar",
+    "age_text",
+    "ask_consent",
+    "console",
+    "print_json",
+    "print_table",
+    "progress",
+    "size_text",
+    "time_text",
+]

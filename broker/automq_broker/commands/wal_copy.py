@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from automq_broker.commands.output import Bar, print_json, progress
+from automq_broker.commands.output import Bar, ask_consent, print_json, progress
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.commands.wal_place import broker_settings
 from automq_broker.kernel.errors import Refused
@@ -45,11 +45,9 @@ def accept_copy(settings: Settings, node_id: int | None, yes: bool, as_json: boo
         is_new = recorded.handle != device.handle
         if is_new:
             if not yes:
-                click.confirm(
+                ask_consent(
                     f"Was this copy made after broker {settings.node.node_id} had ended, and is the original "
-                    f"({recorded.handle}) out of use for good?",
-                    abort=True,
-                    err=True,
+                    f"({recorded.handle}) out of use for good?"
                 )
             device.stand_for(recorded.handle)
     finally:
