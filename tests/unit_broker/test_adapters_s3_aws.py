@@ -6,13 +6,14 @@ import os
 import re
 import select
 import shlex
+import threading
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
 import boto3
 import pytest
-from automq_broker.adapters import s3_credential_process
+from automq_broker.adapters import s3_bucket, s3_credential_process
 from automq_broker.adapters.bucket_selftest import learn_about
 from automq_broker.adapters.bucket_uri import open_bucket, parse_bucket_uri
 from automq_broker.adapters.s3_bucket import open_s3_bucket
@@ -282,6 +283,34 @@ def test_a_store_without_conditional_uploads_in_parts_gets_large_objects_in_one_
         await bucket.close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_start_that_is_refused_leaves_no_trial_object_and_does_not_wait_for_a_silent_store(
+    s3, monkeypatch, is_silent
+):
+    monkeypatch.setattr(s3_bucket, "_LEARNING_GRACE_S", 0.01 if is_silent else 60)
+    has_put, may_go_on = threading.Event(), threading.Event()
+
+    def holds_the_parts(environ):
+        if environ["REQUEST_METHOD"] == "POST" and "upload" in environ["QUERY_STRING"]:
+            has_put.set()
+            may_go_on.wait(60)
+
+    async def scenario():
+        bucket = open_bucket(s3.uri())
+        s3.instead = holds_the_parts
+        learning = asyncio.create_task(learn_about(bucket, "n"))
+        await asyncio.to_thread(has_put.wait, 60)
+        learning.cancel()
+        if not is_silent:
+            asyncio.get_running_loop().call_soon(may_go_on.set)
+        await bucket.close()
+        deletions = bucket.requests["delete"]
+        may_go_on.set()
+        return deletions
+
+    assert asyncio.run(scenario()) == (0 if is_silent else 1), "the process ends as soon as its bucket is closed"
 
 
 def test_the_lifecycle_in_the_manual_is_taken_by_the_store_and_leaves_nothing_to_warn_of(s3):

@@ -10,6 +10,7 @@ Integrity: every PUT carries its body's SHA-256 twice: in the signature, and as 
 for show: SeaweedFS stores what came of a body that was cut when its sender died, unless a checksum says that it is not all.
 """
 
+import asyncio
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -39,6 +40,7 @@ _PUT_BYTES_MAX = 5 * 1024**3
 _LIST_PAGE = 1000
 _PART_WRITERS = 8
 _CONTROLLERS = 8
+_LEARNING_GRACE_S = 1.0
 
 _Page = list[ObjectStat]
 
@@ -80,6 +82,7 @@ class S3Bucket:
         self._writers = BucketThreads("s3-put", lanes.writers)
         self._controllers = BucketThreads("s3-control", _CONTROLLERS)
         self._part_pool = ThreadPoolExecutor(max_workers=_PART_WRITERS, thread_name_prefix="s3-part")
+        self._learning = asyncio.Lock()
 
     def __repr__(self) -> str:
         return f"S3Bucket('s3://{self.location.bucket}/{self.location.prefix}')"
@@ -116,14 +119,21 @@ class S3Bucket:
 
     async def learn(self, key: str) -> Sequence[str]:
         """See bucket_selftest.Learning. A store without conditional uploads in parts gets large objects in one PUT."""
-        return await self._controllers.write(partial(self._learn, key))
+        async with self._learning:
+            return await self._controllers.write(partial(self._learn, key))
 
     async def close(self) -> None:
         """Free threads and connections; calls that run are let to their end."""
-        for threads in (self._readers, self._writers, self._controllers):
-            threads.close()
-        self._part_pool.shutdown(wait=False)
-        self._control.close()
+        # COST: a refused start ends while `learn` runs. Each would leave its object, and nothing deletes those.
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LEARNING_GRACE_S), self._learning:
+                    pass
+        finally:
+            for threads in (self._readers, self._writers, self._controllers):
+                threads.close()
+            self._part_pool.shutdown(wait=False)
+            self._control.close()
 
     # Everything below runs on threads.
 
