@@ -50,6 +50,19 @@ def test_a_suspicion_after_a_recovery_is_told_once_and_is_not_called_recovered()
     assert not any("recovered" in line for line in told)
 
 
+def test_a_replacement_that_dies_before_it_serves_is_not_called_recovered(monkeypatch: pytest.MonkeyPatch) -> None:
+    twin, changes = ClusterTwin.of(3), Changes()
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterTwin, "settle", lambda *_: None)
+        twin.kill(2)
+        told = lines_of(twin, changes, 30)
+        twin.brokers[2] = replace(twin.brokers[2], partitions_open=1)
+        twin.kill(2)
+        told += lines_of(twin, changes, 1)
+    assert not any("recovered" in line for line in told), told
+    assert sum("broker 2: recovered in" in line for line in lines_of(twin, changes, 120)) == 1
+
+
 def test_a_replacement_that_starts_says_what_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     twin, reasons = ClusterTwin.of(3), set()
     monkeypatch.setattr(ClusterTwin, "settle", lambda *_: None)  # the replacement never gets ready

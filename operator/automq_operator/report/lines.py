@@ -98,10 +98,11 @@ class Changes:
         """By death, not by broker: recoveries that are done stay in the memory beside a new one of the same broker."""
         lines, told = [], self._stages
         self._stages = {each.key: each.stage for each in planned.memory.recoveries if not each.is_done}
+        still_down = {key.node_id for key in self._stages}
         for each in planned.memory.recoveries:
             node_id = each.key.node_id
             if each.is_done:
-                if told.pop(each.key, None) is not None:
+                if told.pop(each.key, None) is not None and node_id not in still_down:
                     lines.append(f"broker {node_id}: recovered in {each.seconds:.1f} s")
             elif told.pop(each.key, None) is not each.stage:
                 lines.append(f"broker {node_id}: {each.stage}: {each.reason}")
