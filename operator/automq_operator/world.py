@@ -295,6 +295,8 @@ class World:
     """Dynamic configs of all brokers that are in force; None where the brokers do not tell."""
     configs_wanted: tuple[tuple[str, str], ...] = ()
     """Those that are to be; others that another client set are left alone."""
+    configs_at_start: frozenset[str] = frozenset()
+    """Names of the wanted settings that brokers read only when they start."""
     partitions: int = 0
     partitions_moving: int = 0
     stale: tuple[StaleObject, ...] = ()

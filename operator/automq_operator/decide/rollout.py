@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from automq_operator.decide.configs import why_retention_is_at_stake
 from automq_operator.decide.cordons import is_ours, uncordon
 from automq_operator.decide.drain import is_anybody_else_there
 from automq_operator.decide.proof import is_well
@@ -143,6 +144,7 @@ def _why_halted(
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
         ("form", "" if world.is_form_known else "their new form is not taken yet"),
+        ("retention", why_retention_is_at_stake(world)),
         ("growing", _why_growing(world, memory, now)),
         ("paused", "" if target else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),
         ("volume deleted", _why_log_is_at_stake(world, target.node_id) if target else ""),

@@ -89,6 +89,7 @@ def world_of(
         features_due=_features_due(metadata, cluster),
         configs=_in_force(metadata),
         configs_wanted=tuple(dynamic(cluster).items()),
+        configs_at_start=frozenset(cluster.spec.brokers.config) - cluster.installation.dynamic_configs,
         partitions=metadata.cluster.partitions if metadata else 0,
         partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
         stale=stale,

@@ -101,6 +101,7 @@ def _recovered(world: World, recovering: int) -> Told:
 
 _HALTS = {
     "not well": "BrokerNotWell",
+    "retention": "RetentionNotApplied",
     "growing": "VolumesGrow",
     "window": "OutsideWindow",
     "paused": "BrokerPaused",
@@ -116,6 +117,7 @@ _GATES: Final = {
     "log at stake": ("VolumeDeleted", "LogAtStake"),
     "volumes kept": ("WALRetained", "NotKnownToBeClean"),
     "old brokers": ("ConfigNotApplied", "BrokersTooOld"),
+    "old form": ("ConfigNotApplied", "AfterRollout"),
 }
 
 

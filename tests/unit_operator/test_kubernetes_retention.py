@@ -1,0 +1,59 @@
+"""A retention that goes from one setting to another, or is mistyped: no broker has the default of seven days in between."""
+
+import pytest
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_configs import pods_of, running
+
+MS, HOURS, POLICY = "log.retention.ms", "log.retention.hours", "log.cleanup.policy"
+NEVER_NOW = [{"days": ["Sunday"], "start": "01:00", "minutes": 60}]
+
+
+def hours_of_brokers(world: KubeWorld) -> set[str]:
+    return {world.file_of(each).partition(f"{HOURS}=")[2].partition("\n")[0] for each in world.api.of("Pod")}
+
+
+@pytest.mark.parametrize("before", [{MS: "-1"}, {MS: "31536000000"}, {MS: "259200000", HOURS: "24"}])
+def test_milliseconds_count_until_every_broker_has_the_hours_that_take_their_place(before: dict[str, str]) -> None:
+    world, reconciler = running(before)
+    world.change(brokers={"config": {HOURS: "8760"}}, maintenanceWindows=NEVER_NOW)
+    world.run(reconciler, 5)
+    assert world.configs == {MS: before[MS]}
+    assert world.condition("ConfigNotApplied")["reason"] == "AfterRollout"
+    world.change(maintenanceWindows=[])
+    for _ in range(60):
+        world.run(world.operator(), 1)
+        assert world.configs or (hours_of_brokers(world), len(pods_of(world))) == ({"8760"}, 3)
+    assert (world.configs, world.condition("ConfigNotApplied")) == ({}, {})
+
+
+@pytest.mark.parametrize(("name", "value"), [(MS, "-1"), (MS, "2592000000"), (POLICY, "compact")])
+def test_a_mistyped_name_takes_nothing_away_that_keeps_records(name: str, value: str) -> None:
+    world, reconciler = running({name: value, "automq.log.level": "debug"})
+    world.controllers.start = lambda pod: "it is not a setting" if f"{name}x=" in world.file_of(pod) else ""
+    world.change(brokers={"config": {f"{name}x": value}})
+    world.run(reconciler, 40)
+    assert world.configs == {name: value}
+    world.change(brokers={"config": {name: value}})
+    world.run(reconciler, 40)
+    assert (world.condition("Ready")["status"], world.condition("ConfigNotApplied")) == ("True", {})
+
+
+@pytest.mark.parametrize("before", [{MS: "3600000"}, {POLICY: "compact,delete"}])
+def test_what_keeps_no_more_than_the_default_waits_for_no_rollout(before: dict[str, str]) -> None:
+    world, reconciler = running(before)
+    world.change(brokers={"config": {"num.partitions": "3"}}, maintenanceWindows=NEVER_NOW)
+    world.run(reconciler, 1)
+    assert world.configs == {}
+
+
+def test_hours_stay_while_the_milliseconds_that_take_their_place_are_refused() -> None:
+    world, reconciler = running({HOURS: "-1"})
+    world.refuses = MS
+    world.change(brokers={"config": {MS: "1y"}, "replicas": 2})
+    world.run(reconciler, 60)
+    assert (hours_of_brokers(world), len(pods_of(world))) == ({"-1"}, 2)
+    assert world.condition("RolloutHalted")["reason"] == "RetentionNotApplied"
+    world.refuses = ""
+    world.change(brokers={"config": {MS: "31536000000"}, "replicas": 2})
+    world.run(reconciler, 60)
+    assert (hours_of_brokers(world), world.configs) == ({""}, {MS: "31536000000"})
