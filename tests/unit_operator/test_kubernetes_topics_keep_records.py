@@ -211,6 +211,44 @@ def test_an_event_without_an_answer_is_sent_again_for_a_while(unanswered: int, i
     assert (kafka.topic("payments") is not None) == is_ending
 
 
+def without_answers() -> Topics:
+    """As `deleted`, for an operator that may not look at its namespace and whose Events meet a busy API server."""
+
+    def admit(_: kube.Object) -> None:
+        raise kube.UnavailableError("too many requests")
+
+    kafka = deleted()
+    kafka.world.api.forbidden, kafka.world.api.before_create = frozenset({"Namespace"}), admit
+    return kafka
+
+
+def test_the_wait_for_an_answer_holds_up_no_other_topic() -> None:
+    kafka = without_answers()
+    kafka.apply("refunds")
+    with suppress(kube.UnavailableError):
+        kafka.reconcile()
+    assert None not in (kafka.topic("refunds"), kafka.topic("payments"))
+
+
+def test_an_outage_before_the_first_event_is_no_part_of_that_wait() -> None:
+    kafka = without_answers()
+    kafka.world.api.now += 200
+    with suppress(kube.UnavailableError):
+        kafka.reconcile()
+    assert kafka.topic("payments") is not None
+
+
+def test_each_topic_has_the_whole_wait() -> None:
+    kafka = without_answers()
+    kafka.apply("refunds", deletionPolicy="Delete")
+    for turn in range(14):
+        if turn == 10:
+            kafka.delete("refunds")
+        with suppress(kube.UnavailableError):
+            kafka.reconcile()
+    assert (kafka.topic("payments"), kafka.topic("refunds")) == (None, (1, {}))
+
+
 def test_nor_does_a_cluster_that_is_deleted_while_the_event_is_waited_for() -> None:
     kafka = deleted()
     api = kafka.world.api

@@ -50,6 +50,8 @@ class TopicReconciler(ClaimReconciler):
         super().__init__(**given)
         self._doomed: dict[str, float] = {}
         """By uid: since when its topic is to go. By the operator's own clock, since that of the API server may differ."""
+        self._unanswered: dict[str, float] = {}
+        """By uid: since when nothing tells whether its namespace ends."""
 
     async def settle(self, resources: list[Object], owner: Object, brokers: Brokers, answering: Sequence[int]) -> float:
         """See ClaimReconciler: all are held against one list of the topics that there are."""
@@ -69,6 +71,7 @@ class TopicReconciler(ClaimReconciler):
         if drops and await self._is_all_ending(due):
             await self.let_go(resources)
             return CALM_S
+        spared |= {uid for uid, since in self._unanswered.items() if self.now() - since < _UNSURE_S}
         steps = {uid: step for uid, step in steps.items() if uid not in spared}
         refused: dict[UUID, str] = {}
         if steps:
@@ -106,6 +109,7 @@ class TopicReconciler(ClaimReconciler):
         """Those of these resources whose topics do not go now. Raises KubeError."""
         now = self.now()
         self._doomed = {uid: min(self._doomed.get(uid, now), now) for uid in drops}
+        self._unanswered = {uid: min(since, now) for uid, since in self._unanswered.items() if uid in self._doomed}
         due = {uid for uid in drops if now - self._doomed[uid] >= _SPARED_S}
         if due:
             # SAFETY: the resources were read before brokers were waited for, and from a watch that may be late.
@@ -131,20 +135,26 @@ class TopicReconciler(ClaimReconciler):
         return "deletionTimestamp" in owner["metadata"]
 
     async def _is_namespace_ending(self, due: Sequence[Object]) -> bool:
+        """Without an answer it is not; then these resources wait, and no others."""
         try:
-            return await is_namespace_deleted(self.api, self.namespace)
+            is_ending: bool | None = await is_namespace_deleted(self.api, self.namespace)
         except ForbiddenError:
-            return bool(due) and await self._takes_nothing_new(due[0])
+            is_ending = bool(due) and await self._takes_nothing_new(due[0])
+        waiting = [each["metadata"]["uid"] for each in due] if is_ending is None else []
+        self._unanswered = {uid: self._unanswered.get(uid, self.now()) for uid in waiting}
+        return bool(is_ending)
 
-    async def _takes_nothing_new(self, resource: Object) -> bool:
-        """Without a ClusterRole the namespace cannot be looked at; but one that ends refuses an Event, and says why."""
+    async def _takes_nothing_new(self, resource: Object) -> bool | None:
+        """Without a ClusterRole the namespace cannot be looked at; but one that ends refuses an Event, and says why.
+
+        None without an answer.
+        """
         last_word = event(self.kind, resource, "Deleting", "its topic is about to be deleted", self.now())
         try:
             async with asyncio.timeout(_EVENT_MAX_S):
                 await self.api.create(kube.EVENT, last_word)
-        except (UnavailableError, TimeoutError) as error:
-            if self.now() - self._doomed[resource["metadata"]["uid"]] < _UNSURE_S:
-                raise UnavailableError("no answer tells whether the namespace is being deleted") from error
+        except (UnavailableError, TimeoutError):
+            return None
         except KubeError as error:
             return isinstance(error, ForbiddenError) and _SHUT in str(error)
         return False
