@@ -158,6 +158,9 @@ class KubeApi(Protocol):
     async def knows(self, kind: Kind) -> bool:
         """Whether the API server has such a kind."""
 
+    async def takes_new(self, kind: Kind) -> bool:
+        """Whether objects of this kind can be made: not while its definition is being deleted, and all of them with it."""
+
 
 def kind_of(obj: Object) -> Kind:
     """The kind of an object that names it."""

@@ -62,6 +62,8 @@ class KubeTwin:
     """Verb, kind and name of every write that changed anything."""
     ending_namespaces: set[str] = field(default_factory=set)
     """Nothing can be created in these."""
+    ending_kinds: set[str] = field(default_factory=set)
+    """Their definitions are being deleted."""
     foreign_namespaces: set[str] = field(default_factory=set)
     """Nothing in these may be listed."""
     before_write: Callable[[str, Kind, str], None] | None = None
@@ -215,6 +217,10 @@ class KubeTwin:
     async def knows(self, kind: Kind) -> bool:
         """Kubernetes' own kinds and ours."""
         return self.has_add_ons or kind not in (kube.POD_MONITOR, kube.CERTIFICATE)
+
+    async def takes_new(self, kind: Kind) -> bool:
+        """Unless its definition ends."""
+        return kind.kind not in self.ending_kinds
 
     # --- what controllers and tests do
 

@@ -47,6 +47,23 @@ def test_a_patch_made_for_an_older_object_is_a_conflict_and_an_impossible_one_is
     assert type(refused.value) is error
 
 
+@pytest.mark.parametrize("is_ending", [False, True])
+def test_a_kind_whose_definition_is_being_deleted_is_known_and_takes_nothing_new(is_ending: bool) -> None:
+    verbs = ["delete", "deletecollection", "get", "list", "watch", *(() if is_ending else ("patch", "create"))]
+
+    class Server(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"resources": [{"name": CLUSTER.plural, "verbs": verbs}]}).encode())
+
+        def log_message(self, format: str, *args: object) -> None:
+            """Requests are no news."""
+
+    with connected(Server) as api:
+        assert (asyncio.run(api.knows(CLUSTER)), asyncio.run(api.takes_new(CLUSTER))) == (True, not is_ending)
+
+
 @pytest.mark.parametrize("line", ['{"type": "ADDED"}', "[]", "{"])
 def test_a_watch_that_brings_what_nobody_understands_ends_and_lets_nobody_wait(line: str) -> None:
     class Server(BaseHTTPRequestHandler):

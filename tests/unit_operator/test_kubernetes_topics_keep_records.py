@@ -211,6 +211,12 @@ def test_an_event_without_an_answer_is_sent_again_for_a_while(unanswered: int, i
     assert (kafka.topic("payments") is not None) == is_ending
 
 
+def test_a_definition_that_is_deleted_takes_no_topic_along() -> None:
+    kafka = deleted()
+    kafka.world.api.ending_kinds = {kube.TOPIC.kind}
+    assert ends_with_the_same_topic(kafka, kafka.meta.state.topic("payments"))
+
+
 def without_answers() -> Topics:
     """As `deleted`, for an operator that may not look at its namespace and whose Events meet a busy API server."""
 

@@ -223,7 +223,7 @@ class KubePages(BaseHTTPRequestHandler):
                 "singularName": kind.kind.lower(),
                 "kind": kind.kind,
                 "namespaced": kind.is_namespaced,
-                "verbs": ["list", "watch", "patch"],
+                "verbs": ["list", "watch", "patch", "create"],
             }
             for (each, plural), kind in _KINDS.items()
             if each == version

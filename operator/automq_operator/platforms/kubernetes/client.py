@@ -185,12 +185,19 @@ class KubernetesClient:
 
     async def knows(self, kind: Kind) -> bool:
         """See kube.KubeApi."""
+        return await self._discovered(kind) is not None
+
+    async def takes_new(self, kind: Kind) -> bool:
+        """See kube.KubeApi. Discovery tells that to any account (seen on 1.34); reading the definition needs a right."""
+        return "create" in (await self._discovered(kind) or {}).get("verbs", ())
+
+    async def _discovered(self, kind: Kind) -> Object | None:
         root = "/apis/" if kind.group else "/api/"
         try:
             answer = await self._send("GET", root + kind.api_version)
         except NotFoundError:
-            return False
-        return any(each["name"] == kind.plural for each in answer.get("resources", ()))
+            return None
+        return next((each for each in answer.get("resources", ()) if each["name"] == kind.plural), None)
 
     async def _send(
         self, method: str, path: str, body: Any = None, *, query: Object | None = None, content_type: str = _JSON

@@ -121,11 +121,11 @@ class TopicReconciler(ClaimReconciler):
         return set(drops) - due
 
     async def _is_all_ending(self, due: Sequence[Object]) -> bool:
-        """Whether resources are deleted along with their cluster or their namespace: then the bucket is to stay as it is.
+        """Whether resources are deleted along with their cluster, namespace or definition: then the bucket stays as it is.
 
         SAFETY: a namespace is emptied kind by kind. Behind thousands of resources the cluster's turn comes too late to tell.
         """
-        if await self._is_namespace_ending(due):
+        if not await self.api.takes_new(self.kind) or await self._is_namespace_ending(due):
             return True
         # ORDER: last. An Event may take seconds, and says nothing once the Role or the API server is gone: then this raises.
         try:
