@@ -323,7 +323,7 @@ spec:
                     apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
-                - message: wal.size may only grow
+                - message: wal.size may only grow; where no volume could be made, delete the resource and apply it again
                   rule: '!quantity(self.size).isLessThan(quantity(oldSelf.size))'
                 properties:
                   type:
@@ -1564,7 +1564,7 @@ spec:
                     apply it again
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName
                     == oldSelf.storageClassName)
-                - message: wal.size may only grow
+                - message: wal.size may only grow; where no volume could be made, delete the resource and apply it again
                   rule: '!quantity(self.size).isLessThan(quantity(oldSelf.size))'
                 properties:
                   type:

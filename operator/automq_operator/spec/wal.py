@@ -60,7 +60,7 @@ class Wal(Part):
         ),
         (
             "!quantity(self.size).isLessThan(quantity(oldSelf.size))",
-            "wal.size may only grow",
+            "wal.size may only grow; where no volume could be made, delete the resource and apply it again",
         ),
     )
 
