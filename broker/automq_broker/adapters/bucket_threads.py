@@ -3,8 +3,10 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
+from weakref import WeakValueDictionary
 
 T = TypeVar("T")
 
@@ -20,7 +22,7 @@ class Lanes:
     timeout_s: float
 
 
-OBJECT_LANES = Lanes(readers=24, writers=12, timeout_s=120)
+OBJECT_LANES = Lanes(readers=32, writers=12, timeout_s=120)
 """For objects of up to 128 MiB; some of each are for calls that are asked again while silent connections hold the others."""
 
 LOG_LANES = Lanes(readers=64, writers=80, timeout_s=60)
@@ -32,11 +34,34 @@ class BucketThreads:
 
     def __init__(self, name: str, size: int) -> None:
         self._pool = ThreadPoolExecutor(max_workers=size, thread_name_prefix=name)
+        self._share_size = size - size // 4
+        self._shares: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._is_closed = False
 
     async def read(self, work: Callable[[], T]) -> T:
         """Run `work`; when cancelled, return at once and drop the result when it comes."""
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)
+
+    async def read_object(self, key: str, work: Callable[[], T]) -> T:
+        """As `read`, and no key gets all threads.
+
+        The store may say nothing to GETs of one object. Each keeps its thread until its timeout, also those that callers
+        have given up or asked again, which no caller counts any more.
+        """
+        loop = asyncio.get_running_loop()
+        share = self._shares.setdefault(key, asyncio.Semaphore(self._share_size))
+
+        def ended(_: object) -> None:
+            with suppress(RuntimeError):  # the loop has ended before this thread
+                loop.call_soon_threadsafe(share.release)
+
+        await share.acquire()
+        running = self._pool.submit(work)
+        running.add_done_callback(ended)
+        try:
+            return await asyncio.wrap_future(running)
+        finally:
+            del running  # COST: with its error, which refers to this frame, it would stay in a cycle
 
     async def write(self, work: Callable[[], T]) -> T:
         """Run `work` to its end, even when cancelled: only then are its buffers free again.

@@ -91,7 +91,7 @@ class S3Bucket:
         """See Bucket.get; a view of obstore's own bytes, no copy. A range behind the object raises Corrupt."""
         if start == end:
             return b""
-        return await self._readers.read(partial(self._get, key, start, end))
+        return await self._readers.read_object(key, partial(self._get, key, start, end))
 
     async def get_with_etag(self, key: str) -> tuple[bytes, str]:
         """See Bucket.get_with_etag."""

@@ -16,10 +16,12 @@ that was open there is forgotten, too: its marker tells readers of committed rec
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from weakref import WeakValueDictionary
 
 from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import Corrupt, Fenced, Refused
+from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
@@ -32,6 +34,10 @@ PRESSED_LIMIT_S = 60.0
 _SURE_READS = 5
 """So often an object must be missing, with pauses in between."""
 _READS_AT_ONCE = 32
+_READS_OF_OBJECT = 20
+"""One object may hold the state of thousands of partitions, and all its GETs may hang.
+
+SAFETY: fewer than the threads that the bucket gives one key. If dead connections kept all of those, it would look withheld."""
 _READ_S_MAX = 10.0
 _FIRST_PAUSE_S, _PAUSE_S_MAX = 0.05, 5.0
 _FIRST_WORD_S, _WORDS_APART_S_MAX = 5.0, 600.0
@@ -94,6 +100,7 @@ class ProducerStateReader:
         self._on_lost = on_lost
         self._is_pressed = is_pressed
         self._lane = asyncio.Semaphore(_READS_AT_ONCE)
+        self._shares: WeakValueDictionary[ObjectId, asyncio.Semaphore] = WeakValueDictionary()
         self.errors_total = 0
         """Times that the log named a partition whose state the bucket does not give, although it is there."""
 
@@ -158,7 +165,8 @@ class ProducerStateReader:
         if not place.checkpoint_length:
             return None
         start = place.checkpoint_position
-        async with self._lane, asyncio.timeout(_READ_S_MAX):
+        share = self._shares.setdefault(place.object_id, asyncio.Semaphore(_READS_OF_OBJECT))
+        async with share, self._lane, asyncio.timeout(_READ_S_MAX):
             return await self._bucket.get(keys.data_key(place.object_id), start, start + place.checkpoint_length)
 
     async def _is_bucket_there(self) -> bool:

@@ -1,0 +1,103 @@
+"""The store says nothing to GETs of one object. Each keeps its thread until its timeout, whether or not a caller still waits."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Future
+from itertools import count
+from unittest.mock import Mock, patch
+
+import pytest
+from automq_broker.adapters import bucket_threads
+from automq_broker.adapters.bucket_threads import OBJECT_LANES
+from automq_broker.adapters.s3_bucket import S3Bucket
+from automq_broker.adapters.s3_location import S3Location
+from automq_broker.engine.producer_state import LIMIT_S
+from automq_broker.kernel.errors import AutomqError, ClientFault
+from automq_broker.ports import BucketUnavailable, Buffer
+from twins.moves_world import one_batch
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_cold_lane import SOUND, WIDE, Wide, wide
+
+
+class VirtualThreads:
+    """A ThreadPoolExecutor for work that waits on virtual time."""
+
+    def __init__(self, max_workers: int, thread_name_prefix: str) -> None:
+        self._free = asyncio.Semaphore(max_workers)
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def submit(self, work: Callable[[], Awaitable[Buffer]]) -> Future[Buffer]:
+        future: Future[Buffer] = Future()
+        self._tasks.add(asyncio.create_task(self._run(work, future)))
+        return future
+
+    async def _run(self, work: Callable[[], Awaitable[Buffer]], future: Future[Buffer]) -> None:
+        async with self._free:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(await work())
+                except AutomqError as error:
+                    future.set_exception(error)
+
+
+@contextlib.asynccontextmanager
+async def hanging(dead_connections: int = 0) -> AsyncIterator[Wide]:
+    """Reads take the S3 adapter's way to the twin. With dead connections the first GETs hang instead, whatever they ask for."""
+    async with wide() as w:
+        answered, numbers = w.life.bucket.get, count()
+
+        async def get(key: str, start: int, end: int | None) -> Buffer:
+            if next(numbers) < dead_connections if dead_connections else key == w.key:
+                await asyncio.sleep(OBJECT_LANES.timeout_s)
+                raise BucketUnavailable("timed out")
+            return await answered(key, start, end)
+
+        with patch.object(bucket_threads, "ThreadPoolExecutor", VirtualThreads):
+            s3 = S3Bucket(S3Location(bucket="b"), Mock(), part_bytes=1, single_put_bytes=1)
+        s3._get = get
+        w.life.bucket.get = s3.get
+        yield w
+
+
+async def keep_producing(w: Wide, partition: int) -> None:
+    """Until one idempotent batch is taken."""
+    while True:
+        with contextlib.suppress(ClientFault):
+            await w.life.running.engine.partition("wide", partition).append(one_batch(b"v", sequence=0, producer=7))
+            return
+
+
+@pytest.mark.parametrize("readers", [2, 40])
+def test_its_readers_leave_threads_for_those_of_other_objects(readers: int) -> None:
+    async def scenario() -> None:
+        async with hanging() as w:
+            waiting = w.readers(range(readers))
+            for offset in range(SOUND):
+                await asyncio.sleep(25)
+                await asyncio.wait_for(w.read(WIDE, offset), 1)
+            waiting.cancel()
+            await asyncio.wait([waiting])
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("partitions", [4, 100])
+def test_producer_state_in_it_holds_up_no_other_and_is_given_up_in_the_end(partitions: int) -> None:
+    async def scenario() -> None:
+        async with hanging() as w:
+            waiting = asyncio.gather(*(keep_producing(w, each) for each in range(partitions)))
+            await asyncio.sleep(100)
+            await asyncio.wait_for(keep_producing(w, WIDE), 1)
+            await asyncio.wait_for(w.read(WIDE), 1)
+            await asyncio.wait_for(waiting, LIMIT_S)
+
+    run_virtual(scenario())
+
+
+def test_dead_connections_do_not_make_sound_producer_state_look_withheld() -> None:
+    async def scenario() -> None:
+        async with hanging(dead_connections=26) as w:
+            await asyncio.wait_for(asyncio.gather(*(keep_producing(w, each) for each in range(100))), 30)
+
+    run_virtual(scenario())
