@@ -186,7 +186,7 @@ MUTANTS = {
         (
             Edit(
                 "engine/producer_state.py",
-                "            elif is_lost or trouble.seconds(loop.time()) >= self._limit_s(partition):\n",
+                "            elif is_lost or trouble.is_withheld(loop.time(), self._limit_s(partition)):\n",
                 "            elif False:\n",
             ),
         ),

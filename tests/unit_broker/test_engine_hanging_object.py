@@ -12,9 +12,11 @@ from automq_broker.adapters import bucket_threads
 from automq_broker.adapters.bucket_threads import OBJECT_LANES
 from automq_broker.adapters.s3_bucket import S3Bucket
 from automq_broker.adapters.s3_location import S3Location
-from automq_broker.engine.producer_state import LIMIT_S
+from automq_broker.engine import producer_state
+from automq_broker.engine.producer_state import LIMIT_S, PRESSED_LIMIT_S
 from automq_broker.kernel.errors import AutomqError, ClientFault
 from automq_broker.ports import BucketUnavailable, Buffer
+from twins.memory_bucket import Faults
 from twins.moves_world import one_batch
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_cold_lane import SOUND, WIDE, Wide, wide
@@ -99,5 +101,31 @@ def test_dead_connections_do_not_make_sound_producer_state_look_withheld() -> No
     async def scenario() -> None:
         async with hanging(dead_connections=26) as w:
             await asyncio.wait_for(asyncio.gather(*(keep_producing(w, each) for each in range(100))), 30)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(
+    ("faults", "readers", "partitions"),
+    [
+        pytest.param(Faults(latency_s=(4, 6), unavailable=0.2), 0, WIDE, id="a 503 after a long wait for a place"),
+        pytest.param(Faults(latency_s=(6, 9)), 40, 60, id="timeouts beside consumers"),
+    ],
+)
+def test_a_slow_bucket_does_not_make_sound_producer_state_look_withheld(
+    faults: Faults, readers: int, partitions: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(producer_state, "LIMIT_S", PRESSED_LIMIT_S)
+
+    async def scenario() -> None:
+        async with hanging() as w:
+            w.key, w.life.bucket.faults = "none", faults
+            waiting = asyncio.gather(
+                w.readers(range(readers)), *(keep_producing(w, each) for each in range(partitions))
+            )
+            await asyncio.sleep(150)
+            w.life.bucket.faults = Faults()
+            await asyncio.wait_for(waiting, 20)
+            assert "producer state is lost" not in caplog.text
 
     run_virtual(scenario())

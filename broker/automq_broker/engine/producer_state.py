@@ -10,11 +10,13 @@ minutes (librdkafka: five), and a partition that takes nothing, for ever, is wor
 that was open there is forgotten, too: its marker tells readers of committed records how it ended (`forgotten`). So
 - an object that is gone, or damaged where it is stored, is given up at once;
 - one that the store does not hand out is waited for while that delays nothing else: `LIMIT_S`, or `PRESSED_LIMIT_S` where
-  the log fills up behind the partition, or its next owner waits for it.
+  the log fills up behind the partition, or its next owner waits for it. A slow or throttling bucket withholds nothing:
+  its reads fail too, but not all, or the head is slow as well.
 """
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from weakref import WeakValueDictionary
 
@@ -32,24 +34,37 @@ log = logging.getLogger("automq.producers")
 LIMIT_S = 600.0
 PRESSED_LIMIT_S = 60.0
 _SURE_READS = 5
-"""So often an object must be missing, with pauses in between."""
+"""So often an object must be missing, with pauses in between; or not be handed out."""
 _READS_AT_ONCE = 32
 _READS_OF_OBJECT = 20
 """One object may hold the state of thousands of partitions, and all its GETs may hang.
 
 SAFETY: fewer than the threads that the bucket gives one key. If dead connections kept all of those, it would look withheld."""
 _READ_S_MAX = 10.0
+_BRISK_S = 2.0
+"""A read that timed out speaks against its object only where the head comes within this."""
 _FIRST_PAUSE_S, _PAUSE_S_MAX = 0.05, 5.0
 _FIRST_WORD_S, _WORDS_APART_S_MAX = 5.0, 600.0
 
 _NOT_NOW = (BucketUnavailable, BucketDenied, TimeoutError, Refused)
 
 
-class _Trouble:
-    """What became of the reads of one object so far."""
+class _Source:
+    """One object, for all partitions that wait for it."""
 
-    def __init__(self, place: RangeRow | None, now: float) -> None:
+    def __init__(self) -> None:
+        self.places = asyncio.Semaphore(_READS_OF_OBJECT)
+        self.handed_out_at = -math.inf
+        self.failures = 0
+        """Since then, while the bucket was there."""
+
+
+class _Trouble:
+    """What became of one partition's reads of one object so far."""
+
+    def __init__(self, place: RangeRow | None, source: _Source, now: float) -> None:
         self.place = place
+        self.source = source
         self._began = self._last_outage = now
         self._next_word = now + _FIRST_WORD_S
         self._missing = 0
@@ -70,9 +85,14 @@ class _Trouble:
         """The bucket is away as a whole: no word about this object."""
         self._last_outage = now
 
-    def seconds(self, now: float) -> float:
-        """For how long the bucket has been there, and this object not."""
-        return now - self._last_outage
+    def is_withheld(self, now: float, limit_s: float) -> bool:
+        """Note that the bucket is there and this object not; True once that has been so for `limit_s`.
+
+        SAFETY: time alone proves nothing. The very first read may have waited longer than that for its place.
+        """
+        self.source.failures += 1
+        since = max(self._last_outage, self.source.handed_out_at)
+        return self.source.failures >= _SURE_READS and now - since >= limit_s
 
     def is_word_due(self, now: float) -> bool:
         """Whether to log it again: ever more rarely."""
@@ -100,7 +120,7 @@ class ProducerStateReader:
         self._on_lost = on_lost
         self._is_pressed = is_pressed
         self._lane = asyncio.Semaphore(_READS_AT_ONCE)
-        self._shares: WeakValueDictionary[ObjectId, asyncio.Semaphore] = WeakValueDictionary()
+        self._sources: WeakValueDictionary[ObjectId, _Source] = WeakValueDictionary()
         self.errors_total = 0
         """Times that the log named a partition whose state the bucket does not give, although it is there."""
 
@@ -117,20 +137,23 @@ class ProducerStateReader:
         while not self._is_given_up(partition):
             place = self._place(partition)
             if trouble is None or trouble.place != place:  # object compaction may replace it meanwhile
-                trouble = _Trouble(place, loop.time())
+                source = _Source() if place is None else self._sources.setdefault(place.object_id, _Source())
+                trouble = _Trouble(place, source, loop.time())
             data: Buffer | None = None
             try:
-                data = await self._read(partition, place)
+                data = await self._read(partition, place, trouble.source)
                 if data is None:
                     break
                 producers.restore(data, partition.replay_from)
+                trouble.source.handed_out_at, trouble.source.failures = loop.time(), 0
                 return
             except (NotFound, Corrupt, *_NOT_NOW) as error:
                 is_lost = trouble.met(error, data)
-            is_there = await self._is_bucket_there()
+                patience_s = _BRISK_S if isinstance(error, TimeoutError) else _READ_S_MAX
+            is_there = await self._is_bucket_there(patience_s)
             if not is_there:
                 trouble.outage(loop.time())
-            elif is_lost or trouble.seconds(loop.time()) >= self._limit_s(partition):
+            elif is_lost or trouble.is_withheld(loop.time(), self._limit_s(partition)):
                 self._tell(logging.ERROR, f"producer state is lost: {self._at_stake()}", partition, trouble)
                 self.errors_total += 1
                 self._on_lost(partition)
@@ -158,21 +181,20 @@ class ProducerStateReader:
             raise Fenced(f"stream {partition.stream_id} was continued by another process, up to {last.end}")
         return last
 
-    async def _read(self, partition: Partition, place: RangeRow | None) -> Buffer | None:
+    async def _read(self, partition: Partition, place: RangeRow | None, source: _Source) -> Buffer | None:
         """None if there is no older state."""
         if place is None:
             return None if partition.is_internal else await self._find_archived(partition)
         if not place.checkpoint_length:
             return None
         start = place.checkpoint_position
-        share = self._shares.setdefault(place.object_id, asyncio.Semaphore(_READS_OF_OBJECT))
-        async with share, self._lane, asyncio.timeout(_READ_S_MAX):
+        async with source.places, self._lane, asyncio.timeout(_READ_S_MAX):
             return await self._bucket.get(keys.data_key(place.object_id), start, start + place.checkpoint_length)
 
-    async def _is_bucket_there(self) -> bool:
+    async def _is_bucket_there(self, within_s: float) -> bool:
         """Whether other objects can be read: every cluster has a head."""
         try:
-            async with self._lane, asyncio.timeout(_READ_S_MAX):
+            async with self._lane, asyncio.timeout(within_s):
                 await self._bucket.get(keys.HEAD_KEY, 0, 1)
         except (NotFound, *_NOT_NOW):
             return False
