@@ -297,6 +297,8 @@ class World:
     """Those that are to be; others that another client set are left alone."""
     configs_at_start: frozenset[str] = frozenset()
     """Names of the wanted settings that brokers read only when they start."""
+    retention_at_start_ms: float = 0.0
+    """The shortest retention that any broker would have without a dynamic one; 0 if that is not known."""
     partitions: int = 0
     partitions_moving: int = 0
     stale: tuple[StaleObject, ...] = ()

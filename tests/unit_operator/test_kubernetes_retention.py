@@ -5,6 +5,7 @@ from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_configs import pods_of, running
 
 MS, HOURS, POLICY = "log.retention.ms", "log.retention.hours", "log.cleanup.policy"
+MINUTES = "log.retention.minutes"
 NEVER_NOW = [{"days": ["Sunday"], "start": "01:00", "minutes": 60}]
 
 
@@ -57,3 +58,73 @@ def test_hours_stay_while_the_milliseconds_that_take_their_place_are_refused() -
     world.change(brokers={"config": {MS: "31536000000"}, "replicas": 2})
     world.run(reconciler, 60)
     assert (hours_of_brokers(world), world.configs) == ({""}, {MS: "31536000000"})
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "meanwhile"),
+    [
+        ({MS: "259200000", HOURS: "24"}, {}, {MS: "259200000"}),
+        ({MS: "259200000", MINUTES: "60", HOURS: "-1"}, {}, {MS: "259200000"}),
+        ({MS: "3600000"}, {HOURS: "8760"}, {}),
+        ({MS: "2592000000", HOURS: "-1"}, {HOURS: "-1", "num.partitions": "3"}, {}),
+    ],
+)
+def test_until_the_rollout_the_longer_counts_of_the_milliseconds_and_what_brokers_were_started_with(
+    before: dict[str, str], after: dict[str, str], meanwhile: dict[str, str]
+) -> None:
+    world, reconciler = running(before)
+    world.change(brokers={"config": after}, maintenanceWindows=NEVER_NOW)
+    world.run(reconciler, 5)
+    assert world.configs == meanwhile
+
+
+def test_milliseconds_stay_while_brokers_have_a_retention_from_their_environment() -> None:
+    world, reconciler = running({})
+    env = [{"name": "AUTOMQ_LOG_RETENTION_HOURS", "value": "24"}]
+    world.change(brokers={"config": {MS: "259200000"}, "template": {"env": env}})
+    world.run(reconciler, 60)
+    world.change(brokers={"config": {}}, maintenanceWindows=NEVER_NOW)
+    world.run(reconciler, 5)
+    assert world.configs == {MS: "259200000"}
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact,delete"])
+def test_age_deletes_nothing_before_every_broker_has_the_hours_that_came_with_that_policy(policy: str) -> None:
+    world, reconciler = running({POLICY: "compact"})
+    world.change(brokers={"config": {POLICY: policy, HOURS: "8760"}})
+    for _ in range(60):
+        world.run(reconciler, 1)
+        assert world.configs == {POLICY: "compact"} or hours_of_brokers(world) == {"8760"}
+    assert (world.configs, world.condition("ConfigNotApplied")) == ({POLICY: policy}, {})
+
+
+@pytest.mark.parametrize("beside", [{"num.partitions": "3"}, {MS: "-1", HOURS: "24"}])
+def test_a_policy_that_needs_no_hours_waits_for_no_rollout(beside: dict[str, str]) -> None:
+    world, reconciler = running({POLICY: "compact"})
+    world.change(brokers={"config": {POLICY: "delete"} | beside}, maintenanceWindows=NEVER_NOW)
+    world.run(reconciler, 1)
+    assert (world.configs or {})[POLICY] == "delete"
+
+
+@pytest.mark.parametrize("before", [{}, {POLICY: "delete"}])
+def test_hours_stay_while_the_compaction_that_takes_their_place_is_refused(before: dict[str, str]) -> None:
+    world, reconciler = running({HOURS: "-1"} | before)
+    world.refuses = POLICY
+    world.change(brokers={"config": {POLICY: "compacted"}})
+    world.run(reconciler, 60)
+    assert hours_of_brokers(world) == {"-1"}
+    world.refuses = ""
+    world.change(brokers={"config": {POLICY: "compact"}})
+    world.run(reconciler, 60)
+    assert (hours_of_brokers(world), world.configs) == ({""}, {POLICY: "compact"})
+
+
+def test_a_refused_retention_holds_up_no_repair_that_leaves_the_form_as_it_is() -> None:
+    world, reconciler = running({})
+    before = world.pod(1)["metadata"]["uid"]
+    world.refuses = MS
+    world.change(brokers={"config": {MS: "1y"}})
+    world.controllers.delete_claim("wal-orders-broker-1")
+    world.run(reconciler, 40)
+    assert world.pod(1)["metadata"]["uid"] != before
+    assert world.condition("VolumeDeleted") == {}

@@ -1,5 +1,6 @@
 """Settings that brokers take at run time: set where they differ from the spec, taken away again where it has them no more."""
 
+import math
 from dataclasses import replace
 
 from automq_operator.decide.values import Deferral, Plan
@@ -10,7 +11,7 @@ from automq_operator.world import World
 _SUBJECT = "settings"
 _RETENTION = "log.retention.ms"
 _RETENTIONS_AT_START = frozenset({"log.retention.minutes", "log.retention.hours"})
-_DEFAULT_RETENTION_MS = 7 * 24 * 3_600_000
+_POLICY = "log.cleanup.policy"
 
 
 def plan_configs(world: World, memory: Memory) -> Plan:
@@ -23,9 +24,10 @@ def plan_configs(world: World, memory: Memory) -> Plan:
     upserts = {name: value for name, value in wanted.items() if present.get(name) != value}
     deletes = sorted(name for name in memory.configs if name in present and name not in wanted)
     memory = replace(memory, configs=tuple(sorted({*wanted, *deletes})))
-    kept = {name: present[name] for name in deletes if _keeps_records(world, name, present[name])}
+    kept = {name: present[name] for name in (*upserts, *deletes) if _keeps_records(world, name, present, wanted)}
     waits: tuple[Deferral, ...] = ()
     if kept and not _is_rolled_out(world):
+        upserts = {name: value for name, value in upserts.items() if name not in kept}
         deletes = [name for name in deletes if name not in kept]
         reason = f"so that no record goes early, until every broker runs in its new form: {_with_values(kept)}"
         waits = (Deferral(subject=_SUBJECT, gate="old form", reason=reason),)
@@ -38,17 +40,28 @@ def plan_configs(world: World, memory: Memory) -> Plan:
 
 
 def why_retention_is_at_stake(world: World) -> str:
-    """SAFETY: the new form may lack the hours that a refused retention was to replace, and the default would count."""
-    is_missing = world.configs is not None and _RETENTION not in dict(world.configs)
-    return f"{_RETENTION} is not in force yet" if is_missing and _RETENTION in dict(world.configs_wanted) else ""
+    """SAFETY: the new form may lack the hours that a refused setting was to replace, and the default would count."""
+    if world.configs is None:
+        return ""
+    present, wanted = dict(world.configs), dict(world.configs_wanted)
+    if _RETENTION in wanted and _RETENTION not in present:
+        return f"{_RETENTION} is not in force yet"
+    return f"{_POLICY} is not in force yet" if _deletes_by_age(present) and not _deletes_by_age(wanted) else ""
 
 
-def _keeps_records(world: World, name: str, value: str) -> bool:
+def _keeps_records(world: World, name: str, present: dict[str, str], wanted: dict[str, str]) -> bool:
     """SAFETY: what takes its place may be read only at a start, or be its mistyped name. Records would go meanwhile."""
-    if name != _RETENTION:
-        return name == "log.cleanup.policy" and "delete" not in value
-    is_short = value.isdecimal() and int(value) <= _DEFAULT_RETENTION_MS
-    return not is_short or not _RETENTIONS_AT_START.isdisjoint(world.configs_at_start)
+    if name == _RETENTION and name not in wanted:
+        value = float(present[name]) if present[name].isdecimal() else math.inf
+        return value > world.retention_at_start_ms
+    if name != _POLICY or _deletes_by_age(present) or not _deletes_by_age(wanted):
+        return False
+    needs_start = _RETENTION not in wanted and not _RETENTIONS_AT_START.isdisjoint(world.configs_at_start)
+    return name not in wanted or needs_start
+
+
+def _deletes_by_age(configs: dict[str, str]) -> bool:
+    return "delete" in configs.get(_POLICY, "delete")
 
 
 def _is_rolled_out(world: World) -> bool:

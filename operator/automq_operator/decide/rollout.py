@@ -140,11 +140,12 @@ def _why_halted(
     """Gate and reason why no broker is restarted now; "" and "" if one may be. What was begun waits for no window."""
     unwell, is_expected = _why_not_well(world, memory)
     is_begun, windows = memory.rolling is not None, policy.rollout.windows
+    changes_form = any(each.revision != world.revision for each in _wanted_instances(world))
     found = (
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
         ("form", "" if world.is_form_known else "their new form is not taken yet"),
-        ("retention", why_retention_is_at_stake(world)),
+        ("retention", why_retention_is_at_stake(world) if changes_form else ""),
         ("growing", _why_growing(world, memory, now)),
         ("paused", "" if target else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),
         ("volume deleted", _why_log_is_at_stake(world, target.node_id) if target else ""),

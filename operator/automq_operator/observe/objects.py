@@ -54,18 +54,22 @@ def _older_configurations(look: Look, cluster: Cluster) -> list[Manifest]:
 
 
 def _used(look: Look) -> set[str]:
-    """ConfigMaps that a pod mounts, or may come back with: its StatefulSet's, and before its turn those that it had."""
+    """ConfigMaps that a pod mounts, or may come back with."""
+    return {name for spec in pod_specs(look) for name in config.mounted(spec)}
+
+
+def pod_specs(look: Look) -> list[Manifest]:
+    """What pods have, or may come back with: their StatefulSet's form, and before their turn the one that they had."""
     absent = missing(look.stateful_sets, look.pods)
     specs = [each["spec"] for each in look.pods]
     specs += [each["spec"] for each in look.departed if each["metadata"]["name"] in absent]
-    specs += [each["spec"]["template"]["spec"] for each in look.stateful_sets]
-    return {name for spec in specs for name in config.mounted(spec)}
+    return specs + [each["spec"]["template"]["spec"] for each in look.stateful_sets]
 
 
-def missing_settings(look: Look, cluster: Cluster, pod_specs: list[Manifest]) -> list[str]:
+def missing_settings(look: Look, cluster: Cluster, specs: list[Manifest]) -> list[str]:
     """ConfigMaps of the wanted configuration that such pods mount and that are not there, as when a quota refuses them."""
     first = names.config_map(cluster.name, config.digest(config.common(cluster)))
-    mounted = {name for spec in pod_specs for name in config.mounted(spec) if name.startswith(first)}
+    mounted = {name for spec in specs for name in config.mounted(spec) if name.startswith(first)}
     return sorted(mounted - {each["metadata"]["name"] for each in look.objects if each["kind"] == "ConfigMap"})
 
 
@@ -157,4 +161,4 @@ def unseen_claims(look: Look, cluster: Cluster) -> dict[str, str]:
     return {name: zone for name, zone in used.items() if name not in seen}
 
 
-__all__ = ["missing_settings", "stale_objects", "unseen_claims", "wanted_objects"]
+__all__ = ["missing_settings", "pod_specs", "stale_objects", "unseen_claims", "wanted_objects"]

@@ -155,21 +155,22 @@ def mounted(pod: Manifest) -> list[str]:
 
 def ports_in(text: str) -> dict[str, int]:
     """Ports of a version's listeners, by their names in the resource."""
-    entries = _settings(text).get("listeners", "").split(",")
+    entries = settings_in(text).get("listeners", "").split(",")
     ports = {each.partition("://")[0].lower(): each.rpartition(":")[2] for each in entries}
     return {name: int(port) for name, port in ports.items() if port.isdecimal()}
 
 
 def protection(text: str, listener: str) -> set[str]:
     """What a version says of this listener's encryption, logins and access rules."""
-    given = _settings(text)
+    given = settings_in(text)
     protocols = given.get("listener.security.protocol.map", "").split(",")
     guards = (*_GUARDS, f"listener.name.{listener}.")
     found = {f"{name}={value}" for name, value in given.items() if name.startswith(guards)}
     return found | {each for each in protocols if each.startswith(f"{listener.upper()}:")}
 
 
-def _settings(text: str) -> dict[str, str]:
+def settings_in(text: str) -> dict[str, str]:
+    """A version's values by name, as they are written."""
     return {name: value for name, _, value in (line.partition("=") for line in text.split("\n"))}
 
 
@@ -320,5 +321,6 @@ __all__ = [
     "ports_in",
     "protection",
     "protocol",
+    "settings_in",
     "unknown_addresses",
 ]
