@@ -278,3 +278,18 @@ def test_pods_that_an_end_left_held_make_way_for_the_next_cluster_of_that_name()
     world.create()
     world.settle(world.operator())
     assert not [each for each in world.api.of("Pod") if each["metadata"].get("finalizers")]
+
+
+@pytest.mark.parametrize("looks_before", [1, 2])
+def test_pods_go_when_the_finalizer_of_their_cluster_is_forced_off(looks_before: int) -> None:
+    world, reconciler = running(deletionPolicy="Delete")
+    world.api.remove(world.resource)
+    world.run(reconciler, looks_before, seconds=0.0)
+    forced = world.resource
+    forced["metadata"]["finalizers"] = []
+    world.api.put(forced)
+    world.run(reconciler, 1)
+    for _ in range(5):
+        world.pass_time(15)
+    assert is_gone(world)
+    assert (world.api.of("Pod"), len(claims(world))) == ([], 3)

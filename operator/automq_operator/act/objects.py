@@ -1,15 +1,16 @@
 """Steps about what a cluster consists of."""
 
 import secrets
+from contextlib import suppress
 from typing import Final
 
 from automq_operator import kube, names
 from automq_operator.act import certificates, pods
 from automq_operator.act.context import StepContext
-from automq_operator.kube import KINDS, ConflictError, InvalidError, NotFoundError, Object
+from automq_operator.kube import KINDS, ConflictError, InvalidError, KubeApi, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
-from automq_operator.observe.ending import sets_to_stop
+from automq_operator.observe.ending import is_held, sets_to_stop
 from automq_operator.observe.frame import bases_of
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.objects import unseen_claims
@@ -261,15 +262,21 @@ async def let_go(context: StepContext) -> None:
     """
     if names.FINALIZER in context.look.resource["metadata"].get("finalizers", []):
         await pods.untaint_all(context)
-    for pod in (each for each in context.look.left if names.POD_FINALIZER in each["metadata"].get("finalizers", [])):
-        rest = [each for each in pod["metadata"]["finalizers"] if each != names.POD_FINALIZER]
-        free = {"op": "add", "path": "/metadata/finalizers", "value": rest}
-        await context.api.patch(kube.POD, context.cluster.namespace, pod["metadata"]["name"], [_uid(pod), free])
+    await free_pods(context.api, context.cluster.namespace, context.look.left)
     resource = await context.api.get(kube.CLUSTER, context.cluster.namespace, context.cluster.name)
     metadata = resource["metadata"]
     left = [each for each in metadata.get("finalizers", []) if each != names.FINALIZER]
     change = {"op": "add", "path": "/metadata/finalizers", "value": left}
     await context.api.patch(kube.CLUSTER, metadata["namespace"], metadata["name"], [*_same(resource), change])
+
+
+async def free_pods(api: KubeApi, namespace: str, found: list[Object]) -> None:
+    """Let those go that are held, however they end. Raises kube.KubeError."""
+    for pod in filter(is_held, found):
+        rest = [each for each in pod["metadata"]["finalizers"] if each != names.POD_FINALIZER]
+        free = {"op": "add", "path": "/metadata/finalizers", "value": rest}
+        with suppress(NotFoundError):
+            await api.patch(kube.POD, namespace, pod["metadata"]["name"], [_uid(pod), free])
 
 
 def _seen(objects: list[Object], step: ApplyObject) -> Object:
@@ -293,4 +300,4 @@ def _escaped(key: str) -> str:
     return key.replace("~", "~0").replace("/", "~1")
 
 
-__all__ = ["carry_out"]
+__all__ = ["carry_out", "free_pods"]

@@ -227,7 +227,7 @@ async def look(api: KubeApi, shared: Shared, namespace: str, name: str, known: O
         shared.forget_secret(namespace, name)
         return None
     if await _ends_with_its_namespace(api, resource):
-        return Look(resource=resource, left=await _pods_left(shared, namespace, name))
+        return Look(resource=resource, left=await pods_left(shared, namespace, name))
     kinds = [each for each in kube.SHAPED if each is not kube.STATEFUL_SET]
     is_signing = "generated" in ((resource["spec"].get("security") or {}).get("tls") or {})
     of = partial(shared.views.of, namespace=namespace, name=name)
@@ -308,7 +308,7 @@ async def _ends_with_its_namespace(api: KubeApi, resource: Object) -> bool:
         return False
 
 
-async def _pods_left(shared: Shared, namespace: str, name: str) -> list[Object]:
+async def pods_left(shared: Shared, namespace: str, name: str) -> list[Object]:
     """None where they cannot be seen any more: then they are not held either, since that is done only with lasting rights."""
     try:
         return await shared.views.of(kube.POD, namespace, name)
@@ -369,4 +369,4 @@ async def _used_places(shared: Shared, resource: Object) -> set[Place]:
     return used_places(await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CONFIG_MAP))
 
 
-__all__ = ["Look", "Polled", "Shared", "Views", "is_namespace_deleted", "look"]
+__all__ = ["Look", "Polled", "Shared", "Views", "is_namespace_deleted", "look", "pods_left"]

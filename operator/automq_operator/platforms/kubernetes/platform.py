@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from automq_broker.contract import admin
@@ -9,6 +10,7 @@ from automq_broker.contract import admin
 from automq_operator import kube, names
 from automq_operator.act import scaling
 from automq_operator.act.context import Brokers, StepContext
+from automq_operator.act.objects import free_pods
 from automq_operator.act.steps import carry_out
 from automq_operator.broker_api import Metadata
 from automq_operator.decide.cordons import without_lifted
@@ -20,7 +22,7 @@ from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.internal_secret import token_of
-from automq_operator.observe.look import Look, Shared, look
+from automq_operator.observe.look import Look, Shared, look, pods_left
 from automq_operator.observe.machines import Provider, Verdicts
 from automq_operator.observe.objects import stale_objects, wanted_objects
 from automq_operator.observe.rates import MBPS, Rates
@@ -143,6 +145,9 @@ class KubernetesPlatform:
         """Look. Raises GoneError, kube.KubeError, or observe.frame.UnreadableError."""
         seen = await look(self._api, self._shared, self._namespace, self._name, self._resource)
         if seen is None:
+            # Its finalizer may have been forced off while its pods were held, and no reconcile follows this one.
+            with suppress(kube.ForbiddenError):
+                await free_pods(self._api, self._namespace, await pods_left(self._shared, self._namespace, self._name))
             raise GoneError(self.title)
         self._resource, self._refusal = seen.resource, None
         # ORDER: before anything is waited for, or a change after the look would wake nobody.
