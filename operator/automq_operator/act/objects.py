@@ -117,11 +117,21 @@ async def _store(wanted: Object, context: StepContext) -> Object:
         await _check_none_is_stopped(wanted, context)
     try:
         return await context.api.apply(kind, marked(wanted))
-    except InvalidError:
+    except InvalidError as error:
         if kind is not kube.SERVICE or not (changes := _renumbering(wanted, context.look.objects)):
-            raise
+            raise InvalidError(f"{error}{_what_to_undo(wanted, context)}") from error
     await context.api.patch(kind, context.cluster.namespace, wanted["metadata"]["name"], changes)
     return await context.api.apply(kind, marked(wanted))
+
+
+def _what_to_undo(wanted: Object, context: StepContext) -> str:
+    """An apply leaves fields that others added, and some of those exclude one of ours."""
+    live = (*context.look.objects, *context.look.stateful_sets)
+    if not any(
+        (each["kind"], each["metadata"]["name"]) == (wanted["kind"], wanted["metadata"]["name"]) for each in live
+    ):
+        return ""
+    return "; if this object was edited by hand, take out what was added (runbook AutoMQOperatorStepsFail)"
 
 
 def _renumbering(wanted: Object, objects: list[Object]) -> list[Object]:
