@@ -1,6 +1,10 @@
 """A retention that goes from one setting to another, or is mistyped: no broker has the default of seven days in between."""
 
 import pytest
+from automq_operator.decide.configs import plan_configs
+from automq_operator.memory import Memory
+from automq_operator.steps import SetConfigs
+from automq_operator.world import Slot, World
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_configs import pods_of, running
 
@@ -121,10 +125,27 @@ def test_hours_stay_while_the_compaction_that_takes_their_place_is_refused(befor
 
 def test_a_refused_retention_holds_up_no_repair_that_leaves_the_form_as_it_is() -> None:
     world, reconciler = running({})
-    before = world.pod(1)["metadata"]["uid"]
+    before = pods_of(world)
     world.refuses = MS
     world.change(brokers={"config": {MS: "1y"}})
     world.controllers.delete_claim("wal-orders-broker-1")
     world.run(reconciler, 40)
-    assert world.pod(1)["metadata"]["uid"] != before
+    assert len(pods_of(world) - before) == 1
     assert world.condition("VolumeDeleted") == {}
+
+
+@pytest.mark.parametrize(("places", "deletes"), [((), [MS]), ((Slot(node_id=0, zone=""),), [])])
+def test_milliseconds_stay_for_a_broker_that_is_away(places: tuple[Slot, ...], deletes: list[str]) -> None:
+    world = World(slots=places, places=places, configs=((MS, "-1"),), configs_wanted=(("automq.log.level", "debug"),))
+    planned = plan_configs(world, Memory(configs=(MS,)))
+    (step,) = planned.steps
+    assert isinstance(step, SetConfigs)
+    assert (list(step.deletes), bool(planned.deferrals)) == (deletes, not deletes)
+
+
+def test_brokers_that_are_too_old_for_a_retention_can_be_upgraded() -> None:
+    world, reconciler = running({})
+    world.configs, before = None, pods_of(world)
+    world.change(brokers={"config": {MS: "-1"}}, version="0.2.0")
+    world.run(reconciler, 60)
+    assert not pods_of(world) & before
