@@ -129,3 +129,18 @@ def test_a_slow_bucket_does_not_make_sound_producer_state_look_withheld(
             assert "producer state is lost" not in caplog.text
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("hangs_s", [15, 40, 140, 290])
+def test_gets_that_still_hang_do_not_keep_an_object_that_is_back_from_its_readers(
+    hangs_s: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario() -> None:
+        async with hanging() as w:
+            waiting = asyncio.gather(*(keep_producing(w, each) for each in range(30)))
+            await asyncio.sleep(hangs_s)
+            w.key = "none"
+            await asyncio.wait_for(waiting, 30)
+            assert "producer state is lost" not in caplog.text
+
+    run_virtual(scenario())

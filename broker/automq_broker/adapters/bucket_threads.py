@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
@@ -11,6 +11,10 @@ from weakref import WeakValueDictionary
 T = TypeVar("T")
 
 _LOOK_S = 0.1
+_SPARES = 8
+"""So many threads a key may get beyond its share, and so many more it leaves to others."""
+_SPARES_APART_S = 15.0
+"""At this pace they last until the timeout of the GETs that hang."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,11 +26,40 @@ class Lanes:
     timeout_s: float
 
 
-OBJECT_LANES = Lanes(readers=32, writers=12, timeout_s=120)
+OBJECT_LANES = Lanes(readers=40, writers=12, timeout_s=120)
 """For objects of up to 128 MiB; some of each are for calls that are asked again while silent connections hold the others."""
 
 LOG_LANES = Lanes(readers=64, writers=80, timeout_s=60)
 """For bulks of up to 8 MiB: 50 on their way, and room for those that are asked again beside silent connections."""
+
+
+class _Share:
+    """The threads of one key.
+
+    SAFETY: GETs may go on hanging after the store has recovered. If none could begin beside them, a sound object would look
+    withheld, and the producer state in it would be given up.
+    """
+
+    def __init__(self, size: int) -> None:
+        self._places = asyncio.Semaphore(size)
+        self._spares = 0
+        self._moved_at = 0.0
+
+    async def take(self) -> None:
+        """Wait for a place; a queue that stands still gets a spare one."""
+        now = asyncio.get_running_loop().time
+        if self._places.locked() and self._spares < _SPARES and now() - self._moved_at >= _SPARES_APART_S:
+            self._spares, self._moved_at = self._spares + 1, now()
+            self._places.release()
+        await self._places.acquire()
+        self._moved_at = now()
+
+    def give_back(self, has_failed: bool) -> None:
+        """A spare place serves the queue for as long as its GETs succeed."""
+        if has_failed and self._spares:
+            self._spares -= 1
+        else:
+            self._places.release()
 
 
 class BucketThreads:
@@ -34,8 +67,8 @@ class BucketThreads:
 
     def __init__(self, name: str, size: int) -> None:
         self._pool = ThreadPoolExecutor(max_workers=size, thread_name_prefix=name)
-        self._share_size = size - size // 4
-        self._shares: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._share_size = max(1, size - 2 * _SPARES)
+        self._shares: WeakValueDictionary[str, _Share] = WeakValueDictionary()
         self._is_closed = False
 
     async def read(self, work: Callable[[], T]) -> T:
@@ -49,13 +82,14 @@ class BucketThreads:
         have given up or asked again, which no caller counts any more.
         """
         loop = asyncio.get_running_loop()
-        share = self._shares.setdefault(key, asyncio.Semaphore(self._share_size))
+        share = self._shares.setdefault(key, _Share(self._share_size))
 
-        def ended(_: object) -> None:
+        def ended(call: Future[T]) -> None:
+            has_failed = not call.cancelled() and call.exception() is not None
             with suppress(RuntimeError):  # the loop has ended before this thread
-                loop.call_soon_threadsafe(share.release)
+                loop.call_soon_threadsafe(share.give_back, has_failed)
 
-        await share.acquire()
+        await share.take()
         running = self._pool.submit(work)
         running.add_done_callback(ended)
         try:
