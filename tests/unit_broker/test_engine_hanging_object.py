@@ -5,6 +5,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
 from itertools import count
+from random import Random
 from unittest.mock import Mock, patch
 
 import pytest
@@ -142,5 +143,83 @@ def test_gets_that_still_hang_do_not_keep_an_object_that_is_back_from_its_reader
             w.key = "none"
             await asyncio.wait_for(waiting, 30)
             assert "producer state is lost" not in caplog.text
+
+    run_virtual(scenario())
+
+
+def test_what_is_withheld_of_it_is_given_up_although_other_partitions_keep_getting_their_state() -> None:
+    async def scenario() -> None:
+        async with wide() as w:
+            faults, last = w.life.bucket.faults, w.life.running.engine.partition("wide", WIDE - 1)
+            faults.withheld = frozenset([w.key])
+            faults.spared_bytes = w.life.control.state.stream(last.stream_id).ranges[-1].checkpoint_position
+            waiting = asyncio.create_task(keep_producing(w, WIDE - 1))
+            for each in range(10):
+                await asyncio.wait_for(keep_producing(w, each), 1)
+                assert not waiting.done()
+                await asyncio.sleep(LIMIT_S / 10)
+            await asyncio.wait_for(waiting, 10)
+
+    run_virtual(scenario())
+
+
+def test_state_that_comes_after_many_refusals_is_waited_for_while_the_head_is_never_refused(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """S3 throttles by prefix."""
+    monkeypatch.setattr(producer_state, "LIMIT_S", PRESSED_LIMIT_S)
+
+    async def scenario() -> None:
+        async with wide() as w:
+            answered, next_at, loop = w.life.bucket.get, 0.0, asyncio.get_running_loop()
+
+            async def get(key: str, start: int = 0, end: int | None = None) -> Buffer:
+                nonlocal next_at
+                if key == w.key:
+                    if loop.time() < next_at:
+                        raise BucketUnavailable("503 SlowDown")
+                    next_at = loop.time() + 10
+                return await answered(key, start, end)
+
+            w.life.bucket.get = get
+            await asyncio.gather(*(keep_producing(w, each) for each in range(20)))
+            assert "producer state is lost" not in caplog.text
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(
+    ("more_s", "refused", "partitions", "is_given_up"),
+    [
+        pytest.param(6, 0, 1, False, id="too slow for the state"),
+        pytest.param(0, 0.5, WIDE, False, id="every other read refused"),
+        pytest.param(0, 1, 1, True, id="withheld"),
+    ],
+)
+def test_where_the_head_is_slow_but_always_comes_only_withheld_state_is_given_up(
+    more_s: float,
+    refused: float,
+    partitions: int,
+    is_given_up: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    monkeypatch.setattr(producer_state, "LIMIT_S", PRESSED_LIMIT_S)
+
+    async def scenario() -> None:
+        async with wide() as w:
+            answered, rng = w.life.bucket.get, Random(1)
+
+            async def get(key: str, start: int = 0, end: int | None = None) -> Buffer:
+                await asyncio.sleep(5 + (more_s if key == w.key else 0))
+                if key == w.key and rng.random() < refused:
+                    raise BucketUnavailable("503 SlowDown")
+                return await answered(key, start, end)
+
+            w.life.bucket.get = get
+            await asyncio.wait(
+                [asyncio.create_task(keep_producing(w, each)) for each in range(partitions)], timeout=200
+            )
+            assert ("producer state is lost" in caplog.text) == is_given_up
 
     run_virtual(scenario())

@@ -57,6 +57,8 @@ class _Source:
         self.handed_out_at = -math.inf
         self.failures = 0
         """Since then, while the bucket was there."""
+        self.relented_at = -math.inf
+        """When a partition last got its state after a failed read."""
 
 
 class _Trouble:
@@ -67,7 +69,7 @@ class _Trouble:
         self.source = source
         self._began = self._last_outage = now
         self._next_word = now + _FIRST_WORD_S
-        self._missing = 0
+        self._missing = self._failures = 0
         self._damage = Damage()
         self.reason = ""
 
@@ -89,10 +91,20 @@ class _Trouble:
         """Note that the bucket is there and this object not; True once that has been so for `limit_s`.
 
         SAFETY: time alone proves nothing. The very first read may have waited longer than that for its place.
+        What others get at their first read does not put it off for long: the store may withhold a part of the object.
         """
+        self._failures += 1
         self.source.failures += 1
+        if self._failures >= _SURE_READS:
+            return now - max(self._last_outage, self.source.relented_at) >= limit_s
         since = max(self._last_outage, self.source.handed_out_at)
         return self.source.failures >= _SURE_READS and now - since >= limit_s
+
+    def succeeded(self, now: float) -> None:
+        """The state has come: the others that wait for this object may hope."""
+        self.source.handed_out_at, self.source.failures = now, 0
+        if self.reason:
+            self.source.relented_at = now
 
     def is_word_due(self, now: float) -> bool:
         """Whether to log it again: ever more rarely."""
@@ -145,7 +157,7 @@ class ProducerStateReader:
                 if data is None:
                     break
                 producers.restore(data, partition.replay_from)
-                trouble.source.handed_out_at, trouble.source.failures = loop.time(), 0
+                trouble.succeeded(loop.time())
                 return
             except (NotFound, Corrupt, *_NOT_NOW) as error:
                 is_lost = trouble.met(error, data)
