@@ -10,8 +10,9 @@ minutes (librdkafka: five), and a partition that takes nothing, for ever, is wor
 that was open there is forgotten, too: its marker tells readers of committed records how it ended (`forgotten`). So
 - an object that is gone, or damaged where it is stored, is given up at once;
 - one that the store does not hand out is waited for while that delays nothing else: `LIMIT_S`, or `PRESSED_LIMIT_S` where
-  the log fills up behind the partition, or its next owner waits for it. A slow or throttling bucket withholds nothing:
-  its reads fail too, but not all, or the head is slow as well.
+  the log fills up behind the partition, or its next owner waits for it. A slow or throttling bucket is told apart
+  by some reads getting through, or by a head that is slow as well. An object that refuses nearly all may pass for
+  withheld.
 """
 
 import asyncio
