@@ -79,7 +79,8 @@ def prepare() -> Path:
             [*download, "--dest", str(_CACHE), f"kafka-python=={VERSION}"], stdin=subprocess.DEVNULL, check=True
         )
         with tarfile.open(_CACHE / f"kafka_python-{VERSION}.tar.gz") as archive:
-            archive.extractall(_CACHE, filter="data")
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+            archive.extractall(_CACHE)
     (target / "test" / "__init__.py").write_text(_LATE_TOPICS_SHIM)
     (target / "test" / "service.py").write_text(_SERVICE_SHIM)
     # The installed kafka package is the one under test, not the sources beside the tests.
