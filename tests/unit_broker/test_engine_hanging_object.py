@@ -98,6 +98,17 @@ def test_producer_state_in_it_holds_up_no_other_and_is_given_up_in_the_end(parti
     run_virtual(scenario())
 
 
+def test_hundreds_of_partitions_give_it_up_as_soon_as_a_few_do(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An adopter has a deadline, and commits nothing of a partition before that."""
+    monkeypatch.setattr(producer_state, "LIMIT_S", PRESSED_LIMIT_S)
+
+    async def scenario() -> None:
+        async with hanging() as w:
+            await asyncio.wait_for(asyncio.gather(*(keep_producing(w, each) for each in range(WIDE))), 120)
+
+    run_virtual(scenario())
+
+
 def test_dead_connections_do_not_make_sound_producer_state_look_withheld() -> None:
     async def scenario() -> None:
         async with hanging(dead_connections=26) as w:

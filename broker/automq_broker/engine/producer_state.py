@@ -24,11 +24,11 @@ from weakref import WeakValueDictionary
 from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import Corrupt, Fenced, Refused
-from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Metadata, NotFound
 from automq_broker.store.damage import Damage
+from automq_broker.store.shared_reads import SharedReads
 
 log = logging.getLogger("automq.producers")
 
@@ -41,6 +41,7 @@ _READS_OF_OBJECT = 20
 """One object may hold the state of thousands of partitions, and all its GETs may hang.
 
 SAFETY: fewer than the threads that the bucket gives one key. If dead connections kept all of those, it would look withheld."""
+_HEAD_READS = 4
 _READ_S_MAX = 10.0
 _BRISK_S = 2.0
 """A read that timed out speaks against its object only where the head comes within this."""
@@ -53,11 +54,8 @@ _NOT_NOW = (BucketUnavailable, BucketDenied, TimeoutError, Refused)
 class _Source:
     """One object, for all partitions that wait for it."""
 
-    def __init__(self) -> None:
-        self.places = asyncio.Semaphore(_READS_OF_OBJECT)
-        self.handed_out_at = -math.inf
-        self.failures = 0
-        """Since then, while the bucket was there."""
+    def __init__(self, bucket: Bucket, key: str, lane: asyncio.Semaphore) -> None:
+        self.reads = SharedReads(bucket, key, lanes=(asyncio.Semaphore(_READS_OF_OBJECT), lane), timeout_s=_READ_S_MAX)
         self.relented_at = -math.inf
         """When a partition last got its state after a failed read."""
 
@@ -92,18 +90,13 @@ class _Trouble:
         """Note that the bucket is there and this object not; True once that has been so for `limit_s`.
 
         SAFETY: time alone proves nothing. The very first read may have waited longer than that for its place.
-        What others get at their first read does not put it off for long: the store may withhold a part of the object.
+        What others get at their first read does not put it off: the store may withhold a part of the object.
         """
         self._failures += 1
-        self.source.failures += 1
-        if self._failures >= _SURE_READS:
-            return now - max(self._last_outage, self.source.relented_at) >= limit_s
-        since = max(self._last_outage, self.source.handed_out_at)
-        return self.source.failures >= _SURE_READS and now - since >= limit_s
+        return self._failures >= _SURE_READS and now - max(self._last_outage, self.source.relented_at) >= limit_s
 
     def succeeded(self, now: float) -> None:
         """The state has come: the others that wait for this object may hope."""
-        self.source.handed_out_at, self.source.failures = now, 0
         if self.reason:
             self.source.relented_at = now
 
@@ -116,7 +109,7 @@ class _Trouble:
 
 
 class ProducerStateReader:
-    """`is_pressed(partition)` tells whether others wait for this partition's state. Each read has a lane of its own."""
+    """`is_pressed(partition)` tells whether others wait for this partition's state. No other reads share its lanes."""
 
     def __init__(
         self,
@@ -133,7 +126,11 @@ class ProducerStateReader:
         self._on_lost = on_lost
         self._is_pressed = is_pressed
         self._lane = asyncio.Semaphore(_READS_AT_ONCE)
-        self._sources: WeakValueDictionary[ObjectId, _Source] = WeakValueDictionary()
+        self._sources: WeakValueDictionary[str, _Source] = WeakValueDictionary()
+        self._head_within = {
+            within_s: SharedReads(bucket, keys.HEAD_KEY, lanes=[asyncio.Semaphore(_HEAD_READS)], timeout_s=within_s)
+            for within_s in (_BRISK_S, _READ_S_MAX)
+        }
         self.errors_total = 0
         """Times that the log named a partition whose state the bucket does not give, although it is there."""
 
@@ -150,8 +147,7 @@ class ProducerStateReader:
         while not self._is_given_up(partition):
             place = self._place(partition)
             if trouble is None or trouble.place != place:  # object compaction may replace it meanwhile
-                source = _Source() if place is None else self._sources.setdefault(place.object_id, _Source())
-                trouble = _Trouble(place, source, loop.time())
+                trouble = _Trouble(place, self._source(place), loop.time())
             data: Buffer | None = None
             try:
                 data = await self._read(partition, place, trouble.source)
@@ -194,21 +190,22 @@ class ProducerStateReader:
             raise Fenced(f"stream {partition.stream_id} was continued by another process, up to {last.end}")
         return last
 
+    def _source(self, place: RangeRow | None) -> _Source:
+        source = _Source(self._bucket, _key(place), self._lane)
+        return source if place is None else self._sources.setdefault(_key(place), source)
+
     async def _read(self, partition: Partition, place: RangeRow | None, source: _Source) -> Buffer | None:
         """None if there is no older state."""
         if place is None:
             return None if partition.is_internal else await self._find_archived(partition)
         if not place.checkpoint_length:
             return None
-        start = place.checkpoint_position
-        async with source.places, self._lane, asyncio.timeout(_READ_S_MAX):
-            return await self._bucket.get(keys.data_key(place.object_id), start, start + place.checkpoint_length)
+        return await source.reads.read(place.checkpoint_position, place.checkpoint_position + place.checkpoint_length)
 
     async def _is_bucket_there(self, within_s: float) -> bool:
         """Whether other objects can be read: every cluster has a head."""
         try:
-            async with self._lane, asyncio.timeout(within_s):
-                await self._bucket.get(keys.HEAD_KEY, 0, 1)
+            await self._head_within[within_s].read(0, 1)
         except (NotFound, *_NOT_NOW):
             return False
         return True
@@ -227,10 +224,14 @@ class ProducerStateReader:
             "topic": partition.topic,
             "partition": partition.index,
             "offset": partition.replay_from,
-            "object": keys.PRODUCERS_PREFIX if trouble.place is None else keys.data_key(trouble.place.object_id),
+            "object": _key(trouble.place),
             "reason": trouble.reason,
         }
         log.log(level, event, extra=found)
+
+
+def _key(place: RangeRow | None) -> str:
+    return keys.PRODUCERS_PREFIX if place is None else keys.data_key(place.object_id)
 
 
 __all__ = ["LIMIT_S", "PRESSED_LIMIT_S", "ProducerStateReader"]

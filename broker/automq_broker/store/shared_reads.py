@@ -1,0 +1,76 @@
+"""Small reads of one object: those that wait for a place and lie close together share one GET, and its failure.
+
+So the number of GETs, and the time that they take when each one hangs, follow the bytes that are wanted and not the readers.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from typing import Final
+
+from automq_broker.kernel.errors import AutomqError, Corrupt
+from automq_broker.ports import Bucket, Buffer
+
+WINDOW_BYTES: Final = 256 << 10
+"""Reads share a GET within such a piece of the object. A store that withholds a chunk of it withholds whole pieces."""
+
+
+@dataclass(slots=True, eq=False)
+class _Get:
+    """It grows until it is sent. Its readers take turns, so that the next one sends it when one is cancelled."""
+
+    start: int
+    end: int
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    outcome: Buffer | AutomqError | TimeoutError | None = None
+
+
+class SharedReads:
+    """A GET holds a place in each of `lanes`, and has `timeout_s` from then on. No read gets the answer to an earlier GET."""
+
+    def __init__(self, bucket: Bucket, key: str, *, lanes: Sequence[asyncio.Semaphore], timeout_s: float) -> None:
+        self._bucket = bucket
+        self._key = key
+        self._lanes = lanes
+        self._timeout_s = timeout_s
+        self._unsent: dict[tuple[int, int], _Get] = {}
+
+    async def read(self, start: int, end: int) -> Buffer:
+        """The bytes [start, end). Raises what the bucket does, and TimeoutError."""
+        get = self._unsent.setdefault(_windows(start, end), _Get(start, end))
+        get.start, get.end = min(get.start, start), max(get.end, end)
+        try:
+            return await self._part(get, start, end)
+        except Corrupt:
+            if get.end == end:
+                raise
+        # The object is too short for another reader, which says nothing of this one's bytes.
+        return await self._part(_Get(start, end), start, end)
+
+    async def _part(self, get: _Get, start: int, end: int) -> Buffer:
+        async with get.turn:
+            if get.outcome is None:
+                get.outcome = await self._send(get)
+        if isinstance(get.outcome, Exception):
+            raise get.outcome.with_traceback(None)
+        return memoryview(get.outcome)[start - get.start : end - get.start]
+
+    async def _send(self, get: _Get) -> Buffer | AutomqError | TimeoutError:
+        async with AsyncExitStack() as places:
+            for lane in self._lanes:
+                await places.enter_async_context(lane)
+            if self._unsent.get(windows := _windows(get.start, get.end)) is get:
+                del self._unsent[windows]
+            try:
+                async with asyncio.timeout(self._timeout_s):
+                    return await self._bucket.get(self._key, get.start, get.end)
+            except (AutomqError, TimeoutError) as error:
+                return error
+
+
+def _windows(start: int, end: int) -> tuple[int, int]:
+    return start // WINDOW_BYTES, (end - 1) // WINDOW_BYTES
+
+
+__all__ = ["WINDOW_BYTES", "SharedReads"]

@@ -1,0 +1,77 @@
+"""Reads of one object that wait together share a GET."""
+
+import asyncio
+from random import Random
+
+from automq_broker.kernel.errors import Corrupt
+from automq_broker.ports import BucketDenied, Buffer
+from automq_broker.store.shared_reads import WINDOW_BYTES, SharedReads
+from twins.memory_bucket import Faults, MemoryBucket
+from twins.virtual_time import run_virtual
+
+DATA = Random(1).randbytes(2 * WINDOW_BYTES)
+
+
+async def behind_one_place(faults: Faults) -> tuple[SharedReads, list[tuple[int, int]]]:
+    """The list is of the GETs that were sent."""
+    bucket = MemoryBucket()
+    await bucket.put("k", [DATA])
+    answered, sent, bucket.faults = bucket.get, [], faults
+
+    async def get(key: str, start: int, end: int) -> Buffer:
+        sent.append((start, end))
+        await asyncio.sleep(1)
+        return await answered(key, start, end)
+
+    bucket.get = get
+    return SharedReads(bucket, "k", lanes=[asyncio.Semaphore(1)], timeout_s=10), sent
+
+
+def outcomes(spans: list[tuple[int, int]], faults: Faults) -> tuple[list, list[tuple[int, int]]]:
+    """Bytes or the kind of error, for reads that begin together."""
+
+    async def scenario() -> tuple[list, list[tuple[int, int]]]:
+        reads, sent = await behind_one_place(faults)
+        found = await asyncio.gather(*(reads.read(*span) for span in spans), return_exceptions=True)
+        return [type(each) if isinstance(each, Exception) else bytes(each) for each in found], sent
+
+    return run_virtual(scenario())
+
+
+def test_each_gets_its_own_bytes_and_none_joins_a_get_that_is_on_its_way() -> None:
+    spans = [(0, 9), (500, 600), (0, 9), (700, 800), (550, 560)]
+    assert outcomes(spans, Faults()) == ([DATA[start:end] for start, end in spans], [(0, 9), (0, 800)])
+
+
+def test_a_withheld_chunk_fails_only_those_that_want_some_of_it() -> None:
+    edge = WINDOW_BYTES
+    spans = [(0, 9), (edge - 9, edge), (edge - 1, edge + 1), (edge, edge + 9), (edge + 9, edge + 20), (9, 20)]
+    found, sent = outcomes(spans, Faults(withheld=frozenset("k"), spared_bytes=edge))
+    assert found == [DATA[:9], DATA[edge - 9 : edge], BucketDenied, BucketDenied, BucketDenied, DATA[9:20]]
+    assert len(sent) == 4
+
+
+def test_an_object_that_is_cut_short_fails_only_those_that_want_more_than_it_has() -> None:
+    async def scenario() -> None:
+        bucket = MemoryBucket()
+        await bucket.put("k", [DATA[:100]])
+        bucket.faults = Faults(latency_s=(1, 1))
+        reads = SharedReads(bucket, "k", lanes=[asyncio.Semaphore(1)], timeout_s=10)
+        spans = [(0, 9), (90, 100), (100, 110), (110, 120)]
+        _, whole, *short = await asyncio.gather(*(reads.read(*span) for span in spans), return_exceptions=True)
+        assert whole == DATA[90:100]
+        assert [type(each) for each in short] == [Corrupt, Corrupt]
+
+    run_virtual(scenario())
+
+
+def test_the_others_get_their_bytes_when_the_one_that_sends_is_cancelled() -> None:
+    async def scenario(after_s: float) -> None:
+        reads, _ = await behind_one_place(Faults())
+        _, sender, other = [asyncio.create_task(reads.read(start, start + 9)) for start in (0, 10, 20)]
+        await asyncio.sleep(after_s)
+        sender.cancel()
+        assert await asyncio.wait_for(other, 2) == DATA[20:29]
+
+    run_virtual(scenario(after_s=0.5))
+    run_virtual(scenario(after_s=1.5))
