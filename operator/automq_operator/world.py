@@ -295,8 +295,8 @@ class World:
     """Dynamic configs of all brokers that are in force; None where the brokers do not tell."""
     configs_wanted: tuple[tuple[str, str], ...] = ()
     """Those that are to be; others that another client set are left alone."""
-    configs_at_start: frozenset[str] = frozenset()
-    """Names of the wanted settings that brokers read only when they start."""
+    may_retention_change: bool = False
+    """Whether a restart into the wanted form may change the retention that a broker has without a dynamic one."""
     retention_at_start_ms: float = 0.0
     """The shortest retention that any broker would have without a dynamic one; 0 if that is not known."""
     partitions: int = 0

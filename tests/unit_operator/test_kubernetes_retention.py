@@ -7,6 +7,7 @@ from automq_operator.steps import SetConfigs
 from automq_operator.world import Slot, World
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_configs import pods_of, running
+from unit_operator.test_kubernetes_no_machine import carry, watermarked
 
 MS, HOURS, POLICY = "log.retention.ms", "log.retention.hours", "log.cleanup.policy"
 MINUTES = "log.retention.minutes"
@@ -149,3 +150,37 @@ def test_brokers_that_are_too_old_for_a_retention_can_be_upgraded() -> None:
     world.change(brokers={"config": {MS: "-1"}}, version="0.2.0")
     world.run(reconciler, 60)
     assert not pods_of(world) & before
+
+
+@pytest.mark.parametrize("before", [{}, {HOURS: "8760"}])
+def test_a_refusal_holds_up_no_upgrade_that_leaves_the_hours_as_they_are(before: dict[str, str]) -> None:
+    world, reconciler = running(before)
+    old, world.refuses = pods_of(world), "compression.type"
+    world.change(brokers={"config": before | {MS: "-1", "compression.type": "of-the-next-release"}}, version="0.2.0")
+    world.run(reconciler, 6)
+    assert old - pods_of(world)
+
+
+def test_but_one_that_takes_them_out_of_the_environment() -> None:
+    world = KubeWorld.of()
+    world.create(brokers={"template": {"env": [{"name": "AUTOMQ_LOG_RETENTION_HOURS", "value": "8760"}]}})
+    world.settle(reconciler := world.operator())
+    world.refuses = MS
+    world.change(brokers={"config": {MS: "1y"}})
+    world.run(reconciler, 3)
+    assert world.condition("RolloutHalted")["reason"] == "RetentionNotApplied"
+
+
+def test_age_deletes_nothing_while_brokers_have_short_hours_that_went_with_the_compaction() -> None:
+    world, reconciler = running({POLICY: "compact", HOURS: "1"})
+    world.change(brokers={"config": {POLICY: "delete"}})
+    world.run(reconciler, 2)
+    assert (world.configs, world.condition("ConfigNotApplied")["reason"]) == ({POLICY: "compact"}, "AfterRollout")
+
+
+def test_the_watermark_adds_brokers_while_a_refused_retention_halts_the_rollout() -> None:
+    world, reconciler = watermarked("a", 2)
+    world.refuses = MS
+    world.change(brokers={"replicas": 2, "config": {MS: "1y", HOURS: "24"}})
+    carry(world, reconciler, 1.8, minutes=3)
+    assert (world.condition("RolloutHalted")["reason"], len(pods_of(world))) == ("RetentionNotApplied", 3)

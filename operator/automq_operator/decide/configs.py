@@ -10,7 +10,6 @@ from automq_operator.world import World
 
 _SUBJECT = "settings"
 _RETENTION = "log.retention.ms"
-_RETENTIONS_AT_START = frozenset({"log.retention.minutes", "log.retention.hours"})
 _POLICY = "log.cleanup.policy"
 
 
@@ -41,7 +40,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
 
 def why_retention_is_at_stake(world: World) -> str:
     """SAFETY: the new form may lack the hours that a refused setting was to replace, and the default would count."""
-    if world.configs is None:
+    if world.configs is None or not world.may_retention_change:
         return ""
     present, wanted = dict(world.configs), dict(world.configs_wanted)
     if _RETENTION in wanted and _RETENTION not in present:
@@ -56,7 +55,7 @@ def _keeps_records(world: World, name: str, present: dict[str, str], wanted: dic
         return value > world.retention_at_start_ms
     if name != _POLICY or _deletes_by_age(present) or not _deletes_by_age(wanted):
         return False
-    needs_start = _RETENTION not in wanted and not _RETENTIONS_AT_START.isdisjoint(world.configs_at_start)
+    needs_start = _RETENTION not in wanted and world.may_retention_change
     return name not in wanted or needs_start
 
 

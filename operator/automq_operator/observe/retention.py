@@ -1,14 +1,15 @@
 """How long brokers keep records by what they were started with, which counts as soon as no dynamic config says it."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from automq_operator import names
+from automq_operator.observe.complaints import missing
 from automq_operator.observe.look import Look
 from automq_operator.observe.objects import pod_specs
 from automq_operator.shapes import config
-from automq_operator.shapes.cluster import Manifest
+from automq_operator.shapes.cluster import Cluster, Manifest
 
 _UNITS_MS: Final = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 """The first that is given counts."""
@@ -18,16 +19,31 @@ _IN_ENVIRONMENT: Final = frozenset(f"AUTOMQ_{name.upper().replace('.', '_')}" fo
 
 def shortest_at_start_ms(look: Look) -> float:
     """Among all forms that brokers have or may come back with; 0 where one of them does not tell."""
+    return min(_of_forms(look), default=0.0)
+
+
+def may_change_at_start(look: Look, cluster: Cluster) -> bool:
+    """Whether a broker may have another one than the wanted form gives. A pod that is missing may come back in any form."""
+    wanted = _of_file(config.settings_in(config.common(cluster)))
+    if _is_in_environment(cluster.spec.brokers.template.env) or missing(look.stateful_sets, look.pods):
+        return True
+    return not wanted or any(each != wanted for each in _of_forms(look))
+
+
+def _of_forms(look: Look) -> list[float]:
     maps = (each for each in look.objects if each["kind"] == "ConfigMap")
     texts = {each["metadata"]["name"]: (each.get("data") or {}).get(names.COMMON_KEY) for each in maps}
     by_map = {name: _of_file(config.settings_in(text)) for name, text in texts.items() if text is not None}
-    return min((_of_pod(each, by_map) for each in pod_specs(look)), default=0.0)
+    return [_of_pod(each, by_map) for each in pod_specs(look)]
+
+
+def _is_in_environment(variables: Iterable[Manifest]) -> bool:
+    """The environment comes before the file, and may take its value from a Secret."""
+    return any(str(each.get("name")) in _IN_ENVIRONMENT for each in variables)
 
 
 def _of_pod(spec: Manifest, by_map: Mapping[str, float]) -> float:
-    """The environment comes before the file, and may take its value from a Secret."""
-    variables = {each.get("name") for container in spec.get("containers") or () for each in container.get("env") or ()}
-    if not _IN_ENVIRONMENT.isdisjoint(variables):
+    if any(_is_in_environment(each.get("env") or ()) for each in spec.get("containers") or ()):
         return 0.0
     return min((by_map[name] for name in config.mounted(spec) if name in by_map), default=0.0)
 
@@ -41,4 +57,4 @@ def _of_file(settings: Mapping[str, str]) -> float:
     return float(settings[name]) * _UNITS_MS[name] if settings[name].isdecimal() else 0.0
 
 
-__all__ = ["shortest_at_start_ms"]
+__all__ = ["may_change_at_start", "shortest_at_start_ms"]

@@ -25,7 +25,7 @@ from automq_operator.observe.frame import is_ending, wanted_count
 from automq_operator.observe.look import Look
 from automq_operator.observe.nodes import hosts
 from automq_operator.observe.objects import missing_settings
-from automq_operator.observe.retention import shortest_at_start_ms
+from automq_operator.observe.retention import may_change_at_start, shortest_at_start_ms
 from automq_operator.observe.volumes import volumes_of
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import zones
@@ -90,7 +90,7 @@ def world_of(
         features_due=_features_due(metadata, cluster),
         configs=_in_force(metadata),
         configs_wanted=tuple(dynamic(cluster).items()),
-        configs_at_start=frozenset(cluster.spec.brokers.config) - cluster.installation.dynamic_configs,
+        may_retention_change=may_change_at_start(look, cluster),
         retention_at_start_ms=shortest_at_start_ms(look),
         partitions=metadata.cluster.partitions if metadata else 0,
         partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
