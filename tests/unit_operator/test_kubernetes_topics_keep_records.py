@@ -123,6 +123,18 @@ def test_a_resource_that_is_given_another_cluster_and_deleted_takes_no_topic_of_
     assert ends_with_the_same_topic(kafka, before)
 
 
+def test_nor_does_it_unset_there_what_it_had_set_in_its_former_cluster() -> None:
+    kafka = Topics()
+    kafka.meta.topic("ledger", 1)
+    kafka.configure("ledger", retention_ms="-1")
+    kafka.apply("ledger", cluster="staging", config={"retention.ms": 5})
+    kafka.resource("ledger")["status"] = {"clusterId": "of-staging", "topicId": "A" * 22, "config": ["retention.ms"]}
+    kafka.apply("ledger")
+    for _ in range(2):
+        kafka.reconcile()
+    assert kafka.topic("ledger") == (1, {"retention.ms": "-1"})
+
+
 @pytest.mark.parametrize("value", [3, "three"])
 def test_the_config_in_which_brokers_note_replicas_is_refused(value: object) -> None:
     kafka = Topics()

@@ -220,8 +220,13 @@ def _claim(resource: Object, cluster_id: str) -> Claim:
         configs=spec.config,
         is_deleting=spec.deletion_policy == "Delete" and not (claim.is_going and _was_overruled(resource, cluster_id)),
         was=_as_uuid(status["topicId"]) if is_same_cluster else None,
-        configured=tuple(status.get("config") or ()),
+        # SAFETY: in this cluster the configs that it had set in another one are other people's.
+        configured=() if _is_of_another_cluster(status, cluster_id) else tuple(status.get("config") or ()),
     )
+
+
+def _is_of_another_cluster(status: Object, cluster_id: str) -> bool:
+    return status.get("clusterId", "") not in ("", cluster_id)
 
 
 def _bare_claim(resource: Object) -> Claim:
@@ -241,7 +246,7 @@ def _was_overruled(resource: Object, cluster_id: str) -> bool:
     if names.TOPIC_FINALIZER not in (resource["metadata"].get("finalizers") or ()):
         return True
     status = resource.get("status") or {}
-    if status.get("clusterId", "") not in ("", cluster_id):
+    if _is_of_another_cluster(status, cluster_id):
         # Its finalizer is from another cluster: it never had the say in this one.
         return True
     return any(each.get("reason") == CONFLICT for each in status.get("conditions") or ())
