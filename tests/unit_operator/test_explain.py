@@ -11,6 +11,7 @@ import yaml
 from automq_operator import kube, names
 from automq_operator.cli import main
 from automq_operator.explain import Dump, from_nothing, held_claims
+from automq_operator.platforms.kubernetes.platform import GoneError
 from automq_operator.settings import Settings, settings_from
 from automq_operator.spec import AutoMQClusterSpec
 from automq_operator.spec.patterns import IN_WORDS
@@ -42,6 +43,20 @@ def test_a_failover_is_explained_before_it_happens(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, ["plan", "-f", str(file), "--world", str(dump)])
     assert result.exit_code == 0, result.output
     assert "fence broker 1 at epoch 2 and grant its takeover: somebody tainted its node out-of-service" in result.output
+
+
+def test_the_look_of_a_dry_run_frees_no_pod_of_a_cluster_that_is_gone() -> None:
+    world = KubeWorld.of()
+    world.create(deletionPolicy="Delete")
+    world.settle(reconciler := world.operator())
+    world.api.remove(world.resource)
+    world.run(reconciler, 1, seconds=0.0)
+    world.resource["metadata"]["finalizers"] = []
+    world.api.put(world.resource)
+    writes = len(world.api.writes)
+    with pytest.raises(GoneError):
+        asyncio.run(world.operator()._platform.refresh())
+    assert world.api.writes[writes:] == []
 
 
 def test_a_resource_that_is_not_there_yet_is_told_as_what_it_would_consist_of() -> None:

@@ -145,9 +145,6 @@ class KubernetesPlatform:
         """Look. Raises GoneError, kube.KubeError, or observe.frame.UnreadableError."""
         seen = await look(self._api, self._shared, self._namespace, self._name, self._resource)
         if seen is None:
-            # Its finalizer may have been forced off while its pods were held, and no reconcile follows this one.
-            with suppress(kube.ForbiddenError):
-                await free_pods(self._api, self._namespace, await pods_left(self._shared, self._namespace, self._name))
             raise GoneError(self.title)
         self._resource, self._refusal = seen.resource, None
         # ORDER: before anything is waited for, or a change after the look would wake nobody.
@@ -193,6 +190,11 @@ class KubernetesPlatform:
             provider=self._provider,
             now=self._now(),
         )
+
+    async def free_pods_left(self) -> None:
+        """Of a resource that is gone: its finalizer may have been forced off while they were held. Raises kube.KubeError."""
+        with suppress(kube.ForbiddenError):
+            await free_pods(self._api, self._namespace, await pods_left(self._shared, self._namespace, self._name))
 
     def _with_end_overdue(self, seen: Look) -> Look:
         """By this process's clock: one that finds an old deletion has tried nothing yet."""

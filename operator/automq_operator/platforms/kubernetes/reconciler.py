@@ -107,7 +107,11 @@ class Reconciler:
     async def reconcile(self) -> bool:
         """Once; whether the next one should follow soon."""
         with metrics.RECONCILE_SECONDS.time():
-            await self._platform.refresh()
+            try:
+                await self._platform.refresh()
+            except GoneError:
+                await self._platform.free_pods_left()
+                raise
             planned = await loop.reconcile(self._platform, _Told(self._count), self._platform.policy, self._now)
             assert self._last is not None
             world, _, failures = self._last
