@@ -154,7 +154,12 @@ AutoMQDisruptionBlocked:
   fires: {at: 12m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}, with: {resource: kafka/orders}}
   silent: {at: 8m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}}
 AutoMQRolloutHalted:
-  fires: {at: 12m, series: {'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="not well"}': "1x60"}, with: {resource: kafka/orders}}
+  fires:  # neither gate lasts long enough by itself
+    at: 12m
+    series:
+      'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="not well"}': "1x5 0x54"
+      'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="retention"}': "0x5 1x54"
+    with: {resource: kafka/orders}
   silent: {at: 50m, series: {'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="window"}': "1x60"}}
 AutoMQReconciliationPaused:
   fires: {at: 5h, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="ReconciliationPaused"}': "1x400"}, with: {resource: kafka/orders}}

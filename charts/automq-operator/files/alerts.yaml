@@ -115,12 +115,12 @@ groups:
           description: A node is to go, and a broker that was moved already has found no other one.
           runbook_url: RUNBOOKS/AutoMQDisruptionBlocked.md
       - alert: AutoMQRolloutHalted
-        expr: max by (resource) (automq_operator_waiting{job="NAMESPACE/NAME",gate="not well"}) > 0
+        expr: max by (resource) (automq_operator_waiting{job="NAMESPACE/NAME",gate=~"not well|retention"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: A change of {{ $labels.resource }} stands still half-way
-          description: A broker is not well, perhaps because of the change itself. No other one is restarted meanwhile.
+          description: A broker is not well, perhaps because of the change itself, or brokers refuse a new retention. None is restarted meanwhile.
           runbook_url: RUNBOOKS/AutoMQRolloutHalted.md
       - alert: AutoMQReconciliationPaused
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="ReconciliationPaused"}) == 1
