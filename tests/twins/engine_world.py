@@ -151,14 +151,14 @@ class MortalBucket(MemoryBucket):
         return answer
 
 
-async def bulks_of(node_id: int, bucket: MemoryBucket, life: int) -> BulkWal:
+async def bulks_of(node_id: int, bucket: MemoryBucket, life: int, wanted_bytes: int | None = None) -> BulkWal:
     """The WAL of a node without a disk, as one process of it opens it."""
     return await open_bulk_wal(
         bucket,
         NodeId(node_id),
         handle=f"data:{node_id}",
         nonce=life.to_bytes(NONCE_BYTES, "big"),
-        capacity_bytes=CAPACITY_BYTES,
+        capacity_bytes=wanted_bytes or CAPACITY_BYTES,
         rng=random.Random(life),
     )
 
@@ -193,7 +193,8 @@ class World:
             disk = MortalWal(platter=self.platter, is_dsync=self.is_dsync)
             disk.fate = fate
             disk.wanted_bytes = self.wanted_bytes or disk.capacity_bytes
-        life = Life(self.lives, disk or await bulks_of(1, bucket, self.lives), bucket, fate, config)
+        device = disk or await bulks_of(1, bucket, self.lives, self.wanted_bytes)
+        life = Life(self.lives, device, bucket, fate, config)
         try:
             yield life
         finally:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.resumable_reads import BYTES_MAX, KEPT_S, ResumableReads
+from automq_broker.kernel.errors import Corrupt
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
 from twins.engine_world import Life, World
@@ -72,6 +73,33 @@ def test_batches_that_left_the_cache_are_fetched_and_uploaded_from_the_ring_in_f
             await life.start()
             for index in range(PARTITIONS):
                 assert await read_back(life, index) == expected, "what was uploaded is what was produced"
+
+    run_virtual(scenario())
+
+
+def test_a_batch_that_comes_damaged_is_read_again_and_only_one_that_is_stored_so_is_damage() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            await life.start()
+            await life.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1))
+            await asyncio.sleep(1)
+            engine, disk = life.running.engine, life.device
+            partition = engine.partition("t", 0)
+            await partition.append(batch(0))
+            entries = list(engine.cache.uncommitted(partition.stream_id))
+            place = disk.platter.index(value(0))
+
+            async def read_and_heal(position: int, length: int) -> memoryview:
+                del disk.read
+                found: memoryview = await disk.read(position, length)
+                disk.flip_bit(place)
+                return found
+
+            disk.flip_bit(place)
+            with pytest.raises(Corrupt):
+                await engine.reader.ring.batches(entries)
+            disk.read = read_and_heal
+            assert value(0) in bytes(*await engine.reader.ring.batches(entries))
 
     run_virtual(scenario())
 

@@ -93,6 +93,21 @@ def test_a_log_that_holds_records_keeps_its_size_and_the_records(wanted: int, ca
     run_virtual(scenario())
 
 
+@SIZES
+def test_a_log_in_the_bucket_takes_the_wanted_size_too_and_keeps_what_follows(wanted: int) -> None:
+    async def scenario() -> None:
+        world, acked = World(has_disk=False), Records()
+        await filled(world, acked, is_stopped=True)
+        world.wanted_bytes = wanted
+        await filled(world, acked, is_stopped=False)
+        async with world.life() as life:
+            await life.start()
+            assert ring_of(life) == ring_capacity(wanted)
+            assert await read_back(life, 0) == acked
+
+    run_virtual(scenario())
+
+
 def test_what_a_resize_that_was_called_off_left_behind_the_ring_is_given_back() -> None:
     async def scenario() -> None:
         world, acked = World(), Records()

@@ -1,9 +1,17 @@
 """wal/writer.py: where records go, what a cut hands out, what counts as durable, proven, free."""
 
+from dataclasses import replace
+
 import pytest
 from automq_broker.kernel.errors import Bug, Corrupt, Retry
 from automq_broker.kernel.ids import Lsn
-from automq_broker.wal.format import BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, RecordKind, decode_block_header
+from automq_broker.wal.format import (
+    BLOCK_BYTES_MAX,
+    BLOCK_HEADER_BYTES,
+    RECORD_HEADER_BYTES,
+    RecordKind,
+    decode_block_header,
+)
 from automq_broker.wal.ring import Ring
 from automq_broker.wal.superblock import claimed
 from automq_broker.wal.writer import WalWriter
@@ -331,3 +339,23 @@ def test_trim_stops_before_a_group_that_is_only_partly_durable():
     disk.complete(1)
     writer.trim(writer.durable_lsn)
     assert writer.untrimmed_bytes == writer.durable_lsn
+
+
+@pytest.mark.parametrize("room", [0, RECORD_HEADER_BYTES, RECORD_HEADER_BYTES + 60, 4096])
+def test_a_record_larger_than_a_block_comes_back_however_little_room_the_open_block_had(room):
+    disk = device(4 * MIB)
+    writer = fresh_writer(disk)
+    batches = [batch(BLOCK_BYTES_MAX - BLOCK_HEADER_BYTES - RECORD_HEADER_BYTES - room), batch(MIB, base=1)]
+    for base, each in enumerate(batches):
+        writer.append(header(base=base), each)
+    flush(disk, writer)
+    assert bodies(scan(disk)[1]) == batches
+
+
+def test_the_ring_still_knows_its_live_blocks_when_it_has_forgotten_thousands_of_dead_ones():
+    ring = Ring.fresh(replace(formatted(device(2 * MIB)), capacity_bytes=64 * MIB))
+    starts = [ring.extend(4096) for _ in range(10_000)]
+    ring.trim(starts[9_000])
+    assert ring.blocks == 1_000
+    assert ring.block_start(starts[9_000] + 100) == starts[9_000]
+    assert list(ring.block_starts_after(starts[9_000])) == starts[9_001:]
