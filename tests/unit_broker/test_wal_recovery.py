@@ -365,6 +365,24 @@ def test_a_recovery_after_a_lost_newest_superblock_uses_the_older_one():
     assert offsets(scan(disk)[1]) == [(1, 0), (1, 1)]
 
 
+@pytest.mark.parametrize("blocks_over", [1, 4, 15])
+def test_a_ring_that_went_round_since_the_older_one_is_damaged_and_not_empty(blocks_over):
+    disk, size = device(), 200_000
+    writer = fresh_writer(disk, window_bytes=MIB)
+    for base in range(15):
+        group(disk, writer, (1, base, size))
+    writer.trim(writer.durable_lsn)
+    write = writer.superblock(zeroed_bytes=0)
+    submit(disk, writer, write)
+    disk.complete()
+    for base in range(15, 15 + blocks_over):
+        group(disk, writer, (1, base, size))
+    assert len(scan(disk)[1]) == blocks_over
+    disk.flip_bit(write.position + 30)
+    with pytest.raises(WalDamaged):
+        scan(disk)
+
+
 def test_a_block_of_an_epoch_that_never_claimed_the_wal_is_not_ours():
     disk = device()
     superblock = formatted(disk, epoch=5)

@@ -157,14 +157,20 @@ class _Scan:
         return TornTail(lsn=Lsn(self._lsn), reason=broken.reason, later_blocks=newer)
 
     def _headers_behind(self, lsn: int) -> Generator[ReadAt, memoryview, list[BlockHeader]]:
-        """Whole headers of this WAL behind a break, as far as anything can have been in flight."""
+        """Whole headers of this WAL behind a break, as far as anything can have been in flight.
+
+        SAFETY: also those of later laps. Where the newest superblock is damaged, the ring may have gone round since the
+        other one, and would pass for empty.
+        """
         found = []
         end = min(lsn + self._superblock.window_bytes + BLOCK_ALIGNMENT, self._limit_lsn)
         at = lsn + BLOCK_ALIGNMENT
         while at < end:
             header = decode_block_header((yield from self._bytes(at, BLOCK_ALIGNMENT)))
-            if header is not None and self._is_ours(header, at):
-                found.append(header)
+            if header is not None:
+                laps = max(0, (header.lsn - at) // self._superblock.capacity_bytes)
+                if self._is_ours(header, at + laps * self._superblock.capacity_bytes):
+                    found.append(header)
             at += BLOCK_ALIGNMENT
         return found
 
