@@ -3,14 +3,16 @@
 from pathlib import Path
 
 import pytest
+from automq_broker.commands import meta, rescue, users, verify
 from automq_broker.commands.rescue_logs import see_logs
 from automq_broker.commands.settings_options import settings_from
 from automq_broker.commands.wal import inspect
 from automq_broker.commands.wal_copy import accept_copy
 from automq_broker.contract.local import CLUSTER_FILE
+from automq_broker.kernel.errors import Refused
 from automq_operator.platforms.local.layout import lay_out
 from click import Command
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
 from twins.child_process import free_port_range
 
 
@@ -47,3 +49,56 @@ def test_a_node_that_is_not_there_is_told_with_those_that_are(tmp_path: Path) ->
     (tmp_path / CLUSTER_FILE).touch()
     ended = CliRunner().invoke(inspect, ["--data", str(tmp_path), "--node", "7"])
     assert "holds no broker 7; there are 1, 2" in str(ended.exception)
+
+
+def _ran_on(data: Path, bucket: Path, *settings: str) -> None:
+    bucket.mkdir(parents=True)
+    lay_out(data, brokers=1, bucket=str(bucket), port=free_port_range(1), settings=settings)
+
+
+def _add_user(*options: str) -> Result:
+    return CliRunner().invoke(users.command, ["add", "alice", *options], input="secret\n", catch_exceptions=False)
+
+
+def test_commands_use_the_bucket_of_the_last_run(tmp_path: Path) -> None:
+    data, bucket = tmp_path / "data", tmp_path / "elsewhere"
+    _ran_on(data, bucket)
+    assert str(bucket) in _add_user(f"--data={data}").stderr
+    assert (bucket / "meta/head").is_file()
+    assert not (data / "bucket").exists()
+    assert "alice" in CliRunner().invoke(users.command, ["list", f"--data={data}"]).stdout
+    for command, options in ((verify.command, []), (meta.command, ["dump"]), (rescue.command, ["--dry-run"])):
+        ended = CliRunner().invoke(command, [*options, f"--data={data}"])
+        assert (ended.exit_code, ended.stderr.count("last `automq up`")) == (0, 1), ended.output
+
+
+def test_a_bucket_that_is_named_wins_over_that_of_the_last_run(tmp_path: Path) -> None:
+    _ran_on(tmp_path / "data", tmp_path / "elsewhere")
+    assert "automq up" not in _add_user(f"--data={tmp_path}/data", f"--bucket={tmp_path}/meant").stderr
+    assert (tmp_path / "meant/meta/head").is_file()
+
+
+def test_a_mistyped_run_does_not_hide_the_bucket_in_the_data_directory(tmp_path: Path) -> None:
+    (tmp_path / "bucket").mkdir()
+    _mistyped(tmp_path)
+    assert f"{tmp_path}/mistyped" in _add_user(f"--data={tmp_path}").stderr
+    assert (tmp_path / "bucket/meta/head").is_file()
+    assert not (tmp_path / "mistyped").exists()
+
+
+@pytest.mark.parametrize("settings", [(), ("num.partitions=many",)])
+def test_nothing_is_said_of_the_usual_bucket(tmp_path: Path, settings: tuple[str, ...]) -> None:
+    _ran_on(tmp_path, tmp_path / "bucket", *settings)
+    assert "automq up" not in _add_user(f"--data={tmp_path}").stderr
+
+
+def test_no_bucket_is_made_beside_that_of_a_run_whose_settings_were_refused(tmp_path: Path) -> None:
+    _ran_on(tmp_path / "data", tmp_path / "elsewhere", "num.partitions=many")
+    with pytest.raises(Refused, match="--bucket"):
+        _add_user(f"--data={tmp_path}/data")
+
+
+def test_the_bucket_of_the_last_run_is_not_made_anew_while_it_is_away(tmp_path: Path) -> None:
+    _mistyped(tmp_path)
+    with pytest.raises(Refused, match="there is no directory"):
+        _add_user(f"--data={tmp_path}")

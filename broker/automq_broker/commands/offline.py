@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
+from automq_broker.commands.wal_place import with_bucket_of_up
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import Bucket
 from automq_broker.settings import Settings
@@ -23,8 +24,8 @@ def run_offline(work: Coroutine[Any, Any, T]) -> T:
 
 @asynccontextmanager
 async def opened_bucket(settings: Settings) -> AsyncIterator[Bucket]:
-    """The bucket of `settings`, which must exist. Raises Refused with one clear line."""
-    async with bucket_at(settings.bucket_uri) as bucket:
+    """The bucket of `settings` or of the last `automq up`, which must exist. Raises Refused with one clear line."""
+    async with bucket_at(with_bucket_of_up(settings).bucket_uri) as bucket:
         yield bucket
 
 

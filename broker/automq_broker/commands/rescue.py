@@ -11,7 +11,7 @@ from automq_broker.commands.offline import opened_bucket, run_offline
 from automq_broker.commands.output import Bar, print_json, print_table, progress
 from automq_broker.commands.rescue_logs import SeenLogs, see_logs
 from automq_broker.commands.settings_options import settings_options
-from automq_broker.commands.wal_place import broker_settings, brokers_of_up
+from automq_broker.commands.wal_place import broker_settings, brokers_of_up, with_bucket_of_up
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -60,6 +60,7 @@ def command(
 
     Exit codes: 0 rescued, or plan shown; 1 refused, and nothing has changed.
     """
+    settings = with_bucket_of_up(settings)
     logs = see_logs(settings, others)
     with progress("reading indexes", is_shown=not as_json, unit_is_bytes=False) as bar:
         plan, survey = run_offline(_plan(settings, logs, cluster_id, not objects_only, bar))

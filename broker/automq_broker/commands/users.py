@@ -12,6 +12,7 @@ from automq_broker.commands.offline import run_offline
 from automq_broker.commands.output import print_json, print_table
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.commands.users_at_brokers import brokers_option
+from automq_broker.commands.wal_place import with_bucket_of_up
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.text import utf8_of
 from automq_broker.security import scram
@@ -158,9 +159,13 @@ def _password(path: Path | None) -> str:
 
 
 async def _change(settings: Settings, wish: Upsertion | Deletion) -> None:
+    from automq_broker.assembly.absent_bucket import refuse_absent_directory  # noqa: PLC0415
     from automq_broker.assembly.without_brokers import metadata_without_brokers  # noqa: PLC0415 - commands start fast
 
-    async with metadata_without_brokers(settings) as metadata:
+    meant = with_bucket_of_up(settings)
+    if meant.bucket_uri != settings.bucket_uri:
+        refuse_absent_directory(meant)
+    async with metadata_without_brokers(meant) as metadata:
         await _submit(metadata, wish)
 
 

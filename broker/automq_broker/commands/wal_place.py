@@ -1,8 +1,11 @@
-"""Which write-ahead log a command means: a path, a bucket, or where the settings of a broker say that its log is."""
+"""Which write-ahead log and bucket a command means: those that it names, or those of the last `automq up`."""
 
+import os
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+
+import click
 
 from automq_broker.commands.settings_options import settings_from
 from automq_broker.contract.local import CLUSTER_FILE, broker_directory, properties_file
@@ -39,6 +42,30 @@ def brokers_of_up(data: Path) -> list[int]:
     return [node for node in sorted(map(int, names)) if properties_file(data, node).is_file()]
 
 
+def with_bucket_of_up(settings: Settings) -> Settings:
+    """`settings` with the bucket of the last `automq up` on the data directory, unless they name one. Raises Refused.
+
+    A bucket in the data directory wins, since the last run may have been mistyped.
+    """
+    if settings.bucket.data_buckets or not (brokers := brokers_of_up(settings.data_dir)):
+        return settings
+    own = settings.bucket_uri
+    try:
+        last = broker_settings(brokers[0], settings, winning=()).bucket_uri
+    except Refused as error:
+        if os.path.isdir(own):
+            return settings
+        raise Refused(f"name the bucket with --bucket: that of the last `automq up` is not known, {error}") from error
+    if os.path.realpath(last) == os.path.realpath(own):
+        return settings
+    if os.path.isdir(own):
+        chosen, note = own, f"; the last `automq up` named {last}: give that with --bucket if it is meant"
+    else:
+        chosen, note = last, ", as the last `automq up` did"
+    click.echo(f"using the bucket {chosen}{note}", err=True)
+    return replace(settings, bucket=settings.bucket.model_copy(update={"data_buckets": chosen}))
+
+
 def broker_settings(node_id: int | None, settings: Settings, *, winning: Collection[str] = _PLACES) -> Settings:
     """Those of broker `node_id` where `automq up` keeps several, else `settings`. Raises Refused if that is not clear.
 
@@ -68,4 +95,4 @@ def _where_it_is_now(properties: Path, data: Path, named: tuple[str, ...]) -> Se
     return settings_from(properties, moved, named)
 
 
-__all__ = ["BUCKET", "WalPlace", "broker_settings", "brokers_of_up", "wal_place"]
+__all__ = ["BUCKET", "WalPlace", "broker_settings", "brokers_of_up", "wal_place", "with_bucket_of_up"]
