@@ -51,6 +51,7 @@ class _Due(NamedTuple):
     partition: Partition
     present: Offset
     start: Offset
+    limits: Limits
     inside: "_Inside | None"
 
 
@@ -59,7 +60,6 @@ class _Inside(NamedTuple):
 
     span: RangeView
     behind: Iterable[Piece]
-    limits: Limits
     excess_bytes: int
     waiting: Waiting | None
 
@@ -155,10 +155,10 @@ class Retention:
         inside = None
         if place < len(stream.ranges) and self._is_worth_a_look(partition, stream.ranges[place], limits, verdict):
             behind = self._pieces(stream.ranges[each] for each in range(place + 1, len(stream.ranges)))
-            inside = _Inside(stream.ranges[place], behind, limits, verdict.excess_bytes, waiting)
+            inside = _Inside(stream.ranges[place], behind, verdict.excess_bytes, waiting)
         if start <= stream.start_offset and inside is None:
             return None
-        return _Due(partition, stream.start_offset, start, inside)
+        return _Due(partition, stream.start_offset, start, limits, inside)
 
     def _limits(self, partition: Partition) -> Limits | None:
         """None where nothing expires."""
@@ -189,28 +189,45 @@ class Retention:
         return self._looks_for_age[is_small] <= _LOOKS_FOR_AGE_MAX
 
     async def _move(self, due: Sequence[_Due]) -> int:
-        """Move these starts, in one commit unless other commands come between; returns how many moved."""
+        """Move these starts, together unless other commands come between; returns how many moved."""
         return sum(await asyncio.gather(*(self._move_one(each) for each in due)))
 
     async def _move_one(self, due: _Due) -> bool:
         partition = due.partition
-        start = due.start if due.inside is None else await self._start_inside(due.inside, due.start)
+        start = due.start if due.inside is None else await self._start_inside(due.inside, due.start, due.limits)
         if start <= due.present:
             return False
         try:
             await self._keep_producers(partition, start)
-            command = AdvanceStart(stream_id=partition.stream_id, start_offset=start, now_ms=self._clock.now_ms())
-            await self._metadata.submit(command)
-        except (ClientFault, NotMine, Retry) as refusal:  # deleted or moved meanwhile: the next look sees it
+            await self._confirm_limits(due)
+            await self._advance(partition, start)
+        except (ClientFault, NotMine, Retry) as refusal:  # deleted, moved or changed meanwhile: the next look sees it
+            self._read.pop(
+                partition.stream_id, None
+            )  # what the index told of the rest presumes that the front has gone
             log.debug("retention skipped", extra={"topic": partition.topic, "reason": str(refusal)})
             return False
         self.advanced_total += 1
         log.info("retention", extra={"topic": partition.topic, "partition": partition.index, "start_offset": start})
         return True
 
-    async def _start_inside(self, inside: _Inside, start: Offset) -> Offset:
+    async def _confirm_limits(self, due: _Due) -> None:
+        """Raises NotMine unless they are still in force.
+
+        SAFETY: a broker that was cut off or frozen judges by old configs, and the controller takes any start from anybody.
+        A command that changes nothing brings the copy of the metadata up to date.
+        """
+        await self._advance(due.partition, due.present)
+        if self._limits(due.partition) != due.limits:
+            raise NotMine(f"the configs of {due.partition.topic} changed")
+
+    async def _advance(self, partition: Partition, start: Offset) -> None:
+        command = AdvanceStart(stream_id=partition.stream_id, start_offset=start, now_ms=self._clock.now_ms())
+        await self._metadata.submit(command)
+
+    async def _start_inside(self, inside: _Inside, start: Offset, limits: Limits) -> Offset:
         """The start by the blocks of a range; while its object's index cannot be read, they stay."""
-        span, limits, now_ms = inside.span, inside.limits, self._clock.now_ms()
+        span, now_ms = inside.span, self._clock.now_ms()
         self._read.pop(span.stream_id, None)
         self._read[span.stream_id] = span.object_id, limits, now_ms + _FAILED_MS
         row = self._metadata.state.objects.get(span.object_id)

@@ -1,0 +1,105 @@
+"""Retention at a broker that is cut off: its copy of the metadata grows old, and its commands come to nothing."""
+
+import asyncio
+import dataclasses
+import uuid
+from random import Random
+
+import pytest
+from automq_broker.cluster.sessions import Load
+from automq_broker.controller.heartbeat import heartbeats
+from automq_broker.engine import start as engine_start
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.parts import Identity, Outside, TopicSettings
+from automq_broker.engine.supervise import Supervisor
+from automq_broker.kernel.errors import Retry
+from automq_broker.metadata.commands import AssignStreams, CreateTopic, SetConfigs
+from automq_broker.metadata.rows import ResourceType
+from twins.cluster_world import ClusterWorld, Member
+from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Workers, World, config_of, log_settings_of
+from twins.helpers import Helpers
+from twins.memory_wal import MemoryWal, Platter
+from twins.moves_world import BUDGETS
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_retention import SEGMENTS, WEEK_S, started, starts, upload, write
+
+
+async def with_a_record(world: ClusterWorld, member: Member) -> Partition:
+    """An engine beside the member's metadata, with one record in the bucket that has half a minute to live."""
+    rng, node, own = Random(1), member.node, member.node.identity
+    running = await engine_start.start(
+        identity=Identity(node_id=own.node_id, incarnation=own.incarnation, volume_uuid=own.volume_uuid),
+        superblock=None,
+        outside=Outside(
+            bucket=member.bucket,
+            device=MemoryWal(platter=Platter(CAPACITY_BYTES)),
+            clock=world.clock,
+            workers=Workers(rng),
+            rng=rng,
+            allocate=lambda size: memoryview(bytearray(max(size, 64 << 10))),
+            make_room=lambda _: None,
+            helpers=Helpers(),
+        ),
+        metadata=node,
+        supervisor=Supervisor(),
+        config=dataclasses.replace(ENGINE_CONFIG, retention_interval_s=5),
+        budgets=BUDGETS,
+        topics=TopicSettings(settings_of=log_settings_of, config_of=config_of),
+    )
+    engine = running.engine
+    member.beats = asyncio.create_task(heartbeats(node, own.node_id, engine.broker_epoch, Load, rng))
+    topic = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs={"retention.ms": "30000"})
+    (row,) = (await node.submit(topic)).topic.partitions
+    await node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=own.node_id))
+    await asyncio.sleep(1)
+    partition = engine.partition("t", 0)
+    await write(partition)
+    await engine.uploader.upload_all()
+    return partition
+
+
+@pytest.mark.parametrize("is_controller", [False, True])
+@pytest.mark.parametrize(
+    ("change", "start"), [({"retention.ms": "-1"}, 0), ({"cleanup.policy": "compact"}, 0), ({"segment.ms": "1000"}, 1)]
+)
+def test_records_do_not_expire_by_configs_that_were_changed_before(
+    change: dict[str, str], start: int, is_controller: bool
+) -> None:
+    async def scenario() -> None:
+        world = ClusterWorld()
+        if is_controller:
+            away, other = await world.started(1), await world.joined(0)
+        else:
+            other, away = await world.joined(0), await world.started(1)
+        partition = await with_a_record(world, away)
+        away.bucket.faults.outage = True
+        world.network.isolate(away.endpoint, [other.endpoint])
+        await other.node.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
+        await asyncio.sleep(45)
+        away.bucket.faults.outage = False
+        world.network.heal()
+        await asyncio.sleep(30)
+        head = other.node.state.stream_head(partition.stream_id)
+        assert head is not None
+        assert (head.start_offset, head.committed_end) == (start, 1)
+
+    run_virtual(scenario())
+
+
+def test_a_start_inside_a_range_that_no_controller_took_moves_at_the_next_look(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def unanswered(command: object) -> None:
+        raise Retry("no controller has answered", 1.0)
+
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(ENGINE_CONFIG, block_size_bytes=2000)) as life:
+            (partition,) = await started(life, {"t": SEGMENTS})
+            await write(partition, 3000, age_s=2 * WEEK_S)
+            await write(partition, 3000)
+            await upload(life)
+            with monkeypatch.context() as patched:
+                patched.setattr(life.control, "submit", unanswered)
+                assert await life.running.engine.retention.look() == 0
+            await life.running.engine.retention.look()
+            assert starts([partition]) == [1]
+
+    run_virtual(scenario())
