@@ -12,7 +12,7 @@ from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.sweep import Brake
-from automq_broker.ports import KeysKept, ObjectStat
+from automq_broker.ports import BucketDenied, KeysKept, ObjectStat
 from automq_broker.wire import records
 from automq_broker.wire.records import Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
@@ -214,6 +214,47 @@ def test_an_object_that_the_store_refuses_to_delete_holds_up_no_other(monkeypatc
             await asyncio.sleep(300)
             assert life.bucket.store.keys("data/") == []
             assert life.control.state.deleting == {}
+
+    run_virtual(scenario())
+
+
+def test_expired_objects_are_deleted_while_the_store_refuses_to_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        config = dataclasses.replace(ENGINE_CONFIG, sweep_interval_s=60, delete_grace_ms=60_000, id_block_age_ms=60_000)
+        async with World().life(config=config) as life:
+            committed = await with_orphans(life, 1)
+
+            async def refused(prefix: str, after: str = "") -> list[ObjectStat]:
+                raise BucketDenied("403 AccessDenied")
+
+            monkeypatch.setattr(life.bucket, "list", refused)
+            await asyncio.sleep(150)
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=LoopClock().now_ms()))
+            await asyncio.sleep(150)
+            assert not committed & set(life.bucket.store.keys("data/"))
+            monkeypatch.undo()
+            await asyncio.sleep(150)
+            assert life.bucket.store.keys("data/") == []
+
+    run_virtual(scenario())
+
+
+def test_an_object_that_is_deleted_while_it_is_listed_is_no_orphan(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(ENGINE_CONFIG, delete_grace_ms=0)) as life:
+            await with_orphans(life, 0)
+            await life.control.submit(RetireBlock(first=ObjectId(next(iter(life.control.state.blocks)))))
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=LoopClock().now_ms()))
+            sweeper, listed = life.running.engine.sweeper, life.bucket.list
+
+            async def late(prefix: str, after: str = "") -> list[ObjectStat]:
+                page = await listed(prefix, after)
+                assert await sweeper.delete_expired() == len(page)
+                return page
+
+            monkeypatch.setattr(life.bucket, "list", late)
+            assert (await sweeper.sweep_consented(Brake())).orphans == ()
+            assert sweeper.deleted_total == 1
 
     run_virtual(scenario())
 

@@ -118,7 +118,7 @@ class EngineConfig:
     """A replaced or expired object stays readable this long before it is deleted."""
 
     delete_interval_s: float = 60.0
-    """How often objects whose grace is over are deleted; sweeps begin in the same rhythm."""
+    """How often objects whose grace is over are deleted; sweeps come no more often."""
 
     sweep_interval_s: float = 3600.0
     """How often blocks of object ids are retired and orphans looked for (automq.sweep.interval.ms)."""

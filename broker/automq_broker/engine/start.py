@@ -89,7 +89,8 @@ def _start_work(engine: Engine, recovered_batches: int) -> Running:
         supervisor.start("compaction", engine.compactor.run()),
         supervisor.start("compaction by key", engine.cleaner.run()),
         supervisor.start("compaction of internal topics", engine.internal_cleaner.run()),
-        supervisor.start("sweep", engine.sweeper.run()),
+        supervisor.start("deletion of objects", engine.sweeper.run()),
+        supervisor.start("sweep", engine.sweeper.run_for_orphans()),
         supervisor.start("producer expiry", expiry),
         supervisor.start("fill of the write-ahead log", watch_ring(engine.admission)),
     ]

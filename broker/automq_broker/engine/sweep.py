@@ -8,7 +8,7 @@ import asyncio
 import logging
 import random
 from bisect import bisect_right
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.producer_archive import ARCHIVE_KEPT_MS
@@ -66,20 +66,21 @@ class Sweeper:
         self.held_back = ""
 
     async def run(self) -> None:
-        """For ever: expired objects at the delete interval, orphans at the sweep interval."""
-        swept_at = self._clock.monotonic()
+        """For ever: expired objects, at the delete interval."""
         while True:
             await asyncio.sleep(self._config.delete_interval_s * self._rng.uniform(0.8, 1.2))
             if not self._metadata.is_active_controller:
                 self._note_misdated()  # or each new controller would begin every grace anew
                 continue
-            try:
-                await self.delete_expired()
-                if self._clock.monotonic() - swept_at >= self._config.sweep_interval_s:
-                    swept_at = self._clock.monotonic()
-                    await self.sweep_orphans()
-            except (NotMine, Retry, Refused) as refusal:  # leadership was lost, or the state moved on: next round
-                log.info("sweep postponed", extra={"reason": str(refusal)})
+            await _or_next_round(self.delete_expired())
+
+    async def run_for_orphans(self) -> None:
+        """For ever, at the sweep interval. Apart from `run`: a store that refuses to list must not keep what has expired."""
+        while True:
+            await asyncio.sleep(max(self._config.sweep_interval_s, self._config.delete_interval_s))
+            while not self._metadata.is_active_controller:
+                await asyncio.sleep(self._config.delete_interval_s)
+            await _or_next_round(self.sweep_orphans())
 
     async def delete_expired(self) -> int:
         """Delete what has waited for its grace period, then forget it; returns the number of objects."""
@@ -187,11 +188,13 @@ class Sweeper:
             is_leased=lambda object_id: bisect_right(bounds, object_id) % 2 == 1,
             next_object_id=ObjectId(state.next_object_id),
         )
+        expired = set(state.deleting)  # they may be deleted and forgotten while a page that names them is on its way
         # COST: nearly all are known, and dropped as their page comes. At the end, 300 000 would hold the loop for two seconds.
         unknown = [
             ListedKey(key=stat.key, size=stat.size)
             async for stat in self._list(keys.DATA_PREFIX)
-            if (object_id := keys.parse_data_key(stat.key)) is None or not self._is_known(object_id)
+            if (object_id := keys.parse_data_key(stat.key)) is None
+            or not (object_id in expired or self._is_known(object_id))
         ]
         live_objects = len(self._metadata.state.objects)
         return plan_sweep(ticket, unknown, is_known=self._is_known, live_objects=live_objects, brake=brake)
@@ -205,6 +208,13 @@ class Sweeper:
             for stat in page:
                 yield stat
             last = page[-1].key
+
+
+async def _or_next_round(work: Awaitable[int]) -> None:
+    try:
+        await work
+    except (NotMine, Retry, Refused) as refusal:  # leadership was lost, or the state moved on
+        log.info("sweep postponed", extra={"reason": str(refusal)})
 
 
 def _end_if_kept(error: AutomqError | None) -> None:
