@@ -2,15 +2,19 @@
 
 import asyncio
 import random
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
 from automq_broker.objects.keys import data_key
+from automq_broker.ports import HelperLost
 from automq_broker.wire.records import Record, encode_batch
-from twins.engine_world import Life
-from twins.virtual_time import LoopClock
-from unit_broker.test_engine_cleaner import HOUR_S, opened, put, read, upload
+from twins.engine_world import Life, World
+from twins.helpers import Helper
+from twins.virtual_time import LoopClock, run_virtual
+from unit_broker.test_engine_cleaner import HOUR_S, SMALL, opened, put, read, upload
 from unit_broker.test_engine_cleaner_safety import play
 from unit_broker.test_share_edges import in_next_format
 
@@ -102,3 +106,28 @@ def test_retention_passes_over_an_object_of_a_later_format() -> None:
         assert await life.running.engine.retention.look() == 0
 
     play(scenario, cleanup_policy="delete")
+
+
+def test_a_helper_that_is_lost_costs_one_partition_a_minute_and_the_others_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def killed(helper: Helper, method: Callable[..., Any], /, *arguments: Any) -> None:
+        monkeypatch.undo()
+        raise HelperLost("killed for want of memory")
+
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            partitions = await opened(life, 3, segment_ms="1")
+            for value in (b"old", b"new"):
+                await asyncio.gather(*(put(life, each, {b"k": value}) for each in partitions))
+            await upload(life)
+            await asyncio.sleep(1)
+            cleaner = life.running.engine.cleaner
+            monkeypatch.setattr(Helper, "call", killed)
+            assert await cleaner.look() == 2
+            assert await cleaner.look() == 0
+            await asyncio.sleep(61)
+            assert await cleaner.look() == 1
+            assert [await read(each) for each in partitions] == [{1: (b"k", b"new")}] * 3
+
+    run_virtual(scenario())

@@ -12,7 +12,7 @@ from automq_broker.log.transactions import Aborted
 from automq_broker.objects import objects
 from automq_broker.objects.cleaning import Cleaned, Cleaning, Piece, Rules, Trail
 from automq_broker.wire import records
-from automq_broker.wire.batches import stamp_crc
+from automq_broker.wire.batches import empty_batch, stamp_crc
 from automq_broker.wire.markers import read_marker
 from automq_broker.wire.records import BatchHeader, Record
 from twins.transactions import committed_only, marker
@@ -291,6 +291,23 @@ def test_neighbours_without_records_are_one_header_unless_another_leader_wrote_t
         (0, 1, 1),
         (2, 4, 2),
     ]
+
+
+def test_a_log_may_span_more_offsets_than_a_batch_or_the_map_of_keys() -> None:
+    most = (1 << 31) - 1
+    batches = [
+        records.encode_batch([Record(key=b"a", value=b"old")]),
+        *(bytes(empty_batch(1 + number * most, most, 0, -1)) for number in range(3)),
+        records.encode_batch([Record(key=b"a", value=b"new")], base_offset=1 + 3 * most),
+    ]
+    piece, cleaning, end = piece_of([batch_of(each) for each in batches]), Cleaning(), 2 + 3 * most
+    rules = Rules(now_ms=0, delete_retention_ms=0, aborts_kept_from=0, unfold_bytes_max=UNFOLD_BYTES, block_bytes=1)
+    for start, known in ((0, end - 1), (end - 1, end)):
+        cleaning.begin(range(start, end), 2, 1 << 20, rules)
+        assert cleaning.learn(piece, ()) == known
+    left = cleaning.clean(piece, (), Trail()).batches(piece)
+    assert [each.base_offset for each in left] == [0, *(each.last_offset + 1 for each in left[:-1])]
+    assert [each.base_offset for each in left if each.records_count] == [end - 1]
 
 
 def test_damage_is_told_and_never_written_again() -> None:

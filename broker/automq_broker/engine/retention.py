@@ -202,9 +202,7 @@ class Retention:
             await self._confirm_limits(due)
             await self._advance(partition, start)
         except (ClientFault, NotMine, Retry) as refusal:  # deleted, moved or changed meanwhile: the next look sees it
-            self._read.pop(
-                partition.stream_id, None
-            )  # what the index told of the rest presumes that the front has gone
+            self._read.pop(partition.stream_id, None)  # it tells when the rest is due, as if the front had gone
             log.debug("retention skipped", extra={"topic": partition.topic, "reason": str(refusal)})
             return False
         self.advanced_total += 1
