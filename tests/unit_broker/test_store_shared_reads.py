@@ -1,6 +1,7 @@
 """Reads of one object that wait together share a GET."""
 
 import asyncio
+import math
 from random import Random
 
 from automq_broker.kernel.errors import Corrupt
@@ -12,7 +13,7 @@ from twins.virtual_time import run_virtual
 DATA = Random(1).randbytes(2 * WINDOW_BYTES)
 
 
-async def behind_one_place(faults: Faults) -> tuple[SharedReads, list[tuple[int, int]]]:
+async def behind_one_place(faults: Faults, bytes_per_s: float = math.inf) -> tuple[SharedReads, list[tuple[int, int]]]:
     """The list is of the GETs that were sent."""
     bucket = MemoryBucket()
     await bucket.put("k", [DATA])
@@ -20,7 +21,7 @@ async def behind_one_place(faults: Faults) -> tuple[SharedReads, list[tuple[int,
 
     async def get(key: str, start: int, end: int) -> Buffer:
         sent.append((start, end))
-        await asyncio.sleep(1)
+        await asyncio.sleep(1 + (end - start) / bytes_per_s)
         return await answered(key, start, end)
 
     bucket.get = get
@@ -75,3 +76,26 @@ def test_the_others_get_their_bytes_when_the_one_that_sends_is_cancelled() -> No
 
     run_virtual(scenario(after_s=0.5))
     run_virtual(scenario(after_s=1.5))
+
+
+def test_after_a_timeout_all_get_their_bytes_over_a_line_that_is_too_narrow_for_a_shared_get() -> None:
+    async def scenario() -> None:
+        reads, sent = await behind_one_place(Faults(), bytes_per_s=1000)
+        spans = [(start, start + 9) for start in (0, 90_000, 10, 30_000, 60_000)]
+        _, *shared = await asyncio.gather(*(reads.read(*span) for span in spans), return_exceptions=True)
+        assert {type(each) for each in shared} == {TimeoutError}
+        found = await asyncio.gather(*(reads.read(*span) for span in spans))
+        assert (found, sent[2:]) == ([DATA[start:end] for start, end in spans], spans)
+
+    run_virtual(scenario())
+
+
+def test_one_timeout_counts_for_all_that_waited_together_however_often_the_object_hangs() -> None:
+    async def scenario() -> None:
+        reads, sent = await behind_one_place(Faults(latency_s=(60, 60)))
+        for _ in range(2):
+            found = await asyncio.gather(*(reads.read(at, at + 1) for at in range(9)), return_exceptions=True)
+            assert {type(each) for each in found} == {TimeoutError}
+        assert len(sent) == 4
+
+    run_virtual(scenario())

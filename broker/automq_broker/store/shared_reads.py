@@ -1,19 +1,24 @@
 """Small reads of one object: those that wait for a place and lie close together share one GET, and its failure.
 
 So the number of GETs, and the time that they take when each one hangs, follow the bytes that are wanted and not the readers.
+
+SAFETY: a timeout may mean that the line is too narrow for shared GETs, which must not make a sound object look withheld.
+After one, a GET asks only for its sender's bytes. Its failure counts for all that waited; if it succeeds, each reads alone.
 """
 
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeAlias
 
 from automq_broker.kernel.errors import AutomqError, Corrupt
 from automq_broker.ports import Bucket, Buffer
 
 WINDOW_BYTES: Final = 256 << 10
 """Reads share a GET within such a piece of the object. A store that withholds a chunk of it withholds whole pieces."""
+
+_Outcome: TypeAlias = Buffer | AutomqError | TimeoutError
 
 
 @dataclass(slots=True, eq=False)
@@ -23,7 +28,13 @@ class _Get:
     start: int
     end: int
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    outcome: Buffer | AutomqError | TimeoutError | None = None
+    outcome: _Outcome | None = None
+
+    def answers(self, start: int, end: int) -> bool:
+        """Whether the outcome counts for these bytes. An object that is too short for another reader may have them."""
+        if isinstance(self.outcome, Corrupt):
+            return self.end <= end
+        return isinstance(self.outcome, Exception) or (self.start <= start and end <= self.end)
 
 
 class SharedReads:
@@ -35,37 +46,38 @@ class SharedReads:
         self._lanes = lanes
         self._timeout_s = timeout_s
         self._unsent: dict[tuple[int, int], _Get] = {}
+        self._has_timed_out = False
 
     async def read(self, start: int, end: int) -> Buffer:
         """The bytes [start, end). Raises what the bucket does, and TimeoutError."""
         get = self._unsent.setdefault(_windows(start, end), _Get(start, end))
         get.start, get.end = min(get.start, start), max(get.end, end)
-        try:
-            return await self._part(get, start, end)
-        except Corrupt:
-            if get.end == end:
-                raise
-        # The object is too short for another reader, which says nothing of this one's bytes.
-        return await self._part(_Get(start, end), start, end)
+        outcome = await self._outcome(get, start, end)
+        if not get.answers(start, end):
+            outcome = await self._outcome(get := _Get(start, end), start, end)
+        if isinstance(outcome, Exception):
+            raise outcome.with_traceback(None)
+        return memoryview(outcome)[start - get.start : end - get.start]
 
-    async def _part(self, get: _Get, start: int, end: int) -> Buffer:
+    async def _outcome(self, get: _Get, start: int, end: int) -> _Outcome:
         async with get.turn:
             if get.outcome is None:
-                get.outcome = await self._send(get)
-        if isinstance(get.outcome, Exception):
-            raise get.outcome.with_traceback(None)
-        return memoryview(get.outcome)[start - get.start : end - get.start]
+                get.outcome = await self._send(get, start, end)
+            return get.outcome
 
-    async def _send(self, get: _Get) -> Buffer | AutomqError | TimeoutError:
+    async def _send(self, get: _Get, start: int, end: int) -> _Outcome:
         async with AsyncExitStack() as places:
             for lane in self._lanes:
                 await places.enter_async_context(lane)
             if self._unsent.get(windows := _windows(get.start, get.end)) is get:
                 del self._unsent[windows]
+            if self._has_timed_out:
+                get.start, get.end = start, end
             try:
                 async with asyncio.timeout(self._timeout_s):
                     return await self._bucket.get(self._key, get.start, get.end)
             except (AutomqError, TimeoutError) as error:
+                self._has_timed_out |= isinstance(error, TimeoutError)
                 return error
 
 
