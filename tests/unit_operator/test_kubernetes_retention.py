@@ -171,6 +171,16 @@ def test_but_one_that_takes_them_out_of_the_environment() -> None:
     assert world.condition("RolloutHalted")["reason"] == "RetentionNotApplied"
 
 
+def test_and_one_that_takes_the_compaction_out_of_the_environment() -> None:
+    world = KubeWorld.of()
+    world.create(brokers={"template": {"env": [{"name": "AUTOMQ_LOG_CLEANUP_POLICY", "value": "compact"}]}})
+    world.settle(reconciler := world.operator())
+    world.refuses = POLICY
+    world.change(brokers={"config": {POLICY: "compacted"}})
+    world.run(reconciler, 3)
+    assert world.condition("RolloutHalted").get("reason") == "RetentionNotApplied"
+
+
 def test_age_deletes_nothing_while_brokers_have_short_hours_that_went_with_the_compaction() -> None:
     world, reconciler = running({POLICY: "compact", HOURS: "1"})
     world.change(brokers={"config": {POLICY: "delete"}})

@@ -14,7 +14,10 @@ from automq_operator.shapes.cluster import Cluster, Manifest
 _UNITS_MS: Final = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 """The first that is given counts."""
 _DEFAULT_MS: Final = 7 * 24 * 3_600_000
-_IN_ENVIRONMENT: Final = frozenset(f"AUTOMQ_{name.upper().replace('.', '_')}" for name in _UNITS_MS)
+_IN_ENVIRONMENT: Final = frozenset(
+    f"AUTOMQ_{name.upper().replace('.', '_')}" for name in (*_UNITS_MS, "log.cleanup.policy")
+)
+"""The policy says whether age counts at all."""
 
 
 def shortest_at_start_ms(look: Look) -> float:
