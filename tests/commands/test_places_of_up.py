@@ -102,3 +102,14 @@ def test_the_bucket_of_the_last_run_is_not_made_anew_while_it_is_away(tmp_path: 
     _mistyped(tmp_path)
     with pytest.raises(Refused, match="there is no directory"):
         _add_user(f"--data={tmp_path}")
+
+
+@pytest.mark.parametrize("has_own", [False, True])
+def test_keys_in_the_bucket_of_a_refused_run_are_not_shown(tmp_path: Path, has_own: bool) -> None:
+    uri = "s3://name?endpoint=http://127.0.0.1:1&secretKey=hush-hush"
+    lay_out(tmp_path, brokers=1, bucket=uri, port=free_port_range(1), settings=())
+    if has_own:
+        (tmp_path / "bucket").mkdir()
+    ended = CliRunner().invoke(verify.command, [f"--data={tmp_path}"])
+    assert "bucket" in ended.stderr
+    assert "hush-hush" not in ended.output

@@ -47,11 +47,14 @@ def with_bucket_of_up(settings: Settings) -> Settings:
 
     A bucket in the data directory wins, since the last run may have been mistyped.
     """
+    from automq_broker.adapters.bucket_uri import parse_bucket_uri  # noqa: PLC0415 - commands start fast
+
     if settings.bucket.data_buckets or not (brokers := brokers_of_up(settings.data_dir)):
         return settings
     own = settings.bucket_uri
     try:
         last = broker_settings(brokers[0], settings, winning=()).bucket_uri
+        parse_bucket_uri(last)  # SAFETY: it was written down before any broker judged it, and may hold keys
     except Refused as error:
         if os.path.isdir(own):
             return settings
