@@ -113,3 +113,13 @@ def test_keys_in_the_bucket_of_a_refused_run_are_not_shown(tmp_path: Path, has_o
     ended = CliRunner().invoke(verify.command, [f"--data={tmp_path}"])
     assert "bucket" in ended.stderr
     assert "hush-hush" not in ended.output
+
+
+def test_a_relative_bucket_is_not_looked_for_where_another_command_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lay_out(tmp_path / "data", brokers=1, bucket="b", port=free_port_range(1), settings=())
+    (tmp_path / "b").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(Refused, match=r"--bucket.*b is relative"):
+        _add_user(f"--data={tmp_path}/data")

@@ -47,14 +47,12 @@ def with_bucket_of_up(settings: Settings) -> Settings:
 
     A bucket in the data directory wins, since the last run may have been mistyped.
     """
-    from automq_broker.adapters.bucket_uri import parse_bucket_uri  # noqa: PLC0415 - commands start fast
-
     if settings.bucket.data_buckets or not (brokers := brokers_of_up(settings.data_dir)):
         return settings
     own = settings.bucket_uri
     try:
         last = broker_settings(brokers[0], settings, winning=()).bucket_uri
-        parse_bucket_uri(last)  # SAFETY: it was written down before any broker judged it, and may hold keys
+        _refuse_unclear(last)
     except Refused as error:
         if os.path.isdir(own):
             return settings
@@ -67,6 +65,15 @@ def with_bucket_of_up(settings: Settings) -> Settings:
         chosen, note = last, ", as the last `automq up` did"
     click.echo(f"using the bucket {chosen}{note}", err=True)
     return replace(settings, bucket=settings.bucket.model_copy(update={"data_buckets": chosen}))
+
+
+def _refuse_unclear(uri: str) -> None:
+    """SAFETY: it was written down before any broker judged it, so it may hold keys, and without its working directory."""
+    from automq_broker.adapters.bucket_uri import DirectoryLocation, parse_bucket_uri  # noqa: PLC0415 - a fast start
+
+    location = parse_bucket_uri(uri)
+    if isinstance(location, DirectoryLocation) and not location.path.is_absolute():
+        raise Refused(f"{location.path} is relative to where it ran")
 
 
 def broker_settings(node_id: int | None, settings: Settings, *, winning: Collection[str] = _PLACES) -> Settings:
