@@ -1,5 +1,6 @@
 """What `automq up` tells before the first broker starts."""
 
+import asyncio
 import importlib
 import socket
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import pytest
 from automq_broker.settings import load_settings
 from automq_broker.settings.sources import variable_name
+from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import Layout, RunsElsewhereError
 from click.testing import CliRunner, Result
 from twins.child_process import free_port_range
@@ -122,3 +124,35 @@ def test_what_brokers_can_share_is_taken(tmp_path: Path, monkeypatch: pytest.Mon
 def test_a_run_with_wrong_options_does_not_ask_for_the_same_again(capsys: pytest.CaptureFixture[str]) -> None:
     up._tell_unflushed([2], Path("data"))
     assert "--wal and --set under which the broker last served" in capsys.readouterr().err
+
+
+def test_a_run_that_leaves_the_bucket_of_earlier_ones_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    on_s3 = ("--bucket", "s3://orders", "--wal", "s3")
+    first, (layout,) = _up(monkeypatch, tmp_path, *on_s3)
+    asyncio.run(KnownClusters(layout).note("first"))
+    assert "earlier runs" not in first.output + _up(monkeypatch, tmp_path, *on_s3)[0].output
+    assert "had their topics in s3://orders" in _up(monkeypatch, tmp_path)[0].output
+    monkeypatch.setenv("AUTOMQ_S3_DATA_BUCKETS", "s3://orders")
+    assert "earlier runs" not in _up(monkeypatch, tmp_path)[0].output
+
+
+def test_a_moved_directory_is_not_sent_back_to_the_bucket_it_had(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, (layout,) = _up(monkeypatch, tmp_path / "old")
+    Path(layout.bucket).mkdir()
+    asyncio.run(KnownClusters(layout).note("first"))
+    result, layouts = _up(monkeypatch, layout.data.rename(tmp_path / "new"))
+    assert (len(layouts), "earlier runs" in result.output) == (1, False)
+
+
+@pytest.mark.parametrize(
+    "options", [("--bucket", "s3://orders?regoin=x"), ("--set", "s3.wal.path=s3://logs?regoin=x")], ids=["data", "log"]
+)
+def test_a_mistyped_bucket_uri_is_refused_before_a_broker_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr(up, "_run", None)
+    place = ("--data", str(tmp_path), "--brokers", "1", "--port", str(free_port_range(1)))
+    result = CliRunner().invoke(up.command, [*place, *options])
+    assert (result.exit_code, "did you mean 'region'?" in result.output) == (1, True)

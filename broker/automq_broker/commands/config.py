@@ -25,9 +25,12 @@ Examples:
 @click.option("--admin-port", type=click.IntRange(0, 65535), help="As for serve.")
 @click.option("--changed", is_flag=True, help="Only what is not at its default.")
 @click.option("--json", "as_json", is_flag=True, help="For machines.")
+@click.option("--check-buckets", is_flag=True, help="Refuse a bucket URI that serve would refuse. No store is asked.")
 @settings_options
-def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_json: bool) -> None:
+def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_json: bool, check_buckets: bool) -> None:
     """Show settings as `automq serve` with the same options would use them. NAME may hold * and ?."""
+    if check_buckets:
+        _check_buckets(settings)
     rows = [row for row in settings.describe() if _is_wanted(row, patterns, changed)]
     if as_json:
         click.echo(json.dumps([_as_json(row) for row in rows], indent=2))
@@ -36,6 +39,15 @@ def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_jso
         click.echo(_paragraph(row))
     for key in settings.ignored:
         click.echo(f"{key.key} has no effect: {key.reason} (from {key.origin})")
+
+
+def _check_buckets(settings: Settings) -> None:
+    """Raises Refused. Not by default: a URI may name a file that only the broker's machine has."""
+    from automq_broker.adapters.bucket_uri import parse_bucket_uri  # noqa: PLC0415 - a fast start
+
+    parse_bucket_uri(settings.bucket_uri)
+    if settings.wal_bucket_uri is not None:
+        parse_bucket_uri(settings.wal_bucket_uri)
 
 
 def _is_wanted(row: ConfigRow, patterns: tuple[str, ...], changed: bool) -> bool:

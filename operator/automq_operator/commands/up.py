@@ -23,6 +23,7 @@ from automq_operator.broker_api import BrokerApi
 from automq_operator.decide.values import FailoverPolicy, Policy
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
+from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
@@ -121,8 +122,9 @@ def command(
         except (PortTakenError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
         _tell_variables(layout)
-        if settings:
+        if settings or bucket:
             _check_settings(layout)
+        _tell_other_buckets(layout)
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
             say(f"clients need --bootstrap-server 127.0.0.1:{first}: by default they ask port {DEFAULT_PORT}")
         code = asyncio.run(_run(layout))
@@ -142,6 +144,12 @@ def _tell_variables(layout: Layout) -> None:
             say(f"{variable_name(key)} is left aside: the command line gives {key}")
         else:
             say(f"{variable_name(key)} wins over --set {key}: unset it if that is not meant")
+
+
+def _tell_other_buckets(layout: Layout) -> None:
+    """With logs in the bucket nothing else shows that --bucket was forgotten, and the new cluster looks like lost data."""
+    if variable_name(BUCKET) not in layout.environment(1) and (others := KnownClusters(layout).elsewhere()):
+        say(f"earlier runs on this directory had their topics in {', '.join(others)}: give --bucket if that is meant")
 
 
 def _check_setting(setting: str, brokers: int) -> None:
@@ -181,7 +189,7 @@ def _refuse_other_ids(wish: Layout, brokers: int) -> None:
 
 def _check_settings(layout: Layout) -> None:
     """Ask the brokers' own program, before one after the other is started and ends at once. Raises ClickException."""
-    command = [sys.executable, "-m", "automq_broker", "config", "--config"]
+    command = [sys.executable, "-m", "automq_broker", "config", "--check-buckets", "--config"]
     different = {tuple(layout.settings_of(node_id)): node_id for node_id in layout.ports}
     asked = [
         subprocess.Popen(

@@ -4,6 +4,7 @@ SAFETY: a broker that has no log on a disk cannot tell a bucket that is away fro
 """
 
 import asyncio
+import os
 from contextlib import suppress
 
 from pydantic import TypeAdapter, ValidationError
@@ -30,6 +31,11 @@ class KnownClusters:
         if self._layout.setting_of(node_id, "automq.cluster.id"):
             return ""
         return self._written.get(self._bucket_of(node_id)) or self._of_the_logs(node_id)
+
+    def elsewhere(self) -> list[str]:
+        """The buckets of earlier runs, unless this run's is one of them, or may be one that was moved or copied."""
+        bucket = self._bucket_of(1)
+        return [] if bucket in self._written or os.path.isdir(bucket) else list(self._written)
 
     def _of_the_logs(self, node_id: int) -> str:
         """The cluster that the logs in this directory belong to, where there can be no doubt.
