@@ -67,6 +67,7 @@ OWN_TAINT: Final = "automq-operator"
 """Value of the out-of-service taint that the operator sets: one of its own is no proof, and the only one it removes."""
 POD_INDEX: Final = "apps.kubernetes.io/pod-index"
 POD_NAME: Final = "statefulset.kubernetes.io/pod-name"
+POD_REVISION: Final = "controller-revision-hash"
 
 INTERNAL_PORT: Final = 9091
 ADMIN_PORT: Final = 9644

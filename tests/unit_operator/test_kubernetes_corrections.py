@@ -138,3 +138,28 @@ def test_an_adopter_that_holds_a_deleted_claim_is_kept(has_failed: bool) -> None
     world.run(reconciler, 12, seconds=10.0)
     assert ("PersistentVolumeClaim", "shop", "wal-orders-broker-1") not in world.api.dropped
     assert world.condition("VolumeDeleted")["reason"] == "LogAtStake"
+
+
+def test_a_broker_that_keeps_crashing_does_not_keep_a_typo_on_one_without_a_node() -> None:
+    """It may crash for the very load of the one that is missing."""
+    world, reconciler = running()
+    world.change(brokers={"resources": {"requests": {"cpu": "500"}}})
+    world.run(reconciler, 6)
+    world.controllers.crashing = {"orders-broker-1"}
+    world.run(reconciler, 12, seconds=10.0)
+    assert "nodeName" not in world.pod(2)["spec"]
+    world.change(brokers={})
+    world.run(reconciler, 8)
+    assert world.brokers[2].status == "ACTIVE"
+
+
+def test_nor_for_ever_from_one_in_the_form_that_all_had_while_the_new_one_is_seen_to_work() -> None:
+    world = KubeWorld.of(0)
+    world.create(brokers=add_pool(world, "typo", ""))
+    world.run(reconciler := world.operator(), 5)
+    world.controllers.crashing = {"orders-broker-1"}
+    world.change(brokers=add_pool(world, "kafka", "aaa"))
+    world.run(reconciler, 10, seconds=10.0)
+    assert 0 not in world.brokers, "it may still come as it is"
+    world.run(reconciler, 12, seconds=100.0)
+    assert world.brokers[0].status == "ACTIVE"

@@ -4,7 +4,7 @@ from automq_operator import kube, names
 from automq_operator.act.context import StepContext
 from automq_operator.act.pods import take_from_dead_host
 from automq_operator.decide.proof import is_well
-from automq_operator.decide.unready import DOUBT_S
+from automq_operator.decide.unready import DOUBT_S, is_form_ready
 from automq_operator.kube import Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
@@ -32,7 +32,7 @@ async def _start(step: StartBroker, context: StepContext) -> None:
         await _make_in_new_form(step.node_id, absent, context)
         return
     if step.node_id in waiting:
-        if _is_next(step.node_id, waiting, context) and _is_new_form_well(waiting[step.node_id], context):
+        if _is_next(step.node_id, waiting, context) and not _is_spared(step.node_id, waiting[step.node_id], context):
             await _restart(step.node_id, waiting[step.node_id], context)
         return
     instance = context.world.instance(step.node_id)
@@ -76,11 +76,22 @@ def _is_next(node_id: int, waiting: dict[int, Object], context: StepContext) -> 
     return node_id in outdated and not any(each > node_id and world.is_wanted(each) for each in rivals)
 
 
-def _is_new_form_well(waiting: Object, context: StepContext) -> bool:
-    """Whether each broker that has the wanted form serves. What waits for a node may still come as it was; so it is restarted
-    only where that is no step into a rollout that halts. After a long wait, others that lack a node too do not count."""
-    world = context.world
+def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
+    """What waits for a node may still come as it was, so it takes no step into a rollout that halts. But those that have the
+    wanted form may fail for reasons of their own: a form that no rollout has completed is not worth that wait, nor is any for
+    long once the wanted one is seen to work."""
+    stateful_set = context.stateful_set(context.cluster.zone_of(node_id)) or {}
+    if waiting["metadata"]["labels"].get(names.POD_REVISION) != stateful_set.get("status", {}).get("currentRevision"):
+        return False
     is_overdue = context.now - seconds(waiting["metadata"].get("creationTimestamp")) >= DOUBT_S
+    if is_overdue and is_form_ready(context.world, context.world.revision):
+        return False
+    return not _is_new_form_well(context, is_overdue=is_overdue)
+
+
+def _is_new_form_well(context: StepContext, *, is_overdue: bool) -> bool:
+    """Whether each broker that has the wanted form serves. After a long wait, others that lack a node too do not count."""
+    world = context.world
     for pod in context.look.pods:
         node_id = seen_pods.node_id_of(pod)
         if node_id is None or pod["metadata"].get("annotations", {}).get(names.REVISION) != world.revision:
