@@ -4,11 +4,13 @@ import asyncio
 from typing import Any
 
 import pytest
-from automq_operator.kube import CLUSTER, ForbiddenError, Object, UnavailableError
+from automq_operator.kube import CLUSTER, ForbiddenError, InvalidError, Object, UnavailableError
 from automq_operator.platforms.kubernetes.reconcilers import Reconcilers
 from twins.kube_api import copied
 from twins.kube_world import KubeWorld
 from twins.virtual_time import run_virtual
+from unit_operator.test_kubernetes_corrections import lose_node_of
+from unit_operator.test_kubernetes_failover import running, until_recovered
 
 SALES = (CLUSTER.kind, "shop", "sales")
 
@@ -140,3 +142,15 @@ def test_a_volume_that_names_no_config_map_can_be_corrected(source: dict[str, ob
     world.run(reconciler, 2)
     world.change(brokers={})
     world.settle(reconciler)
+
+
+def test_a_volume_in_the_wrong_shape_cuts_off_no_reconcile_of_a_takeover() -> None:
+    def check(obj: Object) -> None:
+        if "configMap': 'ca'" in str(obj):
+            raise InvalidError("cannot unmarshal string into Go struct field")
+
+    world, reconciler = running()
+    world.api.before_apply = world.api.before_create = check
+    world.change(brokers={"template": {"volumes": [{"name": "extra", "configMap": "ca"}]}})
+    lose_node_of(world, 1)
+    until_recovered(world, reconciler)

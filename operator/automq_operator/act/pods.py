@@ -15,6 +15,7 @@ from automq_operator.observe.machines import ProviderError
 from automq_operator.observe.nodes import is_own_taint
 from automq_operator.observe.objects import missing_settings
 from automq_operator.shapes.adopter import adopter
+from automq_operator.shapes.pods import volumes
 from automq_operator.steps import (
     CreateAdopter,
     DeleteAdopter,
@@ -45,7 +46,8 @@ async def _create_adopter(step: CreateAdopter, context: StepContext, *, is_modes
     hosts, preferred = _survivors(step, context)
     zone = context.cluster.zone_of(node_id)
     manifest = adopter(context.cluster, step, beside=preferred, hosts=hosts, is_modest=is_modest)
-    if missing := missing_settings(context.look, context.cluster, [manifest["spec"]]):
+    # Not by the manifest: no API server has checked people's volumes in it yet.
+    if missing := missing_settings(context.look, context.cluster, [{"volumes": volumes(context.cluster)}]):
         # It could not start, and would keep the volume from the broker, whose old form still can.
         raise StepFailedError(f"its ConfigMap {missing[0]} is missing")
     if zone and context.cluster.has_volumes:
