@@ -305,3 +305,15 @@ def test_brokers_that_run_and_are_not_ready_are_named_with_where_to_look() -> No
     told = world.condition("Ready")
     assert told["reason"] == "BrokerNotReady"
     assert "storage.s3" in told["message"]
+
+
+@pytest.mark.parametrize(("then", "count"), [(GOOD, 2), (HANGING, 1)])
+@pytest.mark.parametrize("silent", [0, 2])
+def test_a_silent_node_keeps_no_new_key_from_the_other_brokers(silent: int, then: str, count: int) -> None:
+    """Its proof may take a person's night, and its adopter needs the others."""
+    world, reconciler = denied()
+    before = uids(world)
+    world.controllers.kill_node(world.pod(silent)["spec"]["nodeName"])
+    world.change(image=then)
+    world.run(reconciler, 30, seconds=20)
+    assert (len(renewed(world, before)), uids(world)[silent]) == (count, before[silent])

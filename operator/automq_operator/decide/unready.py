@@ -10,7 +10,7 @@ from automq_operator.decide.cases import Case
 from automq_operator.decide.rounds import Outcome, Round
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import StartBroker
-from automq_operator.world import Instance, Status, World
+from automq_operator.world import Instance, InstanceState, Status, World
 
 PATIENCE_S: Final = 60.0
 """What can reach its bucket and the controller has done so long before."""
@@ -65,11 +65,11 @@ def _why_not_its_turn(case: Case, this_round: Round) -> str:
 
 
 def _is_settled(world: World, instance: Instance | None) -> bool:
-    """Whether it is ready, or waits for its own turn."""
+    """Whether it is ready, waits for its own turn, or fell silent before it: none of these speaks against the wanted form."""
     if instance is None:
         return False
-    is_waiting = instance.stalled_since is not None and instance.revision != world.revision
-    return is_waiting or instance.is_working
+    is_waiting = instance.stalled_since is not None or instance.state is InstanceState.SILENT
+    return instance.is_working or (is_waiting and instance.revision != world.revision)
 
 
 def _why_in_doubt(world: World, unready_s: float) -> str:
