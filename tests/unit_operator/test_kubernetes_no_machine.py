@@ -351,3 +351,19 @@ def test_new_brokers_that_have_a_node_and_do_not_start_are_not_followed_by_ever_
     carry(world, reconciler, 2.6, minutes=12)
     assert (serving(world), world.status["scaling"]["desired"]) == ([0, 1000, 2000], 7)
     assert world.condition("ScalingLimited")["message"].endswith("broker 1 has not started yet")
+
+
+def test_a_broker_that_is_paused_in_its_turn_stays_empty_and_the_watermark_adds_others() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.change(image="automq/broker:next")
+    while not world.brokers[2].cordoned:
+        world.run(reconciler, 1)
+    uid = world.pod(2)["metadata"]["uid"]
+    world.change(brokers={"replicas": 3, "paused": [2]})
+    carry(world, reconciler, 1.9, minutes=5)
+    assert len(world.api.of("Pod")) > 3
+    assert (world.pod(2)["metadata"]["uid"], world.brokers[2].cordoned) == (uid, True)
+    world.change(brokers={"replicas": 3})
+    world.run(reconciler, 40)
+    assert {each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")} == {"automq/broker:next"}
+    assert (any(each.cordoned for each in world.brokers.values()), world.harmed) == (False, [])

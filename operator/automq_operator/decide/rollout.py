@@ -22,6 +22,9 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     """The next step towards `world.revision`, or a wanted restart. A broker that ended is started new by failover."""
     growing = _growing(world)
     memory = replace(memory, growing_since=(memory.growing_since or now) if growing else None)
+    if memory.rolling in policy.paused:
+        # A pause may last for days. Drains lift the cordon that is left over, once it has ended.
+        memory = replace(memory, rolling=None)
     if memory.rolling is not None and _is_done(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
     due = [each for each in _wanted_instances(world) if _is_due(world, each) and not _is_remains(each, memory)]
