@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from automq_operator import names
 from automq_operator.kube import CLUSTER, ForbiddenError, InvalidError, Object, UnavailableError
 from automq_operator.platforms.kubernetes.reconcilers import Reconcilers
 from twins.kube_api import copied
@@ -154,3 +155,13 @@ def test_a_volume_in_the_wrong_shape_cuts_off_no_reconcile_of_a_takeover() -> No
     world.change(brokers={"template": {"volumes": [{"name": "extra", "configMap": "ca"}]}})
     lose_node_of(world, 1)
     until_recovered(world, reconciler)
+
+
+@pytest.mark.parametrize("key", [names.RESTART_BROKER, names.RECOVERY])
+def test_an_annotation_that_is_about_one_pod_says_nothing_in_the_template(key: str) -> None:
+    """Each new pod would ask for its restart, or pass for an adopter."""
+    world, reconciler = running()
+    before = {each["metadata"]["uid"] for each in world.api.of("Pod")}
+    world.change(brokers={"template": {"annotations": {key: "true"}}})
+    world.run(reconciler, 10)
+    assert {each["metadata"]["uid"] for each in world.api.of("Pod")} == before

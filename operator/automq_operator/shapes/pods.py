@@ -13,6 +13,8 @@ GRACE_S: Final = 60
 """terminationGracePeriodSeconds of brokers at least; a stop takes 15 s by default. Another number would roll all brokers."""
 _MARGIN_S: Final = 5
 """A broker ends itself when its time is up, and the kubelet is to see that end."""
+_OF_ONE_POD: Final = (names.RESTART_BROKER, names.RECOVERY)
+"""With these annotations in their template, all brokers would ask for a restart for ever, or pass for adopters."""
 
 
 def grace_s(cluster: Cluster) -> int:
@@ -62,7 +64,7 @@ def _template(cluster: Cluster) -> Manifest:
     return {
         "metadata": {
             "labels": given.labels | names.labels(cluster.name) | names.selector(cluster.name),
-            "annotations": given.annotations | noted,
+            "annotations": {key: each for key, each in given.annotations.items() if key not in _OF_ONE_POD} | noted,
         },
         "spec": {
             **pod_defaults(cluster),
