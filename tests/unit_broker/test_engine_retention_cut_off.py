@@ -13,7 +13,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.parts import Identity, Outside, TopicSettings
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Retry
-from automq_broker.metadata.commands import AssignStreams, CreateTopic, SetConfigs
+from automq_broker.metadata.commands import AssignStreams, Command, CommitObject, CreateTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from twins.cluster_world import ClusterWorld, Member
 from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Workers, World, config_of, log_settings_of
@@ -101,5 +101,34 @@ def test_a_start_inside_a_range_that_no_controller_took_moves_at_the_next_look(m
                 assert await life.running.engine.retention.look() == 0
             await life.running.engine.retention.look()
             assert starts([partition]) == [1]
+
+    run_virtual(scenario())
+
+
+def test_records_count_once_while_the_answer_to_their_commit_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a controller dies behind its PUT, the copy shows the commit for many seconds before the next one answers."""
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            (partition,) = await started(life, {"t": {"retention.bytes": "5000"} | SEGMENTS})
+            engine, submit = life.running.engine, life.control.submit
+
+            async def late(command: Command[object]) -> object:
+                answer = await submit(command)
+                await asyncio.sleep(10 if isinstance(command, CommitObject) else 0)
+                return answer
+
+            for number in range(5):
+                await write(partition, age_s=600 - 120 * number)
+                if number < 3:
+                    await upload(life)
+            monkeypatch.setattr(life.control, "submit", late)
+            uploading = asyncio.create_task(upload(life))
+            await asyncio.sleep(1)
+            await write(partition)
+            await engine.retention.look()
+            assert not uploading.done()
+            assert starts([partition]) == [1], "five of about 1.07 kB are needed for the limit"
+            assert 5000 < engine.size_bytes(partition) < 6000
 
     run_virtual(scenario())

@@ -83,10 +83,13 @@ class TailCache:
         """Batches below this LSN have no bytes here."""
         return self._blocks.held_from
 
-    def uncommitted_bytes_of(self, stream_id: StreamId) -> int:
-        """As `uncommitted_bytes`, of one stream."""
+    def uncommitted_bytes_of(self, stream_id: StreamId, start_offset: int = 0) -> int:
+        """As `uncommitted_bytes`, of one stream from `start_offset` on."""
         stream = self._streams.get(stream_id)
-        return 0 if stream is None else stream.uncommitted_bytes
+        if stream is None:
+            return 0
+        below = stream.size_between(stream.position(stream.committed_end), stream.position(start_offset))
+        return stream.uncommitted_bytes - below
 
     def newest_uncommitted_ms(self, stream_id: StreamId) -> int:
         """The largest timestamp among a stream's uncommitted batches; -1 if they have none."""

@@ -117,8 +117,9 @@ class Uploader:
         return is_awaited or is_behind or self._pace.is_very_fast
 
     def waiting_bytes_of(self, stream_id: StreamId) -> int:
-        """As `waiting_bytes`, of one stream."""
-        return self._cache.uncommitted_bytes_of(stream_id)
+        """Of one stream, behind what the metadata have: these may show a commit long before its answer comes."""
+        head = self._metadata.state.stream_head(stream_id)
+        return self._cache.uncommitted_bytes_of(stream_id, 0 if head is None else head.committed_end)
 
     def newest_waiting_ms(self, stream_id: StreamId) -> int:
         """The largest timestamp among a stream's waiting batches; -1 if they have none."""
