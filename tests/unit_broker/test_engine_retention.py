@@ -230,6 +230,26 @@ def test_an_object_that_the_store_withholds_keeps_no_other_partition_from_forget
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("is_lost", [True, False], ids=["lost", "damaged"])
+def test_an_object_whose_index_is_gone_ends_no_look_and_expires_as_a_whole(is_lost: bool) -> None:
+    async def scenario() -> None:
+        async with World().life(config=dataclasses.replace(ENGINE_CONFIG, block_size_bytes=2000)) as life:
+            (partition,) = await started(life, {"t": {"retention.ms": "60000", "segment.ms": "1000"}})
+            await write(partition, 3000, age_s=WEEK_S)
+            await write(partition, 3000)
+            await upload(life)
+            (key,) = stored(life)
+            size = len(life.bucket.store.objects.pop(key).data)
+            if not is_lost:
+                life.bucket.store.plant(key, bytes(size))
+            assert await life.running.engine.retention.look() == 0
+            await asyncio.sleep(MINUTE + 1)
+            await life.running.engine.retention.look()
+            assert starts([partition]) == [2]
+
+    run_virtual(scenario())
+
+
 def test_what_a_topic_forgot_leaves_the_bucket_after_the_grace_and_only_when_nobody_else_lives_in_it() -> None:
     async def scenario() -> None:
         async with World().life(config=CONFIG_OF_A_MINUTE) as life:

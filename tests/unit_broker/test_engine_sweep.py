@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Sequence
 
 import pytest
-from automq_broker.kernel.errors import NotMine
+from automq_broker.kernel.errors import NotMine, Retry
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.objects.keys import data_key
@@ -235,6 +235,29 @@ def test_expired_objects_are_deleted_while_the_store_refuses_to_list(monkeypatch
             monkeypatch.undo()
             await asyncio.sleep(150)
             assert life.bucket.store.keys("data/") == []
+
+    run_virtual(scenario())
+
+
+def test_a_commit_that_no_controller_answers_only_postpones_the_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An outage of the bucket that begins between a deletion and its commit must not end the process."""
+
+    async def unanswered(command: object) -> None:
+        raise Retry("no controller has answered", 1.0)
+
+    async def scenario() -> None:
+        config = dataclasses.replace(
+            ENGINE_CONFIG, delete_interval_s=1, sweep_interval_s=1, delete_grace_ms=0, id_block_age_ms=1000
+        )
+        async with World().life(config=config) as life:
+            await with_orphans(life, 1)
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=LoopClock().now_ms()))
+            monkeypatch.setattr(life.control, "submit", unanswered)
+            await asyncio.sleep(5)
+            monkeypatch.undo()
+            await asyncio.sleep(5)
+            assert not life.supervisor.has_failed
+            assert (life.bucket.store.keys("data/"), life.control.state.deleting) == ([], {})
 
     run_virtual(scenario())
 

@@ -4,11 +4,12 @@ import asyncio
 import math
 from random import Random
 
+import pytest
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.ports import BucketDenied, Buffer
 from automq_broker.store.shared_reads import WINDOW_BYTES, SharedReads
 from twins.memory_bucket import Faults, MemoryBucket
-from twins.virtual_time import run_virtual
+from twins.virtual_time import LoopClock, run_virtual
 
 DATA = Random(1).randbytes(2 * WINDOW_BYTES)
 
@@ -97,5 +98,48 @@ def test_one_timeout_counts_for_all_that_waited_together_however_often_the_objec
             found = await asyncio.gather(*(reads.read(at, at + 1) for at in range(9)), return_exceptions=True)
             assert {type(each) for each in found} == {TimeoutError}
         assert len(sent) == 4
+
+    run_virtual(scenario())
+
+
+def test_after_a_timeout_no_reader_gets_less_than_it_asked_for_though_it_begins_within_the_senders_bytes() -> None:
+    """A checkpoint that is cut short would pass for damaged, and its producers be forgotten."""
+
+    async def scenario() -> None:
+        reads, _ = await behind_one_place(Faults(), bytes_per_s=1000)
+        with pytest.raises(TimeoutError):
+            await reads.read(0, 90_000)
+        spans = [(0, 9), (10, 20), (15, 30), (40, 50)]
+        assert await asyncio.gather(*(reads.read(*span) for span in spans)) == [DATA[start:end] for start, end in spans]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("has_timed_out", "gets"), [(False, 2), (True, 5)])
+def test_a_refusal_does_not_change_whether_gets_are_shared(has_timed_out: bool, gets: int) -> None:
+    async def scenario() -> None:
+        faults = Faults(denied=True)
+        reads, sent = await behind_one_place(faults, bytes_per_s=1000)
+        if has_timed_out:
+            with pytest.raises(TimeoutError):
+                await reads.read(0, 90_000)
+        with pytest.raises(BucketDenied):
+            await reads.read(0, 9)
+        faults.denied = False
+        sent.clear()
+        await asyncio.gather(*(reads.read(at, at + 1) for at in range(5)))
+        assert len(sent) == gets
+
+    run_virtual(scenario())
+
+
+def test_objects_take_turns_in_a_lane_that_they_share_and_waiting_there_is_no_timeout() -> None:
+    async def scenario() -> None:
+        bucket, shared, began = MemoryBucket(), asyncio.Semaphore(1), LoopClock().monotonic()
+        await bucket.put("k", [DATA[:9]])
+        bucket.faults = Faults(latency_s=(6, 6))
+        objects = [SharedReads(bucket, "k", lanes=[asyncio.Semaphore(1), shared], timeout_s=10) for _ in range(3)]
+        assert await asyncio.gather(*(each.read(0, 9) for each in objects)) == [DATA[:9]] * 3
+        assert LoopClock().monotonic() - began == pytest.approx(18)
 
     run_virtual(scenario())
