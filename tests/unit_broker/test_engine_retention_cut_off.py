@@ -1,4 +1,4 @@
-"""Retention at a broker that is cut off: its copy of the metadata grows old, and its commands come to nothing."""
+"""Retention and the log cleaner at a broker that is cut off: its copy of the metadata grows old, and its commands come to nothing."""
 
 import asyncio
 import dataclasses
@@ -15,6 +15,8 @@ from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import AssignStreams, Command, CommitObject, CreateTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.objects.cleaning_plan import CleaningConfig
+from automq_broker.wire.records import Record, encode_batch
 from twins.cluster_world import ClusterWorld, Member
 from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Workers, World, config_of, log_settings_of
 from twins.helpers import Helpers
@@ -23,9 +25,11 @@ from twins.moves_world import BUDGETS
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_retention import SEGMENTS, WEEK_S, started, starts, upload, write
 
+CLEANING = CleaningConfig(interval_s=5, head_ms=0, worth_bytes=1)
 
-async def with_a_record(world: ClusterWorld, member: Member) -> Partition:
-    """An engine beside the member's metadata, with one record in the bucket that has half a minute to live."""
+
+async def with_records(world: ClusterWorld, member: Member, configs: dict[str, str], count: int) -> Partition:
+    """An engine beside the member's metadata, with records of one key in the bucket."""
     rng, node, own = Random(1), member.node, member.node.identity
     running = await engine_start.start(
         identity=Identity(node_id=own.node_id, incarnation=own.incarnation, volume_uuid=own.volume_uuid),
@@ -42,18 +46,19 @@ async def with_a_record(world: ClusterWorld, member: Member) -> Partition:
         ),
         metadata=node,
         supervisor=Supervisor(),
-        config=dataclasses.replace(ENGINE_CONFIG, retention_interval_s=5),
+        config=dataclasses.replace(ENGINE_CONFIG, retention_interval_s=5, cleaning=CLEANING),
         budgets=BUDGETS,
         topics=TopicSettings(settings_of=log_settings_of, config_of=config_of),
     )
     engine = running.engine
     member.beats = asyncio.create_task(heartbeats(node, own.node_id, engine.broker_epoch, Load, rng))
-    topic = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs={"retention.ms": "30000"})
+    topic = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs=configs)
     (row,) = (await node.submit(topic)).topic.partitions
     await node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=own.node_id))
     await asyncio.sleep(1)
     partition = engine.partition("t", 0)
-    await write(partition)
+    for _ in range(count):
+        await partition.append(encode_batch([Record(timestamp=world.clock.now_ms(), key=b"k", value=b"v")]))
     await engine.uploader.upload_all()
     return partition
 
@@ -71,7 +76,7 @@ def test_records_do_not_expire_by_configs_that_were_changed_before(
             away, other = await world.started(1), await world.joined(0)
         else:
             other, away = await world.joined(0), await world.started(1)
-        partition = await with_a_record(world, away)
+        partition = await with_records(world, away, {"retention.ms": "30000"}, 1)
         away.bucket.faults.outage = True
         world.network.isolate(away.endpoint, [other.endpoint])
         await other.node.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
@@ -82,6 +87,35 @@ def test_records_do_not_expire_by_configs_that_were_changed_before(
         head = other.node.state.stream_head(partition.stream_id)
         assert head is not None
         assert (head.start_offset, head.committed_end) == (start, 1)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(
+    ("change", "removed"),
+    [({"cleanup.policy": "delete"}, 0), ({"min.compaction.lag.ms": "3600000"}, 0), ({"segment.ms": "1000"}, 2)],
+)
+def test_records_are_not_compacted_by_configs_that_were_changed_before(change: dict[str, str], removed: int) -> None:
+    """A controller that was overtaken reads the bucket as before, and hears nothing while its head gets no answer."""
+
+    async def scenario() -> None:
+        world = ClusterWorld()
+        away, other = await world.started(1), await world.joined(0)
+        partition = await with_records(world, away, {"cleanup.policy": "compact", "min.compaction.lag.ms": "30000"}, 3)
+        swap, is_back = away.bucket.put_if_match, asyncio.Event()
+
+        async def late(key: str, data: bytes, etag: str) -> str:
+            await is_back.wait()
+            return await swap(key, data, etag)
+
+        away.bucket.put_if_match = late
+        world.network.isolate(away.endpoint, [other.endpoint])
+        await other.node.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
+        await asyncio.sleep(60)
+        is_back.set()
+        world.network.heal()
+        await asyncio.sleep(30)
+        assert partition.removed_records() == removed
 
     run_virtual(scenario())
 
