@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 import os
 import signal
+import subprocess
+import sys
 import threading
 import time
 from pathlib import Path
@@ -128,6 +130,15 @@ def test_the_error_of_a_failed_write_keeps_no_view_lent() -> None:
         helper_child.send(pipe, (slice, (view,)))
     assert kept.tb is not None
     view.release()  # raises BufferError while it is lent
+
+
+def test_a_helper_whose_broker_died_adds_nothing_to_its_log() -> None:
+    command = (sys.executable, "-m", helper_child.__name__)
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0) as child:
+        child.stdout.close()
+        helper_child.send(child.stdin, (list, ()))
+        assert (child.stderr.read(), child.wait()) == (b"", 0)
 
 
 def test_work_that_goes_on_may_take_any_time(monkeypatch) -> None:

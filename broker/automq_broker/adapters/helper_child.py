@@ -135,6 +135,8 @@ def serve() -> None:
 
 
 if __name__ == "__main__":
-    serve()
+    # The broker died during a call. A traceback would end its log, and be taken for the cause.
+    with contextlib.suppress(BrokenPipeError):
+        serve()
 
 __all__ = ["receive", "send", "serve"]
