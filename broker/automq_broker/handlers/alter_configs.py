@@ -21,6 +21,7 @@ async def handle(request: AlterConfigsRequest, context: RequestContext) -> Alter
     """Replace each resource's configs on its own."""
     counts = Counter((resource.resource_type, resource.resource_name) for resource in request.resources)
     rows = []
+    is_to_catch_up = not request.validate_only
     for resource in request.resources:
         row = AlterConfigsResourceResponse(
             resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=None
@@ -29,6 +30,9 @@ async def handle(request: AlterConfigsRequest, context: RequestContext) -> Alter
         try:
             if counts[resource.resource_type, resource.resource_name] > 1:
                 raise ClientFault(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
+            if is_to_catch_up:
+                await config_changes.catch_up(resource.resource_type, resource.resource_name, context)
+                is_to_catch_up = False
             change = _change(resource, context)
             await config_changes.apply(change, validate_only=request.validate_only, context=context)
         except ClientFault as fault:

@@ -25,6 +25,16 @@ class Change:
     deletes: tuple[str, ...]
 
 
+async def catch_up(resource_type: int, name: str, context: RequestContext) -> None:
+    """Bring the copy of the metadata up to date, by a command that changes nothing. Raises ClientFault.
+
+    SAFETY: before a change that is made from the present values. The copy may lack the change before it, and a short
+    retention would stay although its deletion was confirmed.
+    """
+    check_rights(Operation.ALTER_CONFIGS, resource_type, name, context)
+    await context.services.submit(SetConfigs(resource_type=ResourceType.BROKER, resource_name=""))
+
+
 def present(resource_type: int, name: str, context: RequestContext) -> Mapping[str, str]:
     """What is set for the resource itself; raises ClientFault for a resource that cannot be altered."""
     check_rights(Operation.ALTER_CONFIGS, resource_type, name, context)
@@ -86,4 +96,4 @@ def _check_broker(name: str, after: Mapping[str, str], context: RequestContext) 
         raise ClientFault(ErrorCode.INVALID_REQUEST, str(refused)) from refused
 
 
-__all__ = ["Change", "apply", "present"]
+__all__ = ["Change", "apply", "catch_up", "present"]

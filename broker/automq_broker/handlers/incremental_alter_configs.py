@@ -28,6 +28,7 @@ async def handle(request: IncrementalAlterConfigsRequest, context: RequestContex
     """Change each resource on its own, all of its keys or none."""
     counts = Counter((resource.resource_type, resource.resource_name) for resource in request.resources)
     rows = []
+    is_to_catch_up = not request.validate_only
     for resource in request.resources:
         row = AlterConfigsResourceResponse(
             resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=None
@@ -36,6 +37,9 @@ async def handle(request: IncrementalAlterConfigsRequest, context: RequestContex
         try:
             if counts[resource.resource_type, resource.resource_name] > 1:
                 raise ClientFault(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
+            if is_to_catch_up and any(each.config_operation != _SET for each in resource.configs):
+                await config_changes.catch_up(resource.resource_type, resource.resource_name, context)
+                is_to_catch_up = False
             change = _change(resource, context)
             await config_changes.apply(change, validate_only=request.validate_only, context=context)
         except ClientFault as fault:
