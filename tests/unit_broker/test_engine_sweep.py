@@ -319,3 +319,19 @@ def test_an_object_within_its_grace_is_no_orphan_and_a_foreign_key_is_told() -> 
             assert set(life.bucket.store.keys("data/")) == committed | {"data/zz/1"}
 
     run_virtual(scenario())
+
+
+def test_orphans_that_the_store_keeps_do_not_count_as_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def keep_one(names: Sequence[str]) -> None:
+        raise KeysKept("403 AccessDenied", frozenset(names[:1]))
+
+    async def scenario() -> None:
+        async with World().life() as life:
+            await with_orphans(life, 3)
+            await life.control.submit(RetireBlock(first=ObjectId(next(iter(life.control.state.blocks)))))
+            monkeypatch.setattr(life.bucket, "delete_many", keep_one)
+            sweeper = life.running.engine.sweeper
+            plan = await sweeper.sweep_consented(Brake())
+            assert (len(plan.orphans), len(plan.delete), sweeper.orphans_total) == (3, 2, 2)
+
+    run_virtual(scenario())

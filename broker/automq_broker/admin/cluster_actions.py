@@ -263,7 +263,7 @@ class ClusterActions:
         except TimeoutError:
             raise Retry("the bucket does not answer in time; the sweep may be asked for again", 10.0) from None
         if plan.delete:
-            what = f"{len(plan.delete)} orphans of {plan.size_bytes} bytes deleted"
+            what = f"{len(plan.delete)} orphans of {plan.delete_bytes} bytes deleted"
             self._decisions.note("sweep", "bucket", what, "asked for by an operator")
         return admin.Swept(
             orphans=len(plan.orphans),

@@ -9,6 +9,7 @@ import logging
 import random
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import replace
 
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.producer_archive import ARCHIVE_KEPT_MS
@@ -171,12 +172,14 @@ class Sweeper:
     async def _sweep(self, brake: Brake) -> SweepPlan:
         async with self._one_at_a_time:
             plan = await self._judge(brake)
+            kept: set[str] = set()
             for first in range(0, len(plan.delete), DELETE_PAGE):
-                await self._delete([listed.key for listed in plan.delete[first : first + DELETE_PAGE]])
+                kept |= await self._delete([listed.key for listed in plan.delete[first : first + DELETE_PAGE]])
+            plan = replace(plan, delete=tuple(listed for listed in plan.delete if listed.key not in kept))
             self.orphans_total += len(plan.delete)
             self.held_back = plan.held_back
         if plan.delete:
-            log.info("orphans deleted", extra={"objects": len(plan.delete), "bytes": plan.size_bytes})
+            log.info("orphans deleted", extra={"objects": len(plan.delete), "bytes": plan.delete_bytes})
         return plan
 
     async def _judge(self, brake: Brake) -> SweepPlan:

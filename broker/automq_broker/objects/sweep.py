@@ -84,6 +84,11 @@ class SweepPlan:
         """Bytes that all orphans hold, also those held back."""
         return sum(one.size for one in self.orphans)
 
+    @property
+    def delete_bytes(self) -> int:
+        """Bytes of those in `delete`."""
+        return sum(one.size for one in self.delete)
+
 
 def leases_to_retire(blocks: Iterable[BlockView], *, now_ms: int, age_ms: int = 2 * 3600 * 1000) -> list[ObjectId]:
     """First ids of the leases that are old enough to be retired. A broker that still uses one takes a new lease and uploads
