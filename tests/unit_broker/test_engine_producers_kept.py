@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from automq_broker.engine import start as engine_start
+from automq_broker.engine import sweep
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.store import Store
@@ -179,12 +180,46 @@ def test_what_was_found_for_somebody_who_no_longer_waited_answers_nobody_later()
     run_virtual(scenario())
 
 
-def test_kept_producers_are_swept_when_nobody_can_retry_any_more() -> None:
+def test_a_slow_sweep_does_not_take_what_a_broker_has_just_kept_anew(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sweep, "ARCHIVE_KEPT_MS", 1000)
+
     async def scenario() -> None:
-        async with World().life() as life:
+        world = World()
+        async with world.life() as life:
             (partition,) = await partitions(life)
             await partition.append(batch(0))
             await partition.trim(Offset(1))
+            await asyncio.sleep(2)
+            delete = life.bucket.delete_many
+
+            async def slowly(names: list[str]) -> None:
+                await asyncio.sleep(5)
+                await delete(names)
+
+            life.bucket.delete_many = slowly
+            sweeping = asyncio.create_task(life.running.engine.sweeper.sweep_orphans())
+            await asyncio.sleep(1)
+            await partition.append(batch(1))
+            await partition.trim(Offset(2))
+            await sweeping
+            await engine_start.stop(life.running)
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            assert (await partition.append(batch(1))).base_offset == 1
+
+    run_virtual(scenario())
+
+
+def test_kept_producers_are_swept_when_nobody_can_retry_any_more() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            await partition.append(batch(0))
+            await partition.trim(Offset(1))
+            await engine_start.stop(life.running)
+        async with world.life() as life:
+            await partitions(life)
             await asyncio.sleep(23 * 3600)
             await life.running.engine.sweeper.sweep_orphans()
             assert len(life.bucket.store.keys("producers/")) == 1

@@ -31,7 +31,7 @@ log = logging.getLogger("automq.producers")
 BYTES_MAX = 4 << 20
 """Of one broker's object; above it the partitions that were emptied first go."""
 ARCHIVE_KEPT_MS = 86_400_000
-"""So long after its last change such an object is deleted: as long as producers are known (producer.id.expiration.ms)."""
+"""So long after its last change such an object is kept at least: as long as producers are known (producer.id.expiration.ms)."""
 _READS_AT_ONCE = 8
 _READ_S_MAX = 10.0
 """For one of them: a thousand brokers have thousands, and all of them together take as long as they take."""

@@ -17,6 +17,7 @@ from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.commands import ForgetObjects, RetireBlock
+from automq_broker.metadata.rows import NodeStatus
 from automq_broker.objects import keys
 from automq_broker.objects.sweep import (
     DELETE_PAGE,
@@ -153,9 +154,20 @@ class Sweeper:
         return len(plan.delete)
 
     async def _delete_archives(self, now_ms: int) -> None:
-        """What partitions without records knew of their producers: it was not touched for longer than those are known."""
+        """What partitions without records knew of their producers: it was not touched for longer than those are known.
+
+        SAFETY: a broker may write its own anew while the DELETE is on its way, so that stays until its epoch has ended.
+        """
+        nodes = self._metadata.state.nodes.values()
+        live = {
+            keys.producers_key(each.node_id, each.broker_epoch)
+            for each in nodes
+            if each.status is not NodeStatus.STOPPED
+        }
         listed = self._list(keys.PRODUCERS_PREFIX)
-        old = [stat.key async for stat in listed if stat.modified_ms <= now_ms - ARCHIVE_KEPT_MS]
+        old = [
+            each.key async for each in listed if each.modified_ms <= now_ms - ARCHIVE_KEPT_MS and each.key not in live
+        ]
         for first in range(0, len(old), DELETE_PAGE):
             await self._delete(old[first : first + DELETE_PAGE])
 
