@@ -100,11 +100,16 @@ async def create(request: CreateAclsRequest, context: RequestContext) -> CreateA
 
 async def delete(request: DeleteAclsRequest, context: RequestContext) -> DeleteAclsResponse:
     """Delete the rules that fit any of the filters; each filter is told which."""
+    try:
+        _check(Operation.ALTER, context)
+        await context.services.catch_up()
+    except ClientFault as fault:
+        failed = DeleteAclsFilterResult(error_code=fault.code, error_message=fault.message)
+        return DeleteAclsResponse(filter_results=[failed] * len(request.filters))
     results: list[DeleteAclsFilterResult] = []
     gone: dict[str, None] = {}
     for given in request.filters:
         try:
-            _check(Operation.ALTER, context)
             found = _found(_filter(given), context)
             gone.update(dict.fromkeys(acl.text() for acl in found))
             results.append(DeleteAclsFilterResult(error_message=None, matching_acls=[_deleted(acl) for acl in found]))
@@ -129,7 +134,7 @@ def _check(operation: Operation, context: RequestContext) -> None:
 def _found(wanted: "_Filter", context: RequestContext) -> list[Acl]:
     """The rules that fit, sorted. Raises ClientFault UNKNOWN_SERVER_ERROR where one cannot be read."""
     try:
-        rules = stored_acls(context.services.metadata.state.configs(ResourceType.BROKER, STORED_AS))
+        rules = stored_acls(_stored(context))
     except ValueError:
         text = "a rule was written by a later release; until that runs again super users alone have access"
         raise ClientFault(ErrorCode.UNKNOWN_SERVER_ERROR, text) from None
@@ -138,14 +143,19 @@ def _found(wanted: "_Filter", context: RequestContext) -> list[Acl]:
 
 async def _change(upserts: Mapping[str, str], deletes: tuple[str, ...], context: RequestContext) -> None:
     # One that is there keeps what is stored with it: whose it is.
-    stored = context.services.metadata.state.configs(ResourceType.BROKER, STORED_AS)
-    upserts = {text: value for text, value in upserts.items() if text not in stored}
+    if any(text in _stored(context) for text in upserts):
+        await context.services.catch_up()
+    upserts = {text: value for text, value in upserts.items() if text not in _stored(context)}
     if not upserts and not deletes:
         return
     await context.services.submit(
         SetConfigs(resource_type=ResourceType.BROKER, resource_name=STORED_AS, upserts=upserts, deletes=deletes)
     )
     context.note("access rules changed", added=_in_words(upserts), deleted=_in_words(deletes))
+
+
+def _stored(context: RequestContext) -> Mapping[str, str]:
+    return context.services.metadata.state.configs(ResourceType.BROKER, STORED_AS)
 
 
 def _in_words(texts: Iterable[str]) -> list[str]:

@@ -116,6 +116,8 @@ def _told(entry: AlterClientQuotasRequestEntryData, fault: ClientFault | None) -
 
 
 async def _commit(wanted: Mapping[str, str | None], context: RequestContext) -> None:
+    if any(_stored(context).get(text) == value for text, value in wanted.items()):
+        await context.services.catch_up()
     stored = _stored(context)
     upserts = {text: value for text, value in wanted.items() if value is not None and stored.get(text) != value}
     deletes = tuple(text for text, value in wanted.items() if value is None and text in stored)

@@ -26,13 +26,9 @@ class Change:
 
 
 async def catch_up(resource_type: int, name: str, context: RequestContext) -> None:
-    """Bring the copy of the metadata up to date, by a command that changes nothing. Raises ClientFault.
-
-    SAFETY: before a change that is made from the present values. The copy may lack the change before it, and a short
-    retention would stay although its deletion was confirmed.
-    """
+    """As `Services.catch_up`, for a client that may alter this resource. Raises ClientFault."""
     check_rights(Operation.ALTER_CONFIGS, resource_type, name, context)
-    await context.services.submit(SetConfigs(resource_type=ResourceType.BROKER, resource_name=""))
+    await context.services.catch_up()
 
 
 def present(resource_type: int, name: str, context: RequestContext) -> Mapping[str, str]:

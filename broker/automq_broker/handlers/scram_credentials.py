@@ -94,6 +94,11 @@ async def alter(
 
 async def _carried_out(wishes: Sequence[Deletion | Upsertion], context: RequestContext) -> Mapping[str, ClientFault]:
     """Commit what is right; why users were refused."""
+    if any(isinstance(each, Deletion) for each in wishes):
+        try:
+            await context.services.catch_up()
+        except ClientFault as fault:
+            return dict.fromkeys((each.user for each in wishes), fault)
     stored = context.services.metadata.state.configs(ResourceType.BROKER, STORED_AS)
     change = altered(stored, wishes, secrets.token_bytes(32))
     users = sorted({each.user for each in wishes} - change.refused.keys())
