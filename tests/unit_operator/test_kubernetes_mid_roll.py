@@ -152,6 +152,16 @@ def test_nor_one_whose_volume_goes_with_its_pod() -> None:
     assert world.brokers[2].cordoned
 
 
+def test_nor_after_a_pause() -> None:
+    world, reconciler = emptied_first()
+    world.controllers.delete_claim("wal-orders-broker-2")
+    world.change(brokers={"paused": [2]})
+    world.run(reconciler, 2)
+    world.change(brokers={})
+    world.run(reconciler, 1)
+    assert world.brokers[2].cordoned
+
+
 def test_nor_one_whose_pod_is_already_deleted() -> None:
     world, reconciler = emptied_first()
     world.controllers.kill_node(node_of(world, 1))
@@ -204,3 +214,14 @@ def test_but_gives_no_broker_the_new_form_before_its_turn() -> None:
     world.change(image="broker:2")
     world.run(reconciler, 2)
     assert evicted_after_a_restart_out_of_turn(world, reconciler) == "broker:1"
+
+
+@pytest.mark.parametrize("turns", [1, 2], ids=["it stops", "it starts"])
+def test_one_that_is_paused_too_late_serves_again_before_the_next_is_emptied(turns: int) -> None:
+    world, reconciler = emptied_first()
+    world.run(reconciler, turns)
+    world.change(brokers={"paused": [2]})
+    for _ in range(8):
+        world.run(reconciler, 1)
+        assert sum(each.cordoned for each in world.brokers.values()) <= 1
+    assert (image_of(world, 2), world.brokers[2].cordoned) == ("broker:2", False)

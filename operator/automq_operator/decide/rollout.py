@@ -22,7 +22,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     """The next step towards `world.revision`, or a wanted restart. A broker that ended is started new by failover."""
     growing = _growing(world)
     memory = replace(memory, growing_since=(memory.growing_since or now) if growing else None)
-    if memory.rolling in policy.paused:
+    if memory.rolling in policy.paused and _may_be_put_off(world, memory.rolling):
         # A pause may last for days. Drains lift the cordon that is left over, once it has ended.
         memory = replace(memory, rolling=None)
     if memory.rolling is not None and _is_done(world, memory.rolling):
@@ -105,14 +105,22 @@ def _serves(world: World, node_id: int) -> bool:
 
 
 def _is_needed(world: World, instance: Instance) -> bool:
-    """It is empty while another is away, which halts the rollout for any length of time: the rest carry the load of two.
+    """It is empty while another is away, which halts the rollout for any length of time: the rest carry the load of two."""
+    broker = world.broker(instance.node_id)
+    if not _may_be_put_off(world, instance.node_id):
+        return False
+    return broker is not None and broker.is_cordoned and not all(_serves(world, slot.node_id) for slot in world.slots)
+
+
+def _may_be_put_off(world: World, node_id: int) -> bool:
+    """Whether its restart is still to come. Else its turn ends as any other, or the next one would be emptied beside it.
 
     SAFETY: one stays empty whose stop was asked for, or whose volume goes with its pod.
     """
-    volume, broker = world.volume(instance.node_id), world.broker(instance.node_id)
-    if instance.is_stopping or (volume is not None and volume.is_going):
+    instance, volume = world.instance(node_id), world.volume(node_id)
+    if instance is None or instance.is_stopping or (volume is not None and volume.is_going):
         return False
-    return broker is not None and broker.is_cordoned and not all(_serves(world, slot.node_id) for slot in world.slots)
+    return _serves(world, node_id) and _is_due(world, instance)
 
 
 def _takes_others_along(world: World, instance: Instance) -> bool:
