@@ -367,3 +367,11 @@ def test_a_broker_that_is_paused_in_its_turn_stays_empty_and_the_watermark_adds_
     world.run(reconciler, 40)
     assert {each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")} == {"automq/broker:next"}
     assert (any(each.cordoned for each in world.brokers.values()), world.harmed) == (False, [])
+
+
+def test_volumes_that_do_not_grow_hold_up_the_rollout_and_not_the_watermark() -> None:
+    world, reconciler = watermarked("a", 3)
+    world.controllers.is_resizing = False
+    world.change(wal={"size": "20Gi"})
+    carry(world, reconciler, 2.6, minutes=4)
+    assert (len(carrying(world)), world.condition("RolloutHalted")["reason"]) == (5, "VolumesGrow")
