@@ -225,3 +225,20 @@ def test_one_that_is_paused_too_late_serves_again_before_the_next_is_emptied(tur
         world.run(reconciler, 1)
         assert sum(each.cordoned for each in world.brokers.values()) <= 1
     assert (image_of(world, 2), world.brokers[2].cordoned) == ("broker:2", False)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"brokers": {"config": {"log.retention.ms": "1y", "log.retention.hours": "24"}}}, "RetentionNotApplied"),
+        ({"wal": {"size": "20Gi"}}, "VolumesGrow"),
+    ],
+)
+def test_an_emptied_broker_serves_again_while_a_later_change_halts_the_rollout(change: Object, reason: str) -> None:
+    """It comes back in a form that is outdated already. The watermark would wait for the end of its turn."""
+    world, reconciler = emptied_first()
+    world.run(reconciler, 2)
+    world.refuses, world.controllers.is_resizing = "log.retention.ms", False
+    world.change(**change)
+    world.run(reconciler, 5)
+    assert (world.brokers[2].cordoned, world.condition("RolloutHalted")["reason"]) == (False, reason)

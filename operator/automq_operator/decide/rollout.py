@@ -36,6 +36,8 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     target = min(free, key=lambda each: _restart_order(world, memory, each), default=None)
     gate, why = _why_halted(world, memory, now, policy, target, busy)
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
+    if gate in ("retention", "growing") and memory.rolling is not None and _may_be_put_off(world, memory.rolling):
+        return _give_back(world, memory, memory.rolling)
     if gate or target is None:
         count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
         reason = f"{count} to be restarted, but {why}"
