@@ -99,6 +99,22 @@ async def test_an_accepted_loss_spares_a_transaction_that_began_behind_it() -> N
 
 
 @story
+async def test_offsets_whose_abort_marker_is_lost_are_not_committed_by_the_next_transaction() -> None:
+    stream = GroupStream()
+    first = await Broker(stream).open()
+    await waited(first.commit("g", 1))
+    await commit_in(first, 7, 500)
+    first.close()
+    lost = (stream.end_offset, stream.end_offset + 1)
+    stream.append(marker(7, is_commit=False))
+    stream.append(marker(7))
+    broker = await opened_without(stream, lost)
+    await broker.groups.accept_loss(broker.handle)
+    assert await broker.committed("g") == {("t", 0): 1}
+    broker.close()
+
+
+@story
 async def test_an_accepted_loss_saves_more_than_one_batch_holds() -> None:
     stream, (_, behind) = await written()
     handle, values = GroupPartition(stream), {b"%d" % key: bytes(100_000) for key in range(12)}

@@ -139,8 +139,8 @@ def test_nothing_expires_that_a_transaction_may_still_change() -> None:
     assert group.position == (None, False)
 
 
-def marker(producer: int) -> bytes:
-    return encode_marker(Marker(1, is_commit=True), producer_id=producer, producer_epoch=0, now_ms=1)
+def marker(producer: int, *, is_commit: bool = True) -> bytes:
+    return encode_marker(Marker(1, is_commit=is_commit), producer_id=producer, producer_epoch=0, now_ms=1)
 
 
 async def commit_in(broker: Broker, producer: int, offset: int) -> None:

@@ -39,6 +39,11 @@ class LatestRecords:
         else:
             self._apply(records)
 
+    def gap(self) -> None:
+        """Batches are missing here. Open transactions may have been aborted in them, so no later marker is theirs."""
+        self._open.clear()
+        self._written.clear()
+
     def _pend(self, pending: list[Record], records: Sequence[Record]) -> None:
         known = {each.key for each in pending} if any(each.headers for each in records) else ()
         pending += [each for each in records if not (_is_copied(each) and each.key in known)]

@@ -135,6 +135,7 @@ async def read_from(
     while offset < end and handle.is_open:
         if skips_lost and (behind := await _behind_lost(handle, offset)) is not None:
             passed_over.lost.append((offset, behind))
+            found.gap()
             offset = behind
             continue
         data = memoryview(b"".join(await handle.read(offset, READ_BYTES)))
