@@ -242,3 +242,19 @@ def test_an_emptied_broker_serves_again_while_a_later_change_halts_the_rollout(c
     world.change(**change)
     world.run(reconciler, 5)
     assert (world.brokers[2].cordoned, world.condition("RolloutHalted")["reason"]) == (False, reason)
+
+
+def test_the_only_other_broker_waits_for_one_that_is_paused_empty() -> None:
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 2})
+    world.settle(reconciler := world.operator())
+    world.change(image="broker:2")
+    while not world.brokers[1000].cordoned:
+        world.run(reconciler, 1)
+    world.change(brokers={"replicas": 2, "paused": [1000]})
+    world.run(reconciler, 3)
+    assert (world.brokers[0].status, world.brokers[0].open > 0) == ("ACTIVE", True)
+    assert world.condition("RolloutHalted")["reason"] == "BrokerPaused"
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 3)
+    assert (world.brokers[0].open > 0, world.condition("RolloutHalted")) == (True, {})

@@ -32,7 +32,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
         # The last one may be away between its old form and its new: it is still to be given its partitions back.
         is_coming = any(slot.node_id == memory.rolling for slot in world.slots)
         return Plan(memory=replace(memory, moving_since=None, rolling=memory.rolling if is_coming else None))
-    free = [each for each in due if not _is_held(world, each, policy.paused)]
+    free = [each for each in due if not _is_held(world, memory, each, policy.paused)]
     target = min(free, key=lambda each: _restart_order(world, memory, each), default=None)
     gate, why = _why_halted(world, memory, now, policy, target, busy)
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
@@ -62,9 +62,13 @@ def _loses_volume(world: World, instance: Instance) -> bool:
     return volume is not None and volume.is_going and is_anybody_else_there(world, instance.node_id)
 
 
-def _is_held(world: World, instance: Instance, paused: frozenset[int]) -> bool:
-    """It is paused; or one above it in its zone is, wanted or not, and the platform would restart that one along with it."""
-    return instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance))
+def _is_held(world: World, memory: Memory, instance: Instance, paused: frozenset[int]) -> bool:
+    """It is paused; or one above it in its zone is, wanted or not, and the platform would restart that one along with it; or
+    its partitions could go only to one that the operator has emptied, and that stays so while it is paused."""
+    if instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance)):
+        return True
+    emptied = {each.node_id for each in world.brokers if is_ours(each, memory) and world.is_wanted(each.node_id)}
+    return not paused.isdisjoint(emptied) and not is_anybody_else_there(world, instance.node_id)
 
 
 def _outdated_above(world: World, instance: Instance) -> list[int]:
