@@ -243,6 +243,8 @@ def why_leaving(world: World, memory: Memory) -> str:
         return ""
     if not world.is_wanted(found.node_id):
         return f"broker {found.node_id} is no longer wanted, and has not been stopped yet"
+    if not _is_end_announced(world, found.node_id):
+        return f"broker {found.node_id} was emptied, and has not been given its partitions back yet"
     return f"broker {found.node_id} is empty, since its machine or pod is about to end"
 
 
