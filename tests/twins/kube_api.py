@@ -334,7 +334,8 @@ def _merge(live: Any, wanted: Any, before: Any) -> Any:
             merged[key] = _merge(live.get(key), each, old.get(key)) if key in live else copied(each)
         return merged
     if isinstance(live, list) and isinstance(wanted, list) and len(live) == len(wanted):
-        return [_merge(first, second, None) for first, second in zip(live, wanted, strict=True)]
+        olds = before if isinstance(before, list) and len(before) == len(live) else [None] * len(live)
+        return [_merge(*each) for each in zip(live, wanted, olds, strict=True)]
     return copied(wanted)
 
 
