@@ -69,7 +69,14 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
 
 @pytest.mark.parametrize("how", ["missing", "damaged"])
 @pytest.mark.parametrize("count", [1, 2], ids=["its own", "shared"])
-@pytest.mark.parametrize("lost", [(1,), (1, 3), (5,)], ids=["a tombstone", "two objects", "the last"])
+@pytest.mark.parametrize(
+    "lost",
+    [
+        pytest.param((1,), id="a tombstone"),
+        pytest.param((1, 3), id="two objects", marks=pytest.mark.thorough),
+        pytest.param((5,), id="the last", marks=pytest.mark.thorough),
+    ],
+)
 def test_compaction_goes_on_once_the_records_below_the_told_offset_are_deleted(
     lost: tuple[int, ...], count: int, how: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -210,6 +210,7 @@ def test_a_slow_sweep_does_not_take_what_a_broker_has_just_kept_anew(monkeypatch
     run_virtual(scenario())
 
 
+@pytest.mark.thorough
 def test_kept_producers_are_swept_when_nobody_can_retry_any_more() -> None:
     async def scenario() -> None:
         world = World()
