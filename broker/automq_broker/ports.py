@@ -205,7 +205,11 @@ class Metadata(Protocol):
 
     @property
     def state(self) -> State:
-        """The confirmed metadata, perhaps a little old; read it within one step of the loop and ask for it each time."""
+        """The confirmed metadata, perhaps a little old; read it within one step of the loop and ask for it each time.
+
+        SAFETY: at a broker that was cut off or frozen it is old without a sign. Who does by it what cannot be undone, or
+        confirms a change because it shows none to be needed, submits `metadata.commands.CATCH_UP` first.
+        """
 
     @property
     def is_active_controller(self) -> bool:

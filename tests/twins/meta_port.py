@@ -36,4 +36,13 @@ class MetaPort:
         """Nobody is told anything: what needs that uses the whole controller."""
 
 
-__all__ = ["MetaPort"]
+class Behind(MetaPort):
+    """Its copy is empty until a command of its own has been answered."""
+
+    @property
+    def state(self) -> State:
+        """See ports.Metadata."""
+        return self.world.state if self.submitted else MetaWorld().state
+
+
+__all__ = ["Behind", "MetaPort"]

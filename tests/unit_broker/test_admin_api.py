@@ -12,9 +12,9 @@ import pytest
 from automq_broker.contract import admin
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.commands import FenceNode, NodeStopped, SetConfigs
-from automq_broker.metadata.rows import NodeStatus
+from automq_broker.metadata.rows import NodeStatus, ResourceType
 from twins.admin_api import TOKEN, FixedClock, serving
-from twins.meta_port import MetaPort
+from twins.meta_port import Behind, MetaPort
 from twins.meta_world import MetaWorld
 
 
@@ -345,6 +345,15 @@ def test_a_broker_that_starts_asks_callers_to_come_again(token_file: Path) -> No
     with serving(None, token_file=token_file) as url:
         status, _, headers = Caller(url, TOKEN).ask("GET", "/v1/cluster")
         assert (status, headers["retry-after"]) == (503, "1")
+
+
+def test_a_broker_that_has_not_heard_of_a_setting_yet_unsets_it_all_the_same(
+    caller: Caller, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts={"log.retention.ms": "1000"}))
+    monkeypatch.setattr(MetaPort, "state", Behind.state)
+    assert caller.post("/v1/configs", {"unset": ["log.retention.ms"]}) == (200, {"configs": {}})
+    assert not world.state.configs(ResourceType.BROKER, "")
 
 
 def test_settings_of_all_brokers_change_together_or_not_at_all(caller: Caller, world: MetaWorld) -> None:

@@ -10,24 +10,15 @@ from automq_broker.admin import user_actions
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.rows import ResourceType
-from automq_broker.metadata.state import State
 from automq_broker.security import credentials
 from twins.cluster_world import ClusterWorld
-from twins.meta_port import MetaPort
+from twins.meta_port import Behind, MetaPort
 from twins.meta_world import MetaWorld
 from twins.virtual_time import run_virtual
 from unit_broker.test_admin_users import ONE, is_user, may_read, user
 
 WANTED = admin.UsersRequest.model_validate_json(json.dumps({"wanted": [user()]}))
 GONE = admin.UsersRequest(gone=(ONE,))
-
-
-class Behind(MetaPort):
-    """Its copy is empty until a command of its own has been answered."""
-
-    @property
-    def state(self) -> State:
-        return self.world.state if self.submitted else MetaWorld().state
 
 
 class CutOff(MetaPort):

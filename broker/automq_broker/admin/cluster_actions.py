@@ -20,6 +20,7 @@ from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.metadata import features, topics
 from automq_broker.metadata.commands import (
+    CATCH_UP,
     AcceptWalLoss,
     AssignStreams,
     FenceNode,
@@ -213,6 +214,7 @@ class ClusterActions:
 
     async def configure(self, request: admin.ConfigsRequest) -> admin.Configs:
         """Change dynamic configs of all brokers at once. Raises Refused for what this broker would not take."""
+        await self._metadata.submit(CATCH_UP)
         before = self._dynamic()
         after = {name: value for name, value in {**before, **request.set}.items() if name not in request.unset}
         self._configs.check(after, {})

@@ -12,7 +12,7 @@ from typing import Final
 from automq_broker.contract import admin
 from automq_broker.handlers.access import THE_CLUSTER
 from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.commands import CATCH_UP, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.security import acls, credentials, owned, quotas
@@ -27,8 +27,7 @@ _ALL: Final = "all"
 async def apply(request: admin.UsersRequest, metadata: Metadata) -> admin.UsersChanged:
     """Raises ClientFault, Retry and NotMine where nothing or only a part was done: the same may be asked again."""
     if request.gone:
-        # SAFETY: no one asks twice for an end. When a command has been answered, this broker knows all that was before it.
-        await _change(owned.STORED_AS, {}, metadata)
+        await metadata.submit(CATCH_UP)  # SAFETY: no one asks twice for an end
     now = _tables(metadata)
     plan = owned.Plan(now)
     for owner in request.gone:

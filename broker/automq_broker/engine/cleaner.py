@@ -122,7 +122,7 @@ class Cleaner:
         before, now = self.passes_total, self._clock.monotonic()
         found = await self._due(config or self._config, now)
         # SAFETY: a broker that was cut off or frozen judged by old configs. Each pass compares them with those of the copy.
-        if found and not await self._survey.catch_up(found[0].partition):
+        if found and not await self._survey.catch_up():
             return 0
         due = deque(sorted(found, key=lambda each: each.dirt.ratio, reverse=True))
         nearly_due = {key for key, each in self.progress.items() if each.dirt.is_nearly_due and not each.is_failing}

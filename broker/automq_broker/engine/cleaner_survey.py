@@ -10,11 +10,11 @@ from automq_broker.engine.object_compaction.reads import PATIENCE_S, CompactionR
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import Reader
-from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused, Retry
+from automq_broker.kernel.errors import Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.checkpoint import EMPTY_BYTES, decode_compacted
 from automq_broker.log.partition import Isolation
-from automq_broker.metadata.commands import AdvanceStart
+from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.rows import OFFSET_MAX, StreamRow
 from automq_broker.metadata.topic_configs import parse
 from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy, Dirt, judge
@@ -110,12 +110,10 @@ class CleanerSurvey:
             raise NotMine(f"{partition.topic}-{partition.index} is not served here any more")
         return self._policy_of(partition)
 
-    async def catch_up(self, partition: Partition) -> bool:
-        """Bring the copy of the metadata up to date, by a command that changes nothing; False if no controller answers."""
-        command = AdvanceStart(stream_id=partition.stream_id, start_offset=Offset(0), now_ms=self._clock.now_ms())
+    async def catch_up(self) -> bool:
+        """Bring the copy of the metadata up to date; False if no controller answers."""
         try:
-            with contextlib.suppress(ClientFault):  # it was deleted: that is an answer, too
-                await self._metadata.submit(command)
+            await self._metadata.submit(CATCH_UP)
         except Retry:
             return False
         return True

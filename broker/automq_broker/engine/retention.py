@@ -21,7 +21,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.upload import Uploader
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
-from automq_broker.metadata.commands import AdvanceStart
+from automq_broker.metadata.commands import CATCH_UP, AdvanceStart
 from automq_broker.objects.retention import OFF, Limits, Piece, Verdict, Waiting, judge
 from automq_broker.objects.views import RangeView, is_cleaned_out
 from automq_broker.ports import Clock, Metadata, NotFound
@@ -200,7 +200,9 @@ class Retention:
         try:
             await self._keep_producers(partition, start)
             await self._confirm_limits(due)
-            await self._advance(partition, start)
+            await self._metadata.submit(
+                AdvanceStart(stream_id=partition.stream_id, start_offset=start, now_ms=self._clock.now_ms())
+            )
         except (ClientFault, NotMine, Retry) as refusal:  # deleted, moved or changed meanwhile: the next look sees it
             self._read.pop(partition.stream_id, None)  # it tells when the rest is due, as if the front had gone
             log.debug("retention skipped", extra={"topic": partition.topic, "reason": str(refusal)})
@@ -213,15 +215,10 @@ class Retention:
         """Raises NotMine unless they are still in force.
 
         SAFETY: a broker that was cut off or frozen judges by old configs, and the controller takes any start from anybody.
-        A command that changes nothing brings the copy of the metadata up to date.
         """
-        await self._advance(due.partition, due.present)
+        await self._metadata.submit(CATCH_UP)
         if self._limits(due.partition) != due.limits:
             raise NotMine(f"the configs of {due.partition.topic} changed")
-
-    async def _advance(self, partition: Partition, start: Offset) -> None:
-        command = AdvanceStart(stream_id=partition.stream_id, start_offset=start, now_ms=self._clock.now_ms())
-        await self._metadata.submit(command)
 
     async def _start_inside(self, inside: _Inside, start: Offset, limits: Limits) -> Offset:
         """The start by the blocks of a range; while its object's index cannot be read, they stay."""

@@ -17,8 +17,7 @@ from automq_broker.handlers.denials import Denials
 from automq_broker.handlers.refused_batches import RefusedBatches
 from automq_broker.kernel.errors import ClientFault, NotMine, Retry
 from automq_broker.metadata import features
-from automq_broker.metadata.commands import Command, SetConfigs
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.commands import CATCH_UP, Command
 from automq_broker.ports import Clock, Metadata, Workers
 from automq_broker.telemetry.receiver import Receiver
 from automq_broker.wire.codes import ErrorCode
@@ -201,12 +200,12 @@ class Services:
             raise ClientFault(ErrorCode.NOT_CONTROLLER, str(other)) from other
 
     async def catch_up(self) -> None:
-        """Bring the copy of the metadata up to date, by a command that changes nothing. Raises as `submit`.
+        """Bring the copy of the metadata up to date. Raises as `submit`.
 
         SAFETY: before a change that is made from the present values. The copy may lack the change before it, and a short
         retention or an access rule would stay although its deletion was confirmed.
         """
-        await self.submit(SetConfigs(resource_type=ResourceType.BROKER, resource_name=""))
+        await self.submit(CATCH_UP)
 
 
 @dataclass(slots=True)

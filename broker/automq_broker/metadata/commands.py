@@ -8,12 +8,12 @@ an operator must mend, NotMine and CommitRefused when the sender's view is old.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 from uuid import UUID
 
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata.rows import Endpoint, ObjectRow, TopicRow
+from automq_broker.metadata.rows import Endpoint, ObjectRow, ResourceType, TopicRow
 
 R_co = TypeVar("R_co", covariant=True)
 
@@ -256,6 +256,10 @@ class SetConfigs(Command[None]):
     deletes: tuple[str, ...] = ()
 
 
+CATCH_UP: Final = SetConfigs(resource_type=ResourceType.BROKER, resource_name="")
+"""Changes nothing. Once it is answered, the sender's copy has all that was confirmed to anybody before it was sent."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignStreams(Command[None]):
     """Choose who is to serve these streams. An open stream stays open until its owner closes it."""
@@ -354,6 +358,7 @@ class ForgetObjects(Command[None]):
 
 
 __all__ = [
+    "CATCH_UP",
     "AcceptWalLoss",
     "AdvanceStart",
     "AllocateObjectIds",
