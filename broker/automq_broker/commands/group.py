@@ -160,7 +160,8 @@ def accept_loss(cluster: Cluster, transactions: bool, yes: bool) -> None:
     """Let groups go on that stand still because an object of `__consumer_offsets` or `__share_group_state` is lost.
 
     Bring the object back if you can: nothing is lost then. Otherwise a group goes on at the newest offset that can still be
-    read, or, where there is none, where `auto.offset.reset` says. Groups that are well are not touched.
+    read, or, where there is none, where `auto.offset.reset` says. Offsets of a transaction that was open across the lost object
+    do not count. Groups that are well are not touched.
 
     With --transactions, transactional producers go on under new producer ids, and what they had open is aborted. A
     transaction may be torn or left hanging.
