@@ -3,25 +3,17 @@
 import asyncio
 import dataclasses
 import uuid
-from random import Random
 
 import pytest
-from automq_broker.cluster.sessions import Load
-from automq_broker.controller.heartbeat import heartbeats
-from automq_broker.engine import start as engine_start
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import Identity, Outside, TopicSettings
-from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import AssignStreams, Command, CommitObject, CreateTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.cleaning_plan import CleaningConfig
 from automq_broker.wire.records import Record, encode_batch
 from twins.cluster_world import ClusterWorld, Member
-from twins.engine_world import CAPACITY_BYTES, ENGINE_CONFIG, Workers, World, config_of, log_settings_of
-from twins.helpers import Helpers
-from twins.memory_wal import MemoryWal, Platter
-from twins.moves_world import BUDGETS
+from twins.engine_world import ENGINE_CONFIG, World
+from twins.member_engine import start_engine
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_retention import SEGMENTS, WEEK_S, started, starts, upload, write
 
@@ -30,31 +22,11 @@ CLEANING = CleaningConfig(interval_s=5, head_ms=0, worth_bytes=1)
 
 async def with_records(world: ClusterWorld, member: Member, configs: dict[str, str], count: int) -> Partition:
     """An engine beside the member's metadata, with records of one key in the bucket."""
-    rng, node, own = Random(1), member.node, member.node.identity
-    running = await engine_start.start(
-        identity=Identity(node_id=own.node_id, incarnation=own.incarnation, volume_uuid=own.volume_uuid),
-        superblock=None,
-        outside=Outside(
-            bucket=member.bucket,
-            device=MemoryWal(platter=Platter(CAPACITY_BYTES)),
-            clock=world.clock,
-            workers=Workers(rng),
-            rng=rng,
-            allocate=lambda size: memoryview(bytearray(max(size, 64 << 10))),
-            make_room=lambda _: None,
-            helpers=Helpers(),
-        ),
-        metadata=node,
-        supervisor=Supervisor(),
-        config=dataclasses.replace(ENGINE_CONFIG, retention_interval_s=5, cleaning=CLEANING),
-        budgets=BUDGETS,
-        topics=TopicSettings(settings_of=log_settings_of, config_of=config_of),
-    )
-    engine = running.engine
-    member.beats = asyncio.create_task(heartbeats(node, own.node_id, engine.broker_epoch, Load, rng))
+    config = dataclasses.replace(ENGINE_CONFIG, retention_interval_s=5, cleaning=CLEANING)
+    node, engine = member.node, (await start_engine(world, member, config)).engine
     topic = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs=configs)
     (row,) = (await node.submit(topic)).topic.partitions
-    await node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=own.node_id))
+    await node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=engine.node_id))
     await asyncio.sleep(1)
     partition = engine.partition("t", 0)
     for _ in range(count):

@@ -34,6 +34,7 @@ def build_shares(
         others.answer(calls.answer, SHARE_STATES, END_OFFSETS)
     around = Surroundings(
         clock=clock,
+        metadata=engine.metadata,
         timestamps=engine.timestamps,
         call=calls.call,
         config_of=_configs(engine.metadata, settings, sessions_max),

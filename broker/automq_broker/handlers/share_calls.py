@@ -103,10 +103,7 @@ class ShareCalls:
         if isinstance(request, EndOffsetsRequest):
             held = [self._engine.partition_of(StreamId(each)) for each in request.stream_ids]
             return EndOffsetsResponse(offsets=[each.log.high_watermark if each else NO_OFFSET for each in held])
-        calls = [
-            StateCall(Action(row.action), row.group_id, _states(row.states), row.fencing_token) for row in request.calls
-        ]
-        answers = await asyncio.gather(*map(self._answer_call, calls))
+        answers = await asyncio.gather(*(self._answer_call(_call_of(row)) for row in request.calls))
         rows = [
             wire.Answer(
                 error_code=each.error, states=_rows(wire.ToldState, each.states), fencing_token=each.fencing_token
@@ -159,16 +156,7 @@ class ShareCalls:
         return list(zip(streams, response.offsets, strict=True))
 
     async def _send(self, node_id: NodeId, calls: list[StateCall]) -> list[StateAnswer]:
-        rows = [
-            wire.Call(
-                action=call.action,
-                group_id=call.group_id,
-                states=_rows(wire.GivenState, call.states),
-                fencing_token=call.fencing_token,
-            )
-            for call in calls
-        ]
-        answers = (await self._ask(node_id, wire.ShareStatesRequest(calls=rows))).answers
+        answers = (await self._ask(node_id, wire.ShareStatesRequest(calls=[_row_of(each) for each in calls]))).answers
         return [StateAnswer(ErrorCode(row.error_code), _states(row.states), row.fencing_token) for row in answers]
 
     async def _ask(self, node_id: NodeId, request: wire.ShareStatesRequest | EndOffsetsRequest) -> Any:
@@ -177,6 +165,21 @@ class ShareCalls:
         if self._ask_other is None or node_id == NO_NODE:
             raise PeerUnavailable("the partition has no leader")
         return await self._ask_other(node_id, request)
+
+
+def _row_of(call: StateCall) -> wire.Call:
+    return wire.Call(
+        action=call.action,
+        group_id=call.group_id,
+        states=_rows(wire.GivenState, call.states),
+        fencing_token=call.fencing_token,
+        epoch_starts=[wire.EpochStart(epoch=epoch, start_offset=start) for epoch, start in call.epoch_starts],
+    )
+
+
+def _call_of(row: wire.Call) -> StateCall:
+    epoch_starts = [(each.epoch, each.start_offset) for each in row.epoch_starts]
+    return StateCall(Action(row.action), row.group_id, _states(row.states), row.fencing_token, epoch_starts)
 
 
 def _rows(row: type, states: States) -> list[Any]:

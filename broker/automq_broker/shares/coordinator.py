@@ -202,7 +202,8 @@ class ShareCoordinator:
             raise ClientFault(ErrorCode.FENCED_LEADER_EPOCH)
         if asked.leader_epoch == present.leader_epoch and present.snapshot_epoch < _EPOCH_MAX // 2:
             return present  # a late copy of a leader's own call must not fence it
-        return ShareState(present.start_offset, present.batches, asked.leader_epoch, self._next_epoch())
+        kept = _truncated(present, call.epoch_starts)
+        return ShareState(kept.start_offset, kept.batches, asked.leader_epoch, self._next_epoch())
 
     def _next_epoch(self) -> int:
         self._state_epoch = self._state_epoch % _EPOCH_MAX + 1
@@ -236,6 +237,15 @@ def _in_appends(group_id: str, states: Mapping[TopicIdPartition, ShareState | No
     records = tuple(StateRecord(group_id, *row) for row in states.items())
     size = max(1, _APPEND_BYTES // (_RECORD_BYTES + _UTF8_BYTES_MAX * len(group_id)))
     return [records[at : at + size] for at in range(0, len(records), size)]
+
+
+def _truncated(state: ShareState, epoch_starts: Sequence[tuple[int, int]]) -> ShareState:
+    """SAFETY: after the loss of a log, new records get offsets that its leader has delivered. They must not pass for finished.
+
+    A state that was not written since its reset is an administrator's word, which may be later than its leader epoch.
+    """
+    end = next((start for epoch, start in epoch_starts if epoch > state.leader_epoch), None)
+    return state if end is None or not state.snapshot_epoch else state.below(end)
 
 
 def _written(present: ShareState | None, asked: ShareState) -> ShareState:

@@ -1,6 +1,6 @@
 """What the leader of a share partition and its share coordinator say to each other. Immutable."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -56,6 +56,13 @@ class ShareState(NamedTuple):
         """Offsets below the log's end that are not finished (KIP-1226)."""
         return max(0, end_offset - self.start_offset - self.finished)
 
+    def below(self, end_offset: int) -> "ShareState":
+        """Without what it says of this offset and later ones."""
+        batches = tuple(
+            each._replace(end=min(each.end, end_offset)) for each in self.batches if each.first < end_offset
+        )
+        return self._replace(start_offset=min(self.start_offset, end_offset), batches=batches)
+
     @property
     def finished(self) -> int:
         """How many offsets above the start are acknowledged or archived."""
@@ -97,6 +104,8 @@ class StateCall:
     group_id: str
     states: States = field(default_factory=dict)
     fencing_token: int = 0
+    epoch_starts: Sequence[tuple[int, int]] = ()
+    """With a leader's OPEN: the latest leader epochs of its partition, ascending, and the offset at which each began."""
 
 
 @dataclass(frozen=True, slots=True)

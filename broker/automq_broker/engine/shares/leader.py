@@ -7,14 +7,16 @@ Acknowledgements that come meanwhile share the next. While the coordinator is aw
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.shares.late_answers import LateAnswers
 from automq_broker.engine.timestamps import Found, TimeLookup
-from automq_broker.kernel.errors import ClientFault
-from automq_broker.ports import Clock
+from automq_broker.kernel.errors import ClientFault, Retry
+from automq_broker.metadata.commands import CATCH_UP
+from automq_broker.ports import Clock, Metadata
 from automq_broker.shares.acknowledgements import Acknowledgement
 from automq_broker.shares.config import DeliveryConfig
 from automq_broker.shares.partition import SharePartition
@@ -26,8 +28,12 @@ Stored = asyncio.Future[ErrorCode]
 
 _FENCED: Final = (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
 _PAUSE_FIRST_S, _PAUSE_MAX_S = 0.02, 1.0
+_CATCH_UP_S: Final = 5.0
+"""Without a controller, the bucket tells the configs within this. Without the bucket none can change, and queues go on."""
 _SNAPSHOT_EPOCH_MAX: Final = 0x7FFFFFFF
 _RECORD_BYTES_GUESS: Final = 1024
+_EPOCHS_TOLD_MAX: Final = 100
+"""Of a partition's history, which grows with every move and restart."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +41,7 @@ class Surroundings:
     """What all share partitions of a broker work with. `call` asks a group's share coordinator once, wherever it is."""
 
     clock: Clock
+    metadata: Metadata
     timestamps: TimeLookup
     call: Callable[[StateCall], Awaitable[StateAnswer]]
     config_of: Callable[[str], DeliveryConfig]
@@ -178,15 +185,27 @@ class ShareLeader:
     async def _load(self) -> ShareState:
         log = self.partition.log
         # Taken first: records that come while the state is opened are later than the group's first fetch.
-        latest = (
-            log.last_stable_offset if self._config.is_read_committed and log.is_stability_known else log.high_watermark
-        )
-        opened = (await self._call(Action.OPEN, ShareState(leader_epoch=log.leader_epoch))).states[self.key]
+        end = log.high_watermark
+        stable_end = log.last_stable_offset if log.is_stability_known else end
+        opened = await self._open()
         if opened.start_offset == NO_OFFSET:
+            await self._catch_up()
+            latest = stable_end if self._config.is_read_committed else end
             opened = opened._replace(start_offset=await self._first_offset(latest))
         if not self.fault:
             self.state = SharePartition(opened, log.high_watermark, self._around.outcomes)
         return opened
+
+    async def _open(self) -> ShareState:
+        asked = {self.key: ShareState(leader_epoch=self.partition.log.leader_epoch)}
+        epochs = self._around.metadata.state.leader_epochs(self.partition.stream_id)[-_EPOCHS_TOLD_MAX:]
+        return (await self._call(StateCall(Action.OPEN, self.group_id, asked, epoch_starts=epochs))).states[self.key]
+
+    async def _catch_up(self) -> None:
+        """SAFETY: a group keeps its start for good, and its configs are usually set just before its first fetch."""
+        with suppress(Retry, TimeoutError):
+            async with asyncio.timeout(_CATCH_UP_S):
+                await self._around.metadata.submit(CATCH_UP)
 
     async def _first_offset(self, latest: int) -> int:
         partition, age_ms = self.partition, self._config.reset_age_ms
@@ -221,17 +240,16 @@ class ShareLeader:
                 return
             self._writing, self._next = self._next, None
             now = self.state.snapshot()
-            await self._call(
-                Action.WRITE, ShareState(now.start_offset, now.batches, opened.leader_epoch, opened.state_epoch, epoch)
-            )
+            state = ShareState(now.start_offset, now.batches, opened.leader_epoch, opened.state_epoch, epoch)
+            await self._call(StateCall(Action.WRITE, self.group_id, {self.key: state}))
             self._writing.set_result(ErrorCode.NONE)
             self._writing = None
 
-    async def _call(self, action: Action, state: ShareState) -> StateAnswer:
+    async def _call(self, call: StateCall) -> StateAnswer:
         """Repeated until it is done; raises ClientFault once this leader is fenced, of no more use, or without a group."""
         pause_s = _PAUSE_FIRST_S
-        while not self.fault and (self._members or action is Action.WRITE):
-            answer = await self._around.call(StateCall(action, self.group_id, {self.key: state}))
+        while not self.fault and (self._members or call.action is Action.WRITE):
+            answer = await self._around.call(call)
             if not answer.error:
                 return answer
             if answer.error in _FENCED:

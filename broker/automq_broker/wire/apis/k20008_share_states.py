@@ -32,8 +32,30 @@ class GivenState(Message):
     )
 
 
+class EpochStart(Message):
+    __slots__ = ("epoch", "start_offset")
+
+    def __init__(
+        self,
+        *,
+        epoch: int = 0,
+        start_offset: int = 0,
+    ) -> None:
+        self.epoch = epoch
+        self.start_offset = start_offset
+
+    SCHEMA = Schema(
+        flexible="0+",
+        valid="0",
+        fields=(
+            Field("epoch", "int32", "0+", 0),
+            Field("start_offset", "int64", "0+", 0),
+        ),
+    )
+
+
 class Call(Message):
-    __slots__ = ("action", "group_id", "fencing_token", "states")
+    __slots__ = ("action", "group_id", "fencing_token", "states", "epoch_starts")
 
     def __init__(
         self,
@@ -42,11 +64,13 @@ class Call(Message):
         group_id: str = "",
         fencing_token: int = 0,
         states: list[GivenState] = NEW,
+        epoch_starts: list[EpochStart] = NEW,
     ) -> None:
         self.action = action
         self.group_id = group_id
         self.fencing_token = fencing_token
         self.states = [] if states is NEW else states
+        self.epoch_starts = [] if epoch_starts is NEW else epoch_starts
 
     SCHEMA = Schema(
         flexible="0+",
@@ -56,6 +80,7 @@ class Call(Message):
             Field("group_id", "string", "0+", ""),
             Field("fencing_token", "int64", "0+", 0),
             Field("states", Array(GivenState), "0+", NewDefault(list)),
+            Field("epoch_starts", Array(EpochStart), "0+", NewDefault(list), tag=0, tagged="0+"),
         ),
     )
 
@@ -151,6 +176,7 @@ class ShareStatesResponse(Message):
 __all__ = [
     "Answer",
     "Call",
+    "EpochStart",
     "GivenState",
     "ShareStatesRequest",
     "ShareStatesResponse",

@@ -1,0 +1,142 @@
+"""Where a share group starts and goes on when its partition's broker is cut off, or has lost its log."""
+
+import asyncio
+import uuid
+from types import SimpleNamespace
+
+import pytest
+from automq_broker.groups.placement import GROUPS_TOPIC
+from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, CreateTopic, SetConfigs
+from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
+from automq_broker.metadata.rows import ResourceType
+from automq_broker.shares.values import Action, ShareState, StateCall, TopicIdPartition
+from twins.cluster_world import ClusterWorld
+from twins.group_broker import story
+from twins.member_engine import start_engine
+from twins.moves_world import Cluster, in_cluster
+from twins.share_broker import over_the_wire
+from twins.share_requests import ACCEPT, ShareRequests
+from twins.virtual_time import run_virtual
+from unit_broker.test_share_groups import TOPIC_ID, Queue, member, queue
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_new_group_starts_by_configs_that_were_confirmed_just_before(is_cut_off):
+    async def scenario():
+        world = ClusterWorld()
+        world.network.faults.delay_s = (0.05, 0.05)
+        controller, leader = await world.joined(0), await world.started(1)
+        running = await start_engine(world, leader)
+        running.engine.open_partitions.announce_all()
+        q = Queue(running)
+        for name in ("t", GROUPS_TOPIC, SHARE_STATE_TOPIC):
+            topic_id = TOPIC_ID if name == "t" else uuid.uuid5(TOPIC_ID, name)
+            (row,) = (
+                await leader.node.submit(CreateTopic(name=name, topic_id=topic_id, partitions=1))
+            ).topic.partitions
+            await leader.node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=1))
+        await asyncio.sleep(2)
+        await q.coordinate_groups()
+        await q.ask(member("one").create_group())
+        await q.put(3)
+        if is_cut_off:
+            world.network.isolate(leader.endpoint, [controller.endpoint])
+        earliest = {"share.auto.offset.reset": "earliest"}
+        await controller.node.submit(SetConfigs(resource_type=ResourceType.GROUP, resource_name="g", upserts=earliest))
+        assert await q.got(member("one").fetch(max_wait_ms=10_000)) == [(0, 2, 1)]
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_new_group_starts_while_no_controller_answers_and_skips_nothing_that_came_meanwhile():
+    async with queue(auto_offset_reset="latest") as q:
+        await q.got(q.other.fetch(partitions=(1,)))
+        await q.put(2)
+        vars(q.engine.metadata._metadata)["submit"] = lambda _: asyncio.Event().wait()
+        fetching = asyncio.create_task(q.got(q.one.fetch(max_wait_ms=10_000)))
+        await asyncio.sleep(1)
+        await q.put(3)
+        assert await fetching == [(2, 4, 1)]
+
+
+class Brokers:
+    """Broker 2 keeps the state of group `g`; partition 0 of `t` begins at broker 1."""
+
+    def __init__(self, cluster: Cluster):
+        self.cluster, self.nodes, self.queues = cluster, {}, {}
+
+    async def start(self):
+        async def ask(node_id, request):
+            return over_the_wire(await self.queues[node_id].shares.calls.answer(over_the_wire(request)))
+
+        for each in (1, 2, 3):
+            self.nodes[each] = await self.cluster.start(each)
+            self.queues[each] = Queue(self.nodes[each].running, SimpleNamespace(ask=ask, answer=lambda *_: None))
+        await self.cluster.make_topic(SHARE_STATE_TOPIC, 1, 2)
+        self.streams = await self.cluster.make_topic("t", 1, 1)
+        self.topic_id = self.cluster.control.state.topic("t").topic_id
+        await self.nodes[1].serves(self.streams)
+        await self.reset(0)
+
+    async def reset(self, offset):
+        states = {TopicIdPartition(self.topic_id, 0): ShareState(offset)}
+        await self.queues[2].shares.calls.carry_out(StateCall(Action.RESET, "g", states))
+
+    async def move(self, node_id):
+        await self.cluster.assign(self.streams, node_id)
+        await self.nodes[node_id].serves(self.streams)
+
+    async def lose_first_log(self):
+        await self.nodes[1].die()
+        epoch, volume = await self.cluster.take_over(1), self.cluster.control.state.nodes[1].volume
+        await self.cluster.control.submit(
+            AcceptWalLoss(node_id=1, expected_epoch=epoch, volume_uuid=volume.uuid, volume_handle=volume.handle)
+        )
+
+    async def work(self, node_id, *accepted):
+        """The offsets that a new worker gets; it accepts those from first to last, and leaves."""
+        q, worker = self.queues[node_id], ShareRequests("g", "t", self.topic_id)
+        got = []
+        while more := await q.got(worker.fetch(max_wait_ms=2000)):
+            got += more
+        if accepted:
+            assert await q.code(worker.acknowledge(*[(first, last, ACCEPT) for first, last in accepted])) == 0
+        await q.ask(worker.close())
+        await asyncio.sleep(1)
+        return [offset for first, last, _ in got for offset in range(first, last + 1)]
+
+
+@pytest.mark.parametrize("owners", [[3], [3, 2], [2, 3]])
+@pytest.mark.parametrize(("accepted", "left"), [([(0, 5)], []), ([(0, 0), (2, 5)], [1])])
+def test_records_that_take_the_offsets_of_a_lost_log_are_delivered(owners, accepted, left):
+    async def scenario(cluster):
+        brokers = Brokers(cluster)
+        await brokers.start()
+        await brokers.queues[1].put(3)
+        await brokers.queues[1].engine.uploader.upload_all()
+        await brokers.queues[1].put(3)
+        await brokers.work(1, *accepted)
+        await brokers.lose_first_log()
+        for owner in owners:
+            await brokers.move(owner)
+            await brokers.queues[owner].put(4)
+        assert await brokers.work(owners[-1]) == [*left, *range(3, 3 + 4 * len(owners))]
+
+    run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize(("reset_to", "delivered"), [(None, [3, 4, 5]), (5, [5])])
+def test_a_move_repeats_nothing_and_undoes_no_reset(reset_to, delivered):
+    async def scenario(cluster):
+        brokers = Brokers(cluster)
+        await brokers.start()
+        await brokers.queues[1].put(3)
+        await brokers.work(1, (0, 2))
+        await brokers.move(3)
+        await brokers.queues[3].put(3)
+        if reset_to is not None:
+            await brokers.reset(reset_to)
+        assert await brokers.work(3) == delivered
+
+    run_virtual(in_cluster(scenario))
