@@ -1,4 +1,4 @@
-"""Where a new share group starts when the log refuses a part of its first states."""
+"""Where a new share group starts when the log refuses or loses a part of its first states."""
 
 import asyncio
 from collections.abc import Iterator
@@ -9,9 +9,11 @@ from uuid import UUID
 import pytest
 from automq_broker.kernel.machines import Now
 from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.shares.coordinator import ShareCoordinator
 from automq_broker.shares.values import Action, ShareState, StateCall, StateRecord, TopicIdPartition
 from automq_broker.wire import records
+from twins.engine_world import World
 from twins.share_requests import ShareRequests
 from twins.virtual_time import run_virtual
 from unit_broker.test_share_groups import TOPIC_ID, Queue, queue
@@ -100,3 +102,24 @@ def test_a_repeated_deletion_writes_no_tombstone_while_the_log_may_refuse_its_fi
     for token in range(2):
         appends = machine.on_call(StateCall(Action.DELETE_GROUP, group_id), token, now)
         assert [record.value for each in appends for record in each.records] == [ShareState()] * WIDE
+
+
+def test_a_partition_whose_only_used_state_is_lost_is_read_from_its_start() -> None:
+    async def scenario() -> None:
+        world = World()
+        async with queue(world, auto_offset_reset="latest") as q:
+            await q.got(q.one.fetch())
+            await q.engine.uploader.upload_all()
+            kept = set(world.store.keys("data/"))
+            await q.got(q.one.fetch(partitions=[1]))
+            await q.engine.uploader.upload_all()
+            gone = set(world.store.keys("data/")) - kept
+            await q.put(4, partition=1)
+            for key in gone:
+                del world.store.objects[key]
+        async with queue(world, auto_offset_reset="latest") as q:
+            await asyncio.sleep(5)
+            await q.shares.coordinators.accept_loss(q.engine.partition(SHARE_STATE_TOPIC, 0))
+            assert await q.got(q.one.fetch(partitions=[1], max_wait_ms=5000)) == [(0, 3, 1)]
+
+    run_virtual(scenario())

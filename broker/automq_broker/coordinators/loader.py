@@ -114,7 +114,8 @@ class Loader(Generic[M]):
         )
         if passed_over.lost and self._is_wanted():
             self._tell_lost(passed_over)
-            await salvage(self._handle, latest.values, passed_over.lost[-1][1], self._clock.now_ms())
+            start = passed_over.lost[-1][1]
+            await salvage(self._handle, latest.values, start, self._clock.now_ms(), self._kind.outlives_loss)
             return await self._read()
         loaded = Loaded(self._kind.new_machine(), size_bytes)
         rows = iter(latest.values.items())

@@ -59,6 +59,8 @@ class Kind(Generic[M]):
     """(shard, effect): what this machine wants besides answers and records. Must not wait; outcomes are fed to the shard."""
     before_loss: Callable[[int], Awaitable[None]] | None = None
     """(partition): what must be durable before it goes on without a lost object. May raise ClientFault."""
+    outlives_loss: Callable[[bytes], bool] = lambda _: True
+    """(value): whether it still counts if a later one of its key may have been lost."""
 
 
 __all__ = ["Effects", "Kind", "M", "Machine"]

@@ -1,6 +1,6 @@
 """After an accepted loss: moves a log's start behind its lost objects, which would stop every later load and cleaning pass."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from automq_broker.coordinators.load_turns import LoadTurns
 from automq_broker.coordinators.reading import PartitionHandle, PassedOver, read_from
@@ -10,8 +10,14 @@ from automq_broker.wire.keyed import COPIED
 from automq_broker.wire.records import Record, encode_batch
 
 
-async def salvage(handle: PartitionHandle, values: dict[bytes, bytes], start: Offset, now_ms: int) -> None:
-    """Append those of `values` that the log has only below `start`, then trim it there. Nothing else may write meanwhile.
+async def salvage(
+    handle: PartitionHandle,
+    values: dict[bytes, bytes],
+    start: Offset,
+    now_ms: int,
+    counts: Callable[[bytes], bool] = lambda _: True,
+) -> None:
+    """Append those of `values` that count and lie only below `start`, then trim there. Nothing else may write meanwhile.
 
     What transactions without a marker wrote below `start` is part of the loss: their marker may have been.
     """
@@ -19,7 +25,7 @@ async def salvage(handle: PartitionHandle, values: dict[bytes, bytes], start: Of
     copies = (
         Record(timestamp=now_ms, key=key, value=value, headers=COPIED)
         for key, value in values.items()
-        if key not in kept.values
+        if key not in kept.values and counts(value)
     )
     for rows in _batches_of(copies):
         await handle.append(encode_batch(rows))

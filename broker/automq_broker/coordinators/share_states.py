@@ -36,6 +36,7 @@ class ShareCoordinators:
             new_machine=lambda: ShareCoordinator(self._partition_count),
             encode=records.encode,
             decode=records.decode,
+            outlives_loss=records.outlives_loss,
         )
         self.runtime = CoordinatorRuntime(kind, clock, start_task=start_task, loaded=_skip_epochs)
         metadata.subscribe(self._applied, lambda _: self._follow(is_any_topic_gone=True))

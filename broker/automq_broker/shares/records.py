@@ -6,7 +6,15 @@ Every record holds the whole state of its share partition, and the last of a key
 import struct
 
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.shares.values import FINISHED, RecordState, ShareState, StateBatch, StateRecord, TopicIdPartition
+from automq_broker.shares.values import (
+    FINISHED,
+    NO_OFFSET,
+    RecordState,
+    ShareState,
+    StateBatch,
+    StateRecord,
+    TopicIdPartition,
+)
 from automq_broker.wire import codec
 from automq_broker.wire.apis import records_share_snapshot as schema
 from automq_broker.wire.primitives import Buffer, WireError
@@ -58,10 +66,22 @@ def decode_state(value: Buffer) -> ShareState:
     return ShareState(message.start_offset, batches, message.leader_epoch, message.state_epoch, message.snapshot_epoch)
 
 
+def outlives_loss(value: bytes) -> bool:
+    """Whether this value still counts if a later one may have been lost; what this version cannot read is carried on.
+
+    SAFETY: a state without a start would get one anew, and `latest` would skip records. Without any state, a partition
+    beside a used one is read from its start.
+    """
+    try:
+        return not value.startswith(_VALUE_PREFIX) or decode_state(value).start_offset != NO_OFFSET
+    except WireError:
+        return True
+
+
 def _batch(row: schema.StateBatch) -> StateBatch:
     """Records in a state that only a later release knows are delivered again, which loses none."""
     state = RecordState(row.delivery_state) if row.delivery_state in FINISHED else RecordState.AVAILABLE
     return StateBatch(row.first_offset, row.last_offset + 1, state, row.delivery_count)
 
 
-__all__ = ["decode", "decode_state", "encode", "encode_state"]
+__all__ = ["decode", "decode_state", "encode", "encode_state", "outlives_loss"]
