@@ -5,7 +5,9 @@ import uuid
 from types import SimpleNamespace
 
 import pytest
+from automq_broker.engine.shares import leader as share_leader
 from automq_broker.groups.placement import GROUPS_TOPIC
+from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.metadata.rows import ResourceType
@@ -13,39 +15,50 @@ from automq_broker.shares.values import Action, ShareState, StateCall, TopicIdPa
 from twins.cluster_world import ClusterWorld
 from twins.group_broker import story
 from twins.member_engine import start_engine
-from twins.moves_world import Cluster, in_cluster
+from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.share_broker import over_the_wire
 from twins.share_requests import ACCEPT, ShareRequests
+from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_share_groups import TOPIC_ID, Queue, member, queue
+
+EARLIEST = {"share.auto.offset.reset": "earliest"}
+
+
+async def first_fetch_after(configs, batches, *, is_cut_off=False):
+    """What a new group gets of these batches from a broker that has not heard of its configs yet."""
+    world = ClusterWorld()
+    world.network.faults.delay_s = (0.05, 0.05)
+    controller, leader = await world.joined(0), await world.started(1)
+    running = await start_engine(world, leader)
+    running.engine.open_partitions.announce_all()
+    q = Queue(running)
+    for name in ("t", GROUPS_TOPIC, SHARE_STATE_TOPIC):
+        topic_id = TOPIC_ID if name == "t" else uuid.uuid5(TOPIC_ID, name)
+        (row,) = (await leader.node.submit(CreateTopic(name=name, topic_id=topic_id, partitions=1))).topic.partitions
+        await leader.node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=1))
+    await asyncio.sleep(2)
+    await q.coordinate_groups()
+    await q.ask(member("one").create_group())
+    for batch in batches:
+        await q.engine.partition("t", 0).append(batch)
+    if is_cut_off:
+        world.network.isolate(leader.endpoint, [controller.endpoint])
+    await controller.node.submit(SetConfigs(resource_type=ResourceType.GROUP, resource_name="g", upserts=configs))
+    worker = member("one")
+    return await q.got(worker.fetch(max_wait_ms=10_000)) or await q.got(worker.fetch())
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
 def test_a_new_group_starts_by_configs_that_were_confirmed_just_before(is_cut_off):
-    async def scenario():
-        world = ClusterWorld()
-        world.network.faults.delay_s = (0.05, 0.05)
-        controller, leader = await world.joined(0), await world.started(1)
-        running = await start_engine(world, leader)
-        running.engine.open_partitions.announce_all()
-        q = Queue(running)
-        for name in ("t", GROUPS_TOPIC, SHARE_STATE_TOPIC):
-            topic_id = TOPIC_ID if name == "t" else uuid.uuid5(TOPIC_ID, name)
-            (row,) = (
-                await leader.node.submit(CreateTopic(name=name, topic_id=topic_id, partitions=1))
-            ).topic.partitions
-            await leader.node.submit(AssignStreams(stream_ids=(row.stream_id,), node_id=1))
-        await asyncio.sleep(2)
-        await q.coordinate_groups()
-        await q.ask(member("one").create_group())
-        await q.put(3)
-        if is_cut_off:
-            world.network.isolate(leader.endpoint, [controller.endpoint])
-        earliest = {"share.auto.offset.reset": "earliest"}
-        await controller.node.submit(SetConfigs(resource_type=ResourceType.GROUP, resource_name="g", upserts=earliest))
-        assert await q.got(member("one").fetch(max_wait_ms=10_000)) == [(0, 2, 1)]
+    batches = [one_batch(b"v") for _ in range(3)]
+    assert run_virtual(first_fetch_after(EARLIEST, batches, is_cut_off=is_cut_off)) == [(0, 2, 1)]
 
-    run_virtual(scenario())
+
+def test_a_new_group_gets_no_aborted_record_if_it_was_set_to_read_committed_just_before():
+    batches = [transactional(1, 0, 0, b"aborted"), marker(1, 0, is_commit=False), one_batch(b"v")]
+    configs = {**EARLIEST, "share.isolation.level": "read_committed"}
+    assert run_virtual(first_fetch_after(configs, batches)) == [(2, 2, 1)]
 
 
 @story
@@ -60,19 +73,43 @@ async def test_a_new_group_starts_while_no_controller_answers_and_skips_nothing_
         assert await fetching == [(2, 4, 1)]
 
 
+@story
+async def test_a_new_group_starts_while_the_controller_takes_no_more_commands():
+    async def refuse(_):
+        raise Retry("20000 metadata commands wait already", 0.5)
+
+    async with queue() as q:
+        await q.got(q.other.fetch(partitions=(1,)))
+        await q.put(2)
+        vars(q.engine.metadata._metadata)["submit"] = refuse
+        assert await q.got(q.one.fetch()) == [(0, 1, 1)]
+
+
+@story
+async def test_a_group_that_has_a_start_waits_for_no_controller():
+    async with queue() as q:
+        await q.ask(q.one.alter_offset(0))
+        await q.put(2)
+        vars(q.engine.metadata._metadata)["submit"] = lambda _: asyncio.Event().wait()
+        assert await q.got(q.one.fetch(max_wait_ms=1000)) == [(0, 1, 1)]
+
+
 class Brokers:
     """Broker 2 keeps the state of group `g`; partition 0 of `t` begins at broker 1."""
 
     def __init__(self, cluster: Cluster):
         self.cluster, self.nodes, self.queues = cluster, {}, {}
 
-    async def start(self):
+    async def start_nodes(self):
         async def ask(node_id, request):
             return over_the_wire(await self.queues[node_id].shares.calls.answer(over_the_wire(request)))
 
         for each in (1, 2, 3):
             self.nodes[each] = await self.cluster.start(each)
             self.queues[each] = Queue(self.nodes[each].running, SimpleNamespace(ask=ask, answer=lambda *_: None))
+
+    async def start(self):
+        await self.start_nodes()
         await self.cluster.make_topic(SHARE_STATE_TOPIC, 1, 2)
         self.streams = await self.cluster.make_topic("t", 1, 1)
         self.topic_id = self.cluster.control.state.topic("t").topic_id
@@ -123,6 +160,23 @@ def test_records_that_take_the_offsets_of_a_lost_log_are_delivered(owners, accep
             await brokers.queues[owner].put(4)
         assert await brokers.work(owners[-1]) == [*left, *range(3, 3 + 4 * len(owners))]
 
+    run_virtual(in_cluster(scenario))
+
+
+def test_of_a_long_history_the_latest_epochs_are_told(monkeypatch):
+    async def scenario(cluster):
+        brokers = Brokers(cluster)
+        await brokers.start()
+        for owner in (3, 2, 1):
+            await brokers.move(owner)
+            await brokers.queues[owner].put(1)
+        await brokers.work(1, (0, 2))
+        await brokers.lose_first_log()
+        await brokers.move(3)
+        await brokers.queues[3].put(3)
+        assert await brokers.work(3) == [2, 3, 4]
+
+    monkeypatch.setattr(share_leader, "_EPOCHS_TOLD_MAX", 2)
     run_virtual(in_cluster(scenario))
 
 

@@ -92,7 +92,11 @@ class ShareFetch:
 
     @property
     def _is_wanted(self) -> bool:
-        return self._session.requests == self._request and not self.acquisition.is_full
+        """SAFETY: a fetch ends with its isolation level. A group's first may have begun before its configs were known."""
+        if self._session.requests != self._request or self.acquisition.is_full:
+            return False
+        config = self._around.config_of(self._session.group_id)
+        return config.is_read_committed == self.acquisition.config.is_read_committed
 
     @property
     def _is_bucket_late(self) -> bool:
