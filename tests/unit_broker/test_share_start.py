@@ -20,6 +20,7 @@ from twins.share_broker import over_the_wire
 from twins.share_requests import ACCEPT, ShareRequests
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
+from unit_broker.test_rescue_holes import rescued
 from unit_broker.test_share_groups import TOPIC_ID, Queue, member, queue
 
 EARLIEST = {"share.auto.offset.reset": "earliest"}
@@ -194,3 +195,35 @@ def test_a_move_repeats_nothing_and_undoes_no_reset(reset_to, delivered):
         assert await brokers.work(3) == delivered
 
     run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize(
+    ("records", "delivered"), [("in the log", [6, 7]), ("uploaded after a restart", [6, 7]), ("lost", [3, 4])]
+)
+def test_a_rescue_repeats_and_skips_nothing(records, delivered):
+    async def scenario():
+        brokers = Brokers(cluster := Cluster())
+        async with cluster.running():
+            await brokers.start()
+            await brokers.queues[1].put(3)
+            await brokers.queues[1].engine.uploader.upload_all()
+            await brokers.queues[1].put(3)
+            await brokers.work(1, (0, 5))
+            await brokers.queues[2].engine.uploader.upload_all()
+            if records == "uploaded after a restart":
+                await brokers.nodes[1].die()
+                brokers.nodes[1] = await cluster.start(1)
+                await brokers.nodes[1].running.engine.uploader.upload_all()
+            await asyncio.gather(*(each.die() for each in brokers.nodes.values()))
+        await cluster.control.stop()
+        for key in cluster.store.keys("meta/"):
+            del cluster.store.objects[key]
+        if records == "lost":
+            del cluster.disks[1]
+        await rescued(cluster.store, [cluster.node(each).device for each in list(cluster.disks)])
+        async with cluster.running():
+            await brokers.start_nodes()
+            await brokers.queues[1].put(2)
+            assert await brokers.work(1) == delivered
+
+    run_virtual(scenario())

@@ -124,7 +124,7 @@ def _held_after_rescue(state: "State", node: NodeRegistered) -> tuple[Record, ..
             epoch=stream.epoch + 1,
             node_id=node.node_id,
             broker_epoch=node.broker_epoch,
-            first_offset=stream.committed_end,
+            first_offset=max([stream.committed_end, *stream.opens[-1:]]),  # the rescue saw where the log ends
         )
         for stream in sorted(state.streams.values(), key=lambda each: each.stream_id)
         if stream.assigned == node.node_id and not stream.is_open

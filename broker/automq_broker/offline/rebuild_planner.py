@@ -274,7 +274,7 @@ class _Planner:
             epoch=epoch,
             start_offset=start,
             committed_end=target,
-            opens=_opens(ranges, older, epoch, target),
+            opens=_opens(older, epoch, max(target, tail.end_offset) if tail else target),
             ranges=ranges,
             fillers=tuple(fillers),
         )
@@ -349,16 +349,13 @@ class _Planner:
         )
 
 
-def _opens(
-    ranges: Sequence[RescuedRange], older: StreamRow | None, epoch: StreamEpoch, end: Offset
-) -> tuple[tuple[StreamEpoch, Offset], ...]:
-    """The epoch history as far as it is known, ascending in both, and the rescue's own epoch at the end."""
+def _opens(older: StreamRow | None, epoch: StreamEpoch, end: Offset) -> tuple[tuple[StreamEpoch, Offset], ...]:
+    """The epoch history as far as it is known, and the rescue's own epoch at the end, behind what a log still holds.
+
+    SAFETY: consumers and share groups go back to where their epoch ended, so none may begin too early. Ranges do not tell:
+    one has the epoch of whoever uploaded it, or the newest of those that were joined.
+    """
     history = [pair for pair in older.opens if pair[1] < end] if older else []
-    for piece in ranges:
-        if not history or (piece.stream_epoch > history[-1][0] and piece.start > history[-1][1]):
-            history.append((piece.stream_epoch, piece.start))
-    while history and history[-1][1] >= end:
-        history.pop()
     return (*history, (epoch, end))
 
 
