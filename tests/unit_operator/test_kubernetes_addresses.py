@@ -102,3 +102,16 @@ def test_while_a_load_balancer_is_waited_for_brokers_and_adopters_can_start_as_t
     world.run(reconciler, 30)
     assert "waits for addresses" in world.condition("Progressing")["message"]
     assert (uids(world), [world.file_of(each) for each in world.api.of("Pod")]) == (before, files)
+
+
+def test_a_load_balancer_may_have_an_ipv6_address() -> None:
+    world = KubeWorld.of()
+    world.create(listeners=[BALANCED])
+    world.run(reconciler := world.operator(), 3)
+    for each in world.api.of("Service"):
+        node_id = each["metadata"]["labels"].get(names.NODE_LABEL, "f")
+        each["status"] = {"loadBalancer": {"ingress": [{"ip": f"2001:db8::a{node_id}"}]}}
+    world.settle(reconciler)
+    before = uids(world)
+    world.run(reconciler, 10)
+    assert (told(world)[0], uids(world)) == ("[2001:db8::a0]:9094", before)

@@ -43,7 +43,7 @@ def _has_own_addresses(pod: Object) -> bool:
 def _differs(text: str, broker: admin.Broker) -> bool:
     entries = text.partition(f"\n{_SETTING}=")[2].partition("\n")[0].split(",")
     given = {name: address for name, _, address in (each.partition("://") for each in entries)}
-    told = {each.listener: f"{each.host}:{each.port}" for each in broker.endpoints}
+    told = {each.listener: config.host_and_port(each.host, each.port) for each in broker.endpoints}
     return any(given[name] != told[name] for name in given.keys() & told.keys())
 
 

@@ -192,6 +192,11 @@ def advertised(cluster: Cluster, listener: Listener, node_id: int) -> tuple[str,
     return (host, seen[1]) if seen is not None and seen[1] else None
 
 
+def host_and_port(host: str, port: int) -> str:
+    """As brokers and clients read it: a load balancer may report an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def unknown_addresses(cluster: Cluster) -> list[str]:
     """Services that brokers wait for, since their addresses are not known yet."""
     return [
@@ -208,7 +213,7 @@ def _node(cluster: Cluster, node_id: int) -> str | None:
     for name, address in addresses:
         if address is None:
             return None
-        told.append(f"{name}://{address[0]}:{address[1]}")
+        told.append(f"{name}://{host_and_port(*address)}")
     zone = cluster.zone_of(node_id)
     rack = f"broker.rack={zone}\n" if zone else ""
     expected = f"{CLUSTER_ID}={escaped(cluster.cluster_id)}\n" if cluster.cluster_id else ""
@@ -312,6 +317,7 @@ __all__ = [
     "digest",
     "dynamic",
     "escaped",
+    "host_and_port",
     "kept",
     "mechanism",
     "mounted",
