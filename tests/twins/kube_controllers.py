@@ -497,7 +497,8 @@ class Controllers:
             status["conditions"] = [ready, *self._announced(pod)]
 
     def _unmountable(self, pod: Object) -> list[str]:
-        secrets = {(each.get("secret") or {}).get("secretName") for each in pod["spec"]["volumes"]}
+        sources = (each.get("secret") or {} for each in pod["spec"]["volumes"])
+        secrets = {each.get("secretName") for each in sources if not each.get("optional")}
         maps = config.mounted(pod["spec"])[:1] if pod["status"].get("phase") == "Pending" else []
         found = [f'secret "{each}"' for each in sorted(secrets & self.missing_secrets)]
         space = pod["metadata"]["namespace"]

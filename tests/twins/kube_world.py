@@ -259,8 +259,16 @@ class KubeWorld:
 
     def file_of(self, pod: Object) -> str:
         """The settings that a broker reads when it starts now."""
+        return self._file(pod, names.config_file(pods.node_id_of(pod)))
+
+    def adopter_file_of(self, pod: Object) -> str:
+        """The settings that an adopter's arguments name."""
+        args = pod["spec"]["containers"][0]["args"]
+        return self._file(pod, args[args.index("--config") + 1].removeprefix(f"{names.CONFIG_DIR}/"))
+
+    def _file(self, pod: Object, key: str) -> str:
         maps = (self.api.objects.get(("ConfigMap", "shop", name), {}) for name in config.mounted(pod["spec"]))
-        return "".join(each.get("data", {}).get(names.config_file(pods.node_id_of(pod)), "") for each in maps)
+        return "".join(each.get("data", {}).get(key, "") for each in maps)
 
     def is_old(self, pod: Object) -> bool:
         """Whether release 0.1.0 is in it."""
@@ -351,7 +359,9 @@ class KubeWorld:
     def _drain(self, adopter: Object) -> None:
         key, about = read_about(adopter)
         broker = self.brokers[key.node_id]
-        if broker.epoch == about["grantedEpoch"] and broker.status is admin.BrokerStatus.RESCUING:
+        if not self.adopter_file_of(adopter):
+            self.controllers.finish(adopter, 1)
+        elif broker.epoch == about["grantedEpoch"] and broker.status is admin.BrokerStatus.RESCUING:
             broker.open, broker.assigned, broker.clean = 0, 0, True
             broker.status = admin.BrokerStatus.STOPPED
             self.controllers.finish(adopter, 0)

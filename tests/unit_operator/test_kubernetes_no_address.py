@@ -1,11 +1,15 @@
 """New brokers whose load balancers do not come, as under a cloud's quota: nothing waits for them in vain."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
+from automq_broker.commands.settings_options import settings_from
+from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, give_addresses
+from unit_operator.test_kubernetes_failover import node_of, running
 from unit_operator.test_kubernetes_no_machine import carry, carrying, images
 
 
@@ -75,3 +79,21 @@ def test_a_move_to_another_zone_goes_on_where_load_balancers_come_only_as_old_on
         if len(world.api.of("Service")) <= quota:
             give_addresses(world, "second")
     assert (carrying(world), world.harmed) == ([0, 1, 2000, 2001], [])
+
+
+@pytest.mark.parametrize("outside", [BALANCED, BALANCED | {"tls": True}], ids=["no address", "nor a certificate"])
+def test_a_dead_broker_is_taken_over_while_a_new_listener_waits(outside: dict[str, object], tmp_path: Path) -> None:
+    world, reconciler = running(nodes=3)
+    world.controllers.missing_secrets = {"from-elsewhere"}
+    world.change(listeners=[{"name": "plain"}, outside], security={"tls": {"certificateSecret": "from-elsewhere"}})
+    world.run(reconciler, 3)
+    world.controllers.kill_node(lost := node_of(world, 1))
+    world.controllers.taint(lost, names.OUT_OF_SERVICE)
+    files = {}
+    for _ in range(15):
+        world.run(reconciler, 1)
+        files |= {each["metadata"]["name"]: world.adopter_file_of(each) for each in world.adopters()}
+    assert [bool(each) for each in files.values()] == [True]
+    assert world.status["recoveries"][0]["stage"] == "done"
+    (tmp_path / "file").write_text("".join(files.values()))
+    assert settings_from(tmp_path / "file", {"node": 1}, ()).node.node_id == 1

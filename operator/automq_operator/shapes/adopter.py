@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from automq_operator import names
 from automq_operator.memory import RecoveryKey
+from automq_operator.shapes import config
 from automq_operator.shapes.anti_affinity import repelled_keys
 from automq_operator.shapes.cluster import Cluster, Manifest
 from automq_operator.shapes.pods import container_defaults, environment, mounts, pod_defaults, revision, volumes
@@ -64,7 +65,7 @@ def adopter(
             **({"readinessGates": [{"conditionType": _NEVER_READY}]} if labels else {}),
             **({"affinity": _beside(beside, hosts)} if beside else {}),
             "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
-            "volumes": [*volumes(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
+            "volumes": [*_own_files(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
         },
     }
 
@@ -90,6 +91,20 @@ def _log(cluster: Cluster, node_id: int) -> list[Manifest]:
         return []
     claim = {"claimName": names.claim(cluster.name, cluster.zone_of(node_id), node_id)}
     return [{"name": names.CLAIM, "persistentVolumeClaim": claim}]
+
+
+def _own_files(cluster: Cluster) -> list[Manifest]:
+    """It serves no client, so it does not wait for the certificate of a new listener, which may never be issued."""
+    return [
+        each | {"secret": each["secret"] | {"optional": True}} if each["name"] == "automq-tls" else each
+        for each in volumes(cluster)
+    ]
+
+
+def _settings(cluster: Cluster, node_id: int) -> str:
+    """A new version has no file for a broker whose load balancer is waited for; an adopter needs none of its own lines."""
+    has_file = all(config.advertised(cluster, each, node_id) for each in cluster.spec.listeners)
+    return names.config_file(node_id) if has_file else names.COMMON_KEY
 
 
 def _given_files(cluster: Cluster) -> list[Manifest]:
@@ -123,7 +138,7 @@ def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
         "args": [
             "adopt",
             "--config",
-            f"{names.CONFIG_DIR}/{names.config_file(node_id)}",
+            f"{names.CONFIG_DIR}/{_settings(cluster, node_id)}",
             "--node",
             str(node_id),
             "--broker-epoch",

@@ -639,7 +639,7 @@ spec:
     args:
     - adopt
     - --config
-    - /etc/automq/config/1.properties
+    - /etc/automq/config/common
     - --node
     - '1'
     - --broker-epoch

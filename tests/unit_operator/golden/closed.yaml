@@ -726,6 +726,7 @@ spec:
     secret:
       secretName: orders-certificate
       defaultMode: 288
+      optional: true
   - name: wal
     persistentVolumeClaim:
       claimName: wal-orders-broker-1

@@ -1309,6 +1309,7 @@ spec:
     secret:
       secretName: orders-tls
       defaultMode: 288
+      optional: true
   - name: automq-aws
     secret:
       secretName: s3

@@ -665,7 +665,7 @@ spec:
     args:
     - adopt
     - --config
-    - /etc/automq/config/1.properties
+    - /etc/automq/config/common
     - --node
     - '1'
     - --broker-epoch
@@ -714,6 +714,7 @@ spec:
     secret:
       secretName: orders-certificate
       defaultMode: 288
+      optional: true
   - name: wal
     persistentVolumeClaim:
       claimName: wal-orders-broker-1
