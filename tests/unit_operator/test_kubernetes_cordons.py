@@ -150,3 +150,15 @@ def test_a_scale_in_by_two_that_waits_for_a_persons_cordon_names_it_and_fails_at
     world.brokers[0].cordoned = False
     world.run(reconciler, 10)
     assert len(world.api.of("Pod")) == 1
+
+
+@pytest.mark.parametrize("replicas", [3, 2], ids=["by a rollout", "by a scale-in"])
+def test_a_broker_that_was_emptied_and_is_paused_is_told_as_that(replicas: int) -> None:
+    world, operator = three()
+    world.change(brokers={"replicas": replicas}, **({"image": IMAGE} if replicas == 3 else {}))
+    while not idle(world):
+        world.run(operator, 1)
+    (node_id,) = idle(world)
+    world.change(brokers={"replicas": replicas, "paused": [node_id]})
+    world.run(operator, 25)
+    assert world.condition("Progressing")["message"].startswith(f"broker {node_id} is paused")

@@ -248,6 +248,18 @@ def why_leaving(world: World, memory: Memory) -> str:
     return f"broker {found.node_id} is empty, since its machine or pod is about to end"
 
 
+def why_paused(world: World, memory: Memory, paused: frozenset[int]) -> str:
+    """The broker that would be stopped, or given its partitions back, if it were not paused."""
+    for broker in world.brokers:
+        if broker.node_id not in paused or broker.status is not Status.ACTIVE:
+            continue
+        if not world.is_wanted(broker.node_id):
+            return f"broker {broker.node_id} is paused, and so stays although it is no longer wanted"
+        if is_ours(broker, memory):
+            return f"broker {broker.node_id} is paused, and so stays cordoned"
+    return ""
+
+
 def _active(world: World, memory: Memory) -> list[Broker]:
     return [each for each in world.brokers if each.node_id in memory.drains and each.status is Status.ACTIVE]
 
@@ -280,4 +292,4 @@ def is_anybody_else_there(world: World, node_id: int) -> bool:
     return False
 
 
-__all__ = ["is_anybody_else_there", "plan_drain", "why_draining", "why_leaving"]
+__all__ = ["is_anybody_else_there", "plan_drain", "why_draining", "why_leaving", "why_paused"]

@@ -50,7 +50,7 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     retire = plan_retire(world) if policy.retires_volumes else Plan()
     plans = objects, failover, hosts, configs, drain, rollout, scale, departed, features, retire
     planned = merge(plans, configs.memory)
-    return replace(planned, memory=with_cordons(world, planned.memory, planned.steps))
+    return replace(planned, memory=with_cordons(world, planned.memory, planned.steps), paused=policy.paused)
 
 
 def merge(plans: tuple[Plan, ...], memory: Memory) -> Plan:

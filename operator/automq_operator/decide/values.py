@@ -22,6 +22,8 @@ class Plan:
     steps: tuple[Step, ...] = ()
     deferrals: tuple[Deferral, ...] = ()
     memory: Memory = field(default_factory=Memory)
+    paused: frozenset[int] = frozenset()
+    """Brokers that it leaves as they are, since people have asked for that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

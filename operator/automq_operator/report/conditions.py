@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from automq_operator import names
-from automq_operator.decide.drain import why_draining, why_leaving
+from automq_operator.decide.drain import why_draining, why_leaving, why_paused
 from automq_operator.decide.values import Deferral, Plan
 from automq_operator.report.serving import not_serving, why_not
 from automq_operator.steps import SetConfigs, Step, node_of
@@ -63,7 +63,8 @@ def _why_progressing(world: World, planned: Plan) -> str:
         return "the cluster ends"
     if planned.memory.rolling is not None:
         return f"broker {planned.memory.rolling} is being restarted"
-    drained = why_draining(world, planned.memory) or why_leaving(world, planned.memory)
+    memory, paused = planned.memory, planned.paused
+    drained = why_draining(world, memory, paused) or why_paused(world, memory, paused) or why_leaving(world, memory)
     if drained:
         return drained
     if world.stale:
