@@ -392,6 +392,15 @@ def test_a_form_that_kubernetes_refuses_takes_no_broker_out_of_service() -> None
     assert before.items().isdisjoint(uids(world).items())
 
 
+def test_a_form_that_kubernetes_refuses_holds_up_no_scale_out() -> None:
+    world, reconciler = running()
+    world.api.denied = frozenset({("apply", "StatefulSet")})
+    world.change(image="automq/broker:0.2.0", brokers={"replicas": 4})
+    world.run(reconciler, 8)
+    assert [bool(each.open) for each in world.brokers.values()] == [True] * 4
+    assert "cannot apply" in world.condition("Degraded")["message"]
+
+
 def test_a_broker_that_was_emptied_for_a_form_that_is_refused_since_has_partitions_again() -> None:
     world, reconciler = running()
     world.change(image="automq/broker:0.2.0")

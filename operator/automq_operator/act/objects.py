@@ -7,7 +7,7 @@ from typing import Final
 from automq_operator import kube, names
 from automq_operator.act import certificates, pods
 from automq_operator.act.context import StepContext
-from automq_operator.kube import KINDS, ConflictError, InvalidError, KubeApi, NotFoundError, Object
+from automq_operator.kube import KINDS, ConflictError, ForbiddenError, InvalidError, KubeApi, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import value
 from automq_operator.observe.ending import is_held, sets_to_stop
@@ -117,11 +117,26 @@ async def _store(wanted: Object, context: StepContext) -> Object:
         await _check_none_is_stopped(wanted, context)
     try:
         return await context.api.apply(kind, marked(wanted))
+    except ForbiddenError:
+        await _add_places(wanted, context)
+        raise
     except InvalidError as error:
+        await _add_places(wanted, context)
         if kind is not kube.SERVICE or not (changes := _renumbering(wanted, context.look.objects)):
             raise InvalidError(f"{error}{_what_to_undo(wanted, context)}") from error
     await context.api.patch(kind, context.cluster.namespace, wanted["metadata"]["name"], changes)
     return await context.api.apply(kind, marked(wanted))
+
+
+async def _add_places(wanted: Object, context: StepContext) -> None:
+    """A StatefulSet whose new form is refused still grows, in the form that it has, as it does in the middle of a rollout."""
+    name = wanted["metadata"]["name"]
+    live = next((each for each in context.look.stateful_sets if each["metadata"]["name"] == name), None)
+    if wanted["kind"] != "StatefulSet" or live is None or live["spec"].get("replicas", 0) >= wanted["spec"]["replicas"]:
+        return
+    change = {"op": "add", "path": "/spec/replicas", "value": wanted["spec"]["replicas"]}
+    with suppress(kube.KubeError):  # the first refusal is the one to tell, and the next reconcile tries both again
+        await context.api.patch(kube.STATEFUL_SET, context.cluster.namespace, name, [*_same(live), change])
 
 
 def _what_to_undo(wanted: Object, context: StepContext) -> str:
