@@ -60,8 +60,16 @@ def _why_not_its_turn(case: Case, this_round: Round) -> str:
     world = case.world
     away = [slot.node_id for slot in world.slots if not _is_settled(world, world.instance(slot.node_id))]
     if away:
-        return f"it may still serve its clients, and broker {away[0]} has to be ready first"
+        return f"it may still serve its clients, and broker {away[0]} has to be ready first{_way_past(case, away)}"
     return "it may still serve its clients, and another one is restarted first" if this_round.has_restart else ""
+
+
+def _way_past(case: Case, away: list[int]) -> str:
+    """Only a person can tell a broker with a trouble of its own from one that the wanted form has broken."""
+    instance = case.world.instance(away[0])
+    if away[0] not in dict(case.world.unplaced) and not (instance is not None and instance.comes_and_goes):
+        return ""
+    return f"; if the new form is not why that one fails, delete the pod of broker {case.node_id}"
 
 
 def _is_settled(world: World, instance: Instance | None) -> bool:
