@@ -4,8 +4,9 @@ Works on the files of crds/ themselves with a real CEL evaluator; of Kubernetes'
 """
 
 import copy
+import json
 import re
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -100,7 +101,13 @@ def broken_rules(value: Any, old: Any, node: dict[str, Any]) -> list[str]:
 
 
 def _holds(rule: str, value: Any, old: Any) -> bool:
-    context = cel.Context({"self": value, "oldSelf": old} if "oldSelf" in rule else {"self": value})
+    return _evaluated(rule, json.dumps({"self": value, "oldSelf": old} if "oldSelf" in rule else {"self": value}))
+
+
+@lru_cache(maxsize=4096)
+def _evaluated(rule: str, variables: str) -> bool:
+    """Most rules meet the same defaults in every test."""
+    context = cel.Context(json.loads(variables))
     # Kubernetes' quantities as numbers of bytes; the method becomes a function, which is all that differs.
     context.add_function("quantity", _quantity)
     plain = re.sub(r"(quantity\([^()]*\))\.isLessThan\((quantity\([^()]*\))\)", r"(\1 < \2)", rule)
