@@ -41,6 +41,8 @@ class Controllers:
     """Nodes without room for one more pod."""
     tight: set[str] = field(default_factory=set)
     """Nodes with 100m of CPU left."""
+    unplaceable: set[str] = field(default_factory=set)
+    """Pods that no node takes, as where their volume's zone is sold out."""
     crashing: set[str] = field(default_factory=set)
     """Pods whose container does not stay up."""
     disrupted: dict[str, str] = field(default_factory=dict)
@@ -327,6 +329,7 @@ class Controllers:
             chosen = pod["spec"].get("nodeSelector", {})
             is_free = self._is_up(name) and name not in self.full and not node["spec"].get("taints")
             is_free = is_free and not _is_too_large(pod) and not self._lacks_cpu(pod, name)
+            is_free = is_free and pod["metadata"]["name"] not in self.unplaceable
             fits = is_free and chosen.items() <= labels.items() and zone in ("", labels[names.TOPOLOGY_ZONE])
             if fits and name in _allowed(pod, name):
                 return name, ""
