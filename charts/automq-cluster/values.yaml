@@ -28,7 +28,7 @@ storage:
 #   listeners:
 #     - {name: client, port: 9092}
 #     - {name: public, type: LoadBalancer, port: 9094, tls: true, advertised: {hostTemplate: "b{nodeId}.kafka.example.com"}}
-#   security: {tls: {issuerRef: {name: letsencrypt, kind: ClusterIssuer}}}
+#   security: {tls: {issuerRef: {name: company-ca, kind: ClusterIssuer}}}
 
 monitoring:
   prometheusRule:
