@@ -318,3 +318,23 @@ def test_pods_that_went_minutes_ago_are_forgotten_and_make_room_for_those_that_g
         assert [each["metadata"]["name"] for each in departed] == ["orders-broker-1", "orders-broker-2"]
 
     watching(scenario)
+
+
+def test_watches_that_end_at_once_are_asked_for_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        api, asked = KubeWorld.of().api, []
+
+        async def watch(*about: object):
+            asked.append(about)
+            await asyncio.sleep(0.01)
+            for change in ():
+                yield change
+
+        monkeypatch.setattr(KubeTwin, "watch", watch)
+        views = Watched(api, asyncio.get_running_loop().time, (), lambda *_: None)
+        views.follow(kube.POD)
+        await asyncio.sleep(9.5)
+        await views.stop()
+        assert len(asked) == 10
+
+    run_virtual(scenario())

@@ -71,7 +71,10 @@ class Feed:
             try:
                 version = await self._list()
                 while True:
+                    began = self._clock()
                     version = await self._follow(version)
+                    # A proxy may end every watch at once, and without an error.
+                    await asyncio.sleep(max(0.0, began + _RETRY_S - self._clock()))
             except KubeError as error:
                 if self._broken_since is None:
                     self._broken_since = self._clock()
