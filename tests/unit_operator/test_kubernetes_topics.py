@@ -1,5 +1,7 @@
 """AutoMQTopics of a cluster whose topics are the broker's own code: made, changed, kept, and never taken from people."""
 
+import asyncio
+
 import pytest
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
@@ -183,6 +185,15 @@ def test_while_no_broker_answers_old_news_stay_and_new_resources_are_told(kafka:
     kafka.apply("new")
     kafka.reconcile()
     assert (kafka.told("old")[1], kafka.told("new")[1]) == ("AsWanted", "NoBrokerAnswers")
+
+
+def test_a_resource_that_is_handed_to_a_cluster_that_never_served_is_not_ready(kafka: Topics) -> None:
+    kafka.apply("payments")
+    kafka.reconcile()
+    kafka.world.create("other", storage={"s3": {"bucket": "other", "region": "eu-central-1"}})
+    kafka.apply("payments", cluster="other")
+    asyncio.run(kafka.make(cluster="other").reconcile())
+    assert kafka.told("payments")[:2] == ("False", "NoBrokerAnswers")
 
 
 def test_what_cannot_be_is_refused_when_it_is_written(kafka: Topics) -> None:

@@ -119,7 +119,11 @@ class ClaimReconciler:
             self.shared.expire_secret(self.namespace, self.cluster)
             is_old = isinstance(error, RefusedError)
             why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
-            await self.tell_new(resources, Verdict(False, "NoBrokerAnswers", why))
+            verdict = Verdict(False, "NoBrokerAnswers", why)
+            if (owner.get("status") or {}).get("clusterId"):
+                await self.tell_new(resources, verdict)
+            else:  # what they were told is of another cluster: a new label raises no generation
+                await each_of(resources, lambda each: self.tell(each, verdict))
             return CALM_S if is_old and not resources else SOON_S
 
     async def _nodes(self) -> list[Object] | None:
