@@ -8,6 +8,7 @@ from typing import Any
 import kubernetes_validate
 import pytest
 import yaml
+from automq_broker.assembly.inter_broker import caller_tls
 from automq_broker.commands.settings_options import settings_from
 from automq_operator import names
 from automq_operator.memory import RecoveryKey
@@ -191,6 +192,14 @@ def test_the_broker_takes_the_configuration(name: str, tmp_path: Path) -> None:
             settings = settings_from(path, {}, ())
             assert file == f"{settings.node.node_id}.properties"
             assert settings.cluster.inter_broker_listener_name == "INTERNAL"
+
+
+def test_an_adopter_calls_brokers_without_an_address_or_the_certificate_for_clients(tmp_path: Path) -> None:
+    path = tmp_path / names.COMMON_KEY
+    path.write_text(common(cluster("full")))
+    settings = settings_from(path, {}, ("node.id=0",))
+    assert any(each.is_tls for each in settings.listeners)
+    assert caller_tls(settings) is None
 
 
 def test_a_log_in_a_bucket_is_what_the_broker_understands_by_it(tmp_path: Path) -> None:

@@ -45,16 +45,16 @@ def _in_flight_requests(settings: Settings) -> int:
 
 def client_listeners(settings: Settings) -> list[Listener]:
     """What to bind for clients: every listener but the one for other brokers."""
-    return [each for each in _listeners(settings) if each.name != settings.inter_broker_listener]
+    return _listeners(settings, are_for_brokers=False)
 
 
 def inter_broker_listeners(settings: Settings) -> list[Listener]:
     """What to bind for other brokers: one listener, or none for a lone broker."""
-    return [each for each in _listeners(settings) if each.name == settings.inter_broker_listener]
+    return _listeners(settings, are_for_brokers=True)
 
 
-def _listeners(settings: Settings) -> list[Listener]:
-    """Every listener, with its TLS context where it has one."""
+def _listeners(settings: Settings, *, are_for_brokers: bool) -> list[Listener]:
+    """With their TLS contexts. No other listener's files are read: an adopter may lack the certificate for clients."""
     return [
         Listener(
             name=listener.name,
@@ -67,6 +67,7 @@ def _listeners(settings: Settings) -> list[Listener]:
             ),
         )
         for listener in settings.listeners
+        if (listener.name == settings.inter_broker_listener) == are_for_brokers
     ]
 
 
