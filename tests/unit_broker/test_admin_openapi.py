@@ -29,6 +29,7 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield address
 
 
+@pytest.mark.thorough
 @SCHEMA.parametrize()
 @settings(max_examples=40, deadline=None)
 def test_every_answer_is_one_that_the_description_announces(case: schemathesis.Case, url: str) -> None:

@@ -37,6 +37,7 @@ def test_a_broker_that_is_added_to_three_loaded_ones_carries_its_share_within_ha
     run_virtual(scenario())
 
 
+@pytest.mark.thorough
 def test_a_load_that_stands_still_is_moved_once_and_then_never_again():
     async def scenario():
         world = await loaded(2)

@@ -68,7 +68,7 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
 
 
 @pytest.mark.parametrize("how", ["missing", "damaged"])
-@pytest.mark.parametrize("count", [1, 2], ids=["its own", "shared"])
+@pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.thorough), 2], ids=["its own", "shared"])
 @pytest.mark.parametrize(
     "lost",
     [
