@@ -4,6 +4,7 @@ import pytest
 from automq_operator import names
 from automq_operator.observe import pods
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from automq_operator.shapes import brokers
 from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_end import claims, until_gone
@@ -118,3 +119,31 @@ def test_the_empty_stateful_set_of_a_removed_zone_is_not_made_again() -> None:
     world.api.remove(world.api.objects["StatefulSet", "shop", "orders-broker-b"])
     world.run(reconciler, 3)
     assert [each["metadata"]["name"] for each in world.api.of("StatefulSet")] == ["orders-broker-a"]
+
+
+def made_again_on_another_bucket() -> KubeWorld:
+    """After `kubectl delete --cascade=orphan` of the resource, which leaves its StatefulSet without places."""
+    world, reconciler = running(brokers={"replicas": 1})
+    for each in world.api.objects.values():
+        if each["kind"] != "Pod":
+            each["metadata"].pop("ownerReferences", None)
+    world.api.remove(world.resource)
+    until_gone(world, reconciler)
+    world.create(storage={"s3": {"bucket": "another"}}, brokers={"replicas": 1})
+    return world
+
+
+def test_no_broker_starts_on_the_bucket_of_a_resource_that_left_its_stateful_set_behind() -> None:
+    world = made_again_on_another_bucket()
+    reconciler = world.operator()
+    world.run(reconciler, 2)
+    assert "s3://another" in world.file_of(world.pod(0))
+    world.settle(reconciler)
+    assert world.api.of("StatefulSet")[0]["spec"]["updateStrategy"] == brokers.rolling()
+
+
+def test_nor_while_that_stateful_set_takes_no_new_form() -> None:
+    world = made_again_on_another_bucket()
+    world.api.denied = frozenset({("apply", "StatefulSet")})
+    world.run(world.operator(), 4)
+    assert world.api.of("Pod") == []

@@ -9,6 +9,7 @@ from automq_operator.act import certificates, pods
 from automq_operator.act.context import StepContext
 from automq_operator.kube import KINDS, ConflictError, ForbiddenError, InvalidError, KubeApi, NotFoundError, Object
 from automq_operator.loop import StepFailedError
+from automq_operator.observe.belonging import is_left_behind
 from automq_operator.observe.certificates import value
 from automq_operator.observe.ending import is_held, sets_to_stop
 from automq_operator.observe.frame import bases_of
@@ -133,6 +134,8 @@ async def _add_places(wanted: Object, context: StepContext) -> None:
     name = wanted["metadata"]["name"]
     live = next((each for each in context.look.stateful_sets if each["metadata"]["name"] == name), None)
     if wanted["kind"] != "StatefulSet" or live is None or live["spec"].get("replicas", 0) >= wanted["spec"]["replicas"]:
+        return
+    if is_left_behind(live, context.look.resource):
         return
     change = {"op": "add", "path": "/spec/replicas", "value": wanted["spec"]["replicas"]}
     with suppress(kube.KubeError):  # the first refusal is the one to tell, and the next reconcile tries both again

@@ -21,4 +21,13 @@ def is_foreign(kind: Kind, obj: Object) -> bool:
     return kind is kube.POD and not is_managed and names.REVISION not in (metadata.get("annotations") or {})
 
 
-__all__ = ["is_foreign", "mark"]
+def is_left_behind(stateful_set: Object, resource: Object) -> bool:
+    """Whether an earlier resource of this name stopped it and was deleted with --cascade=orphan.
+
+    SAFETY: no broker is started in its form, which may name another bucket than this resource does.
+    """
+    owners = {each["uid"] for each in stateful_set["metadata"].get("ownerReferences") or ()}
+    return resource["metadata"]["uid"] not in owners and not stateful_set["spec"].get("replicas")
+
+
+__all__ = ["is_foreign", "is_left_behind", "mark"]

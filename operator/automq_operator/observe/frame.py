@@ -9,6 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
+from automq_operator.observe.belonging import is_left_behind
 from automq_operator.observe.certificates import trusted_by_clients
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import told_id
@@ -237,6 +238,8 @@ def _strategy(look: Look, stateful_set: Object, wanted: str) -> Manifest:
 
     Only then does Kubernetes take it for the current one: until then a pod below the partition comes back in the form before.
     """
+    if is_left_behind(stateful_set, look.resource):
+        return brokers.rolling(0)
     spec = stateful_set["spec"]
     pods = [each for each in look.pods if _zone(each) == _zone(stateful_set) and node_id_of(each) is not None]
     are_current = all(revision_of(each) == wanted for each in pods)
