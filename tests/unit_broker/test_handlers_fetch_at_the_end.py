@@ -13,6 +13,7 @@ from twins.producing import batch, partitions
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_handlers_cold_fetch import context_of
+from unit_broker.test_rescue_holes import rescued
 
 
 async def row_at(life, offset, *, epoch=-1, min_bytes=1, **asked):
@@ -50,6 +51,27 @@ def test_a_reader_whose_last_epoch_ended_earlier_is_told_to_truncate():
                 diverging = (await row_at(life, 2, epoch=first)).diverging_epoch
                 assert (diverging.epoch, diverging.end_offset) == (first, 1)
                 assert (await row_at(life, 2, epoch=partition.log.leader_epoch)).diverging_epoch.epoch == -1
+
+    run_virtual(scenario())
+
+
+def test_a_reader_goes_on_in_an_epoch_that_the_metadata_of_a_rescue_lacked():
+    async def scenario():
+        world, heads = World(), []
+        for sequence in (0, 2):
+            async with world.life() as life:
+                (partition,) = await partitions(life)
+                await partition.append(batch(sequence))
+                await partition.append(batch(sequence + 1))
+                await life.running.engine.uploader.upload_all()
+            heads.append(world.store.data("meta/head"))
+        world.store.plant("meta/head", heads[0])
+        await rescued(world.store)
+        async with world.life() as life:
+            await partitions(life)
+            row = await row_at(life, 3, epoch=partition.log.leader_epoch)
+            assert (row.diverging_epoch.epoch, bool(row.records)) == (-1, True)
+            assert (await row_at(life, 5, epoch=partition.log.leader_epoch)).diverging_epoch.end_offset == 4
 
     run_virtual(scenario())
 

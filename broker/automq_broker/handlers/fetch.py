@@ -8,6 +8,7 @@ Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fe
 vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
 most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
 fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so every 5 s.
+A last fetched epoch that the history lacks diverges only if the next known one began before the offset.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
 rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there are no followers.
 """

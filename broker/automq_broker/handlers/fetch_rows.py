@@ -165,7 +165,8 @@ def _diverges(ask: Ask, context: RequestContext) -> bool:
     epoch, end = context.services.engine.end_offset_for_epoch(partition, asked)
     if epoch < 0:
         raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE, f"no end offset is known for the last fetched epoch {asked}")
-    if epoch == asked and end >= ask.want.fetch_offset:
+    # Also for an epoch that the history lacks, as after a rescue: kafka-python would be sent to validate after each fetch.
+    if end >= ask.want.fetch_offset:
         return False
     ask.row.diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end)
     ask.row.high_watermark, ask.row.last_stable_offset = log.high_watermark, log.last_stable_offset
