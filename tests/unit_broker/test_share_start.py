@@ -227,3 +227,37 @@ def test_a_rescue_repeats_and_skips_nothing(records, delivered):
             assert await brokers.work(1) == delivered
 
     run_virtual(scenario())
+
+
+def test_a_second_rescue_does_not_fence_a_partition_that_was_idle_since_the_first():
+    async def scenario():
+        brokers = Brokers(cluster := Cluster())
+
+        async def stop():
+            for each in brokers.nodes.values():
+                await each.running.engine.uploader.upload_all()
+                await each.die()
+
+        async def rescue():
+            await cluster.control.stop()
+            for key in cluster.store.keys("meta/"):
+                del cluster.store.objects[key]
+            await rescued(cluster.store, [])
+            cluster.disks.clear()
+
+        async with cluster.running():
+            await brokers.start()
+            await brokers.queues[1].put(3)
+            await stop()
+        await rescue()
+        async with cluster.running():
+            await brokers.start_nodes()
+            await brokers.move(3)
+            assert await brokers.work(3, (0, 1)) == [0, 1, 2]
+            await stop()
+        await rescue()
+        async with cluster.running():
+            await brokers.start_nodes()
+            assert await brokers.work(1) == [2]
+
+    run_virtual(scenario())

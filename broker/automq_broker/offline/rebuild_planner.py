@@ -15,7 +15,7 @@ from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.head import new_cluster_id
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.metadata.rebuilding import EPOCH_MARGIN
-from automq_broker.metadata.rows import NEVER_OPENED, StreamRow
+from automq_broker.metadata.rows import StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
 from automq_broker.offline.forks import choose_tails
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
@@ -264,8 +264,8 @@ class _Planner:
             fillers.append(self._fill(name, ranges, end, target))
         elif target > end and older is not None:
             self._lose(name, end, target)
-        epochs = [piece.stream_epoch for piece in ranges]
-        known = [*epochs, *([older.epoch] if older else []), *([tail.stream_epoch] if tail else []), NEVER_OPENED]
+        # SAFETY: the last epoch of all objects, not of its own: those of an idle stream do not show an earlier rescue.
+        known = [self._last_epoch(), *([older.epoch] if older else []), *([tail.stream_epoch] if tail else [])]
         epoch = StreamEpoch(max(known) + EPOCH_MARGIN)
         start = max(trim, ranges[0].start) if ranges else target
         return PlannedStream(
