@@ -13,6 +13,7 @@ from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.shares.coordinator import ShareCoordinator
 from automq_broker.shares.values import Action, ShareState, StateCall, StateRecord, TopicIdPartition
 from automq_broker.wire import records
+from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import World
 from twins.share_requests import ShareRequests
 from twins.virtual_time import run_virtual
@@ -123,3 +124,16 @@ def test_a_partition_whose_only_used_state_is_lost_is_read_from_its_start() -> N
             assert await q.got(q.one.fetch(partitions=[1], max_wait_ms=5000)) == [(0, 3, 1)]
 
     run_virtual(scenario())
+
+
+def test_a_partition_that_a_rescue_did_not_find_is_read_from_its_start_once_it_is_added_again() -> None:
+    now, count = Now(0, 0), 1
+    kept, again = TopicIdPartition(TOPIC_ID, 0), TopicIdPartition(TOPIC_ID, 1)
+    machine = ShareCoordinator(lambda _: count)
+    machine.load(StateRecord("g", key, ShareState(7, leader_epoch=3)) for key in (kept, again))
+    for append in machine.on_loaded(now):
+        machine.on_appended(append.ticket, ErrorCode.NONE, now)
+    count = 2
+    (append,) = machine.on_call(StateCall(Action.OPEN, "g", {again: ShareState(leader_epoch=0)}), 1, now)
+    machine.on_appended(append.ticket, ErrorCode.NONE, now)
+    assert {row.partition: row.value.start_offset for row in machine.snapshot("g")} == {kept: 7, again: 0}

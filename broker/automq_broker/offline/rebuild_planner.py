@@ -334,7 +334,7 @@ class _Planner:
             self._notes.append(_OLD_CLEANUP)
         else:
             self._notes += [
-                "objects do not know configs of topics and brokers, ACLs, credentials and quotas: set them again",
+                "objects do not know configs of topics, brokers and groups, ACLs, credentials and quotas: set them again",
                 "objects do not know trims: records that retention or DeleteRecords had removed may be back",
                 "objects do not know deletions: topics that were deleted in the last minutes may be back",
                 "objects do not know empty partitions: compare the number of partitions of each topic",

@@ -79,9 +79,9 @@ class ShareCoordinator:
         return [self._append(each, caller) for each in appends] or [Reply(token, answer, needs_log=True)]
 
     def on_topics_deleted(self, now: Now) -> Effects:
-        """Forget the states of topics that are gone."""
+        """Forget the states of partitions that are gone: with their topic, or because a rescue found no trace of them."""
         keys = [(group_id, partition) for group_id, states in self._groups.items() for partition in states]
-        gone = [key for key in dict.fromkeys([*keys, *self._under_way]) if not self._partition_count(key[1].topic_id)]
+        gone = [key for key in dict.fromkeys([*keys, *self._under_way]) if not self._is_known(key[1])]
         return [self._append((StateRecord(*key, None),), None) for key in gone]
 
     def on_appended(self, ticket: int, fault: ErrorCode, now: Now) -> Effects:
@@ -192,8 +192,8 @@ class ShareCoordinator:
         asked, present = call.states[partition], self._latest(call.group_id, partition)
         if call.action is Action.WRITE:
             return _written(present, asked)
-        if partition.partition >= self._partition_count(partition.topic_id):
-            # SAFETY: only known topics get a state, so the topic of a state that is unknown later was deleted.
+        if not self._is_known(partition):
+            # SAFETY: only known partitions get a state, so one that has a state and is unknown later is gone.
             raise ClientFault(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         present = present or initial[partition]
         if call.action is Action.RESET:
@@ -204,6 +204,9 @@ class ShareCoordinator:
             return present  # a late copy of a leader's own call must not fence it
         kept = _truncated(present, call.epoch_starts)
         return ShareState(kept.start_offset, kept.batches, asked.leader_epoch, self._next_epoch())
+
+    def _is_known(self, key: TopicIdPartition) -> bool:
+        return key.partition < self._partition_count(key.topic_id)
 
     def _next_epoch(self) -> int:
         self._state_epoch = self._state_epoch % _EPOCH_MAX + 1
