@@ -5,7 +5,6 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.epochs import (
     UNDEFINED,
     check_current_epoch,
-    diverging_epoch,
     effective_history,
     end_offset_for_epoch,
 )
@@ -50,25 +49,6 @@ def test_epochs_whose_records_are_gone_are_answered_with_the_first_start_that_is
     assert end_offset_for_epoch(HISTORY, 2, 400, 120) == (2, 120)
     assert end_offset_for_epoch(HISTORY, 5, 400, 120) == (5, 250)
     assert end_offset_for_epoch(HISTORY, 5, 400, 300) == (5, 300)
-
-
-def test_a_reader_that_shares_our_log_does_not_diverge() -> None:
-    assert diverging_epoch(HISTORY, 5, 200, log_end=400) is None
-    assert diverging_epoch(HISTORY, 5, 250, log_end=400) is None
-    assert diverging_epoch(HISTORY, 9, 400, log_end=400) is None
-    assert diverging_epoch(HISTORY, 5, 120, log_end=400, log_start=120) is None
-
-
-def test_a_reader_beyond_the_end_of_its_epoch_is_sent_back() -> None:
-    assert diverging_epoch(HISTORY, 5, 251, log_end=400) == (5, 250)
-    assert diverging_epoch(HISTORY, 7, 200, log_end=400) == (5, 250)
-
-
-def test_a_reader_of_an_unknown_epoch_or_below_the_start_is_out_of_range() -> None:
-    for epoch, offset, start in ((10, 100, 0), (-1, 100, 0), (5, 100, 120)):
-        with pytest.raises(ClientFault) as caught:
-            diverging_epoch(HISTORY, epoch, offset, log_end=400, log_start=start)
-        assert caught.value.code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 def test_a_request_for_another_leader_epoch_is_refused_with_the_side_that_is_behind() -> None:

@@ -58,29 +58,6 @@ def end_offset_for_epoch(
     return EpochEnd(epoch, known[after][1])
 
 
-def diverging_epoch(
-    history: Sequence[tuple[int, int]], last_fetched_epoch: int, fetch_offset: int, *, log_end: int, log_start: int = 0
-) -> EpochEnd | None:
-    """None if a reader at `fetch_offset` whose last record was of `last_fetched_epoch` shares our log so far.
-
-    Otherwise the epoch and end offset to which it must go back (Fetch v12+, diverging_epoch). Raises ClientFault
-    OFFSET_OUT_OF_RANGE if its epoch is unknown here or its offset lies below the log's start.
-    """
-    end = end_offset_for_epoch(history, last_fetched_epoch, log_end, log_start)
-    if end == UNDEFINED:
-        raise ClientFault(
-            ErrorCode.OFFSET_OUT_OF_RANGE,
-            f"Could not determine the end offset of the last fetched epoch {last_fetched_epoch} from the request",
-        )
-    if fetch_offset < log_start:
-        raise ClientFault(
-            ErrorCode.OFFSET_OUT_OF_RANGE, f"Received request for offset {fetch_offset}, the log starts at {log_start}"
-        )
-    if end.epoch < last_fetched_epoch or end.end_offset < fetch_offset:
-        return end
-    return None
-
-
 def check_current_epoch(requested: int, current: int) -> None:
     """Refuse a request made for another leader epoch than ours; -1 asks for no check.
 
@@ -97,7 +74,6 @@ __all__ = [
     "UNDEFINED",
     "EpochEnd",
     "check_current_epoch",
-    "diverging_epoch",
     "effective_history",
     "end_offset_for_epoch",
 ]
