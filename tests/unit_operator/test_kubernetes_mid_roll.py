@@ -9,6 +9,7 @@ from automq_operator.shapes.brokers import ON_DELETE, rolling
 from twins.kube_restarts import Restarts
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import node_of, running
+from unit_operator.test_kubernetes_first_day import with_cores
 from unit_operator.test_kubernetes_ports import CLOSED
 
 
@@ -258,3 +259,21 @@ def test_the_only_other_broker_waits_for_one_that_is_paused_empty() -> None:
     world.change(brokers={"replicas": 2})
     world.run(reconciler, 3)
     assert (world.brokers[0].open > 0, world.condition("RolloutHalted")) == (True, {})
+
+
+@pytest.mark.parametrize("waits_for_node", [False, True])
+def test_an_evicted_broker_comes_back_as_it_was_while_pods_of_the_new_form_are_refused(waits_for_node: bool) -> None:
+    world, reconciler = running(brokers=with_cores(1, replicas=2))
+    world.controllers.cores_max = 2
+    world.change(brokers=with_cores(4, replicas=2))
+    world.run(reconciler, 8, seconds=10.0)
+    assert "FailedCreate" in world.condition("Ready")["message"]
+    world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node") if waits_for_node}
+    world.api.remove(world.pod(0))
+    world.run(reconciler, 6, seconds=10.0)
+    world.controllers.full = set()
+    world.run(reconciler, 4)
+    assert world.lives(0)
+    world.controllers.cores_max = None
+    world.settle(reconciler)
+    assert {each["spec"]["containers"][0]["resources"]["requests"]["cpu"] for each in world.api.of("Pod")} == {"4"}

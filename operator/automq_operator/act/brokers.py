@@ -53,12 +53,23 @@ def _does_not_serve(instance: Instance) -> bool:
 
 
 async def _make_in_new_form(node_id: int, stateful_set: Object, context: StepContext) -> None:
-    """A pod that Kubernetes refuses to make would be refused in its old form for ever."""
+    """A pod that Kubernetes refuses to make would be refused in its old form for ever.
+
+    SAFETY: not where it is the new form that is refused: every broker that loses its pod would then stay away too.
+    """
+    if _has_had_its_turn(node_id, stateful_set):
+        return
     status = stateful_set.get("status", {})
     has_other_form = status.get("currentRevision") != status.get("updateRevision") and context.world.is_form_known
     is_refused = node_id in dict(context.world.unplaced)
     if is_refused and has_other_form and stateful_set["spec"].get("updateStrategy", {}) != brokers.ON_DELETE:
         await _change(stateful_set, "/spec/updateStrategy", brokers.ON_DELETE, context)
+
+
+def _has_had_its_turn(node_id: int, stateful_set: Object) -> bool:
+    """Whether the rollout has come so far that its next pod gets the new form."""
+    partition = stateful_set["spec"].get("updateStrategy", {}).get("rollingUpdate", {}).get("partition")
+    return partition is not None and node_id - names.first_node_id(node_id) >= partition
 
 
 def _waiting(context: StepContext) -> dict[int, Object]:
@@ -90,8 +101,10 @@ def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
 
 
 def _is_new_form_well(context: StepContext, *, is_overdue: bool) -> bool:
-    """Whether each broker that has the wanted form serves. After a long wait, others that lack a node too do not count."""
+    """Whether each broker that has the wanted form serves. After a long wait, others that lack a node or a pod do not count."""
     world = context.world
+    if not is_overdue and _is_new_form_missing(context):
+        return False
     for pod in context.look.pods:
         node_id = seen_pods.node_id_of(pod)
         if node_id is None or pod["metadata"].get("annotations", {}).get(names.REVISION) != world.revision:
@@ -102,6 +115,13 @@ def _is_new_form_well(context: StepContext, *, is_overdue: bool) -> bool:
         if not is_well(world, world.instance(node_id)) or broker is None or broker.status is not Status.ACTIVE:
             return False
     return True
+
+
+def _is_new_form_missing(context: StepContext) -> bool:
+    """Whether a wanted broker has had its turn and has no pod, as when admission refuses those of the new form."""
+    absent = missing(context.look.stateful_sets, context.look.pods)
+    found = ((slot.node_id, absent.get(context.cluster.pod(slot.node_id))) for slot in context.world.slots)
+    return any(each is not None and _has_had_its_turn(node_id, each) for node_id, each in found)
 
 
 async def _restart(node_id: int, pod: Object, context: StepContext) -> None:
