@@ -10,7 +10,16 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from automq_operator.kube import CLUSTER, NODE, ConflictError, InvalidError, KubeError, Object, UnavailableError
+from automq_operator.kube import (
+    CLUSTER,
+    NODE,
+    STATEFUL_SET,
+    ConflictError,
+    InvalidError,
+    KubeError,
+    Object,
+    UnavailableError,
+)
 from automq_operator.observe.feeds import BROKEN_MAX_S
 from automq_operator.platforms.kubernetes.client import KubernetesClient, kept_alive
 from kubernetes import client
@@ -24,17 +33,12 @@ DENIED = (
 TIMES = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
 
 
-@pytest.mark.parametrize(
-    ("message", "error"), [(FAILED_TEST, ConflictError), (INVALID, InvalidError), (DENIED, InvalidError)]
-)
-def test_a_patch_made_for_an_older_object_is_a_conflict_and_an_impossible_one_is_not(
-    message: str, error: type[KubeError]
-) -> None:
+def refusing(code: int, message: str) -> type[BaseHTTPRequestHandler]:
     class Server(BaseHTTPRequestHandler):
         def do_PATCH(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))
-            body = json.dumps({"kind": "Status", "code": 422, "reason": "Invalid", "message": message}).encode()
-            self.send_response(422)
+            body = json.dumps({"kind": "Status", "code": code, "message": message}).encode()
+            self.send_response(code)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
@@ -42,9 +46,34 @@ def test_a_patch_made_for_an_older_object_is_a_conflict_and_an_impossible_one_is
         def log_message(self, format: str, *args: object) -> None:
             """Requests are no news."""
 
-    with connected(Server) as api, pytest.raises(KubeError) as refused:
+    return Server
+
+
+@pytest.mark.parametrize(
+    ("message", "error"), [(FAILED_TEST, ConflictError), (INVALID, InvalidError), (DENIED, InvalidError)]
+)
+def test_a_patch_made_for_an_older_object_is_a_conflict_and_an_impossible_one_is_not(
+    message: str, error: type[KubeError]
+) -> None:
+    with connected(refusing(422, message)) as api, pytest.raises(KubeError) as refused:
         asyncio.run(api.patch(CLUSTER, "shop", "orders", [{"op": "test", "path": "/metadata/uid", "value": "1"}]))
     assert type(refused.value) is error
+
+
+@pytest.mark.parametrize(
+    ("message", "error"),
+    [
+        ("failed to create typed patch object (shop/a; apps/v1, Kind=StatefulSet): .kye: not declared", InvalidError),
+        ("failed to convert new object (shop/a; apps/v1, Kind=StatefulSet) to proper version: 1GB", InvalidError),
+        ('Internal error occurred: failed calling webhook "policy"', UnavailableError),
+    ],
+)
+def test_a_mistyped_object_is_invalid_although_the_server_calls_it_an_error_of_its_own(
+    message: str, error: type[KubeError]
+) -> None:
+    with connected(refusing(500, message)) as api, pytest.raises(KubeError) as refused:
+        asyncio.run(api.apply(STATEFUL_SET, {"metadata": {"namespace": "shop", "name": "a"}}))
+    assert (type(refused.value), str(refused.value)) == (error, message)
 
 
 @pytest.mark.parametrize("is_ending", [False, True])

@@ -51,6 +51,9 @@ _JSON_PATCH: Final = "application/json-patch+json"
 _REFUSED_PATCH: Final = "the server rejected our request due to an error in our request"
 """All that API servers say of a JSON patch whose test failed (seen on 1.34); of an invalid object they say what is."""
 
+_MISTYPED: Final = ("failed to create typed patch object", "failed to convert new object")
+"""How API servers refuse an apply with an unknown field, a number for a text or a name twice: by HTTP 500 (seen on 1.34)."""
+
 _ERRORS: Final[dict[int, type[KubeError]]] = {
     401: ForbiddenError,
     403: ForbiddenError,
@@ -144,7 +147,12 @@ class KubernetesClient:
         """See kube.KubeApi."""
         path = _path(kind, obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
         query = {"fieldManager": names.FIELD_MANAGER, "force": "true", "fieldValidation": "Strict"}
-        return await self._send("PATCH", path, obj, query=query, content_type=_APPLY)
+        try:
+            return await self._send("PATCH", path, obj, query=query, content_type=_APPLY)
+        except UnavailableError as error:
+            if str(error).startswith(_MISTYPED):
+                raise InvalidError(str(error)) from error
+            raise
 
     async def patch(self, kind: Kind, namespace: str, name: str, operations: list[Object], part: str = "") -> Object:
         """See kube.KubeApi."""
