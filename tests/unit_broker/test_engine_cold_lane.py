@@ -29,6 +29,7 @@ class Wide:
     world: World
     life: Life
     key: str
+    more_keys: list[str]
 
     async def read(self, partition: int, offset: int = 0) -> None:
         engine = self.life.running.engine
@@ -51,25 +52,28 @@ async def opened(life: Life) -> None:
 
 
 @contextlib.asynccontextmanager
-async def wide() -> AsyncIterator[Wide]:
-    """The object's index is at hand, so each reader has a GET of its own."""
+async def wide(objects: int = 1) -> AsyncIterator[Wide]:
+    """The indexes are at hand, so each reader has a GET of its own. Several objects have the partitions in turns."""
     world = World()
     async with world.life() as life:
         await life.start()
         await life.control.submit(CreateTopic(name="wide", topic_id=uuid.UUID(int=1), partitions=WIDE + 1))
         await opened(life)
         engine = life.running.engine
-        for partitions in [range(WIDE), *[[WIDE]] * SOUND]:
+        for partitions in [*(range(first, WIDE, objects) for first in range(objects)), *[[WIDE]] * SOUND]:
             await asyncio.gather(*(engine.partition("wide", each).append(BATCH) for each in partitions))
             await engine.uploader.upload_all()
     async with world.life() as life:
         await life.start()
         await opened(life)
         engine, state = life.running.engine, life.control.state
-        (span,) = state.ranges_from(engine.partition("wide", 0).stream_id, Offset(0), 1)
-        assert len(await engine.cold.streams(state.objects[span.object_id])) == WIDE
+        found = []
+        for first in range(objects):
+            (span,) = state.ranges_from(engine.partition("wide", first).stream_id, Offset(0), 1)
+            assert len(await engine.cold.streams(state.objects[span.object_id])) == WIDE // objects
+            found.append(keys.data_key(span.object_id))
         life.bucket.faults = Faults(latency_s=(0.03, 0.03))
-        yield Wide(world, life, keys.data_key(span.object_id))
+        yield Wide(world, life, found[0], found[1:])
 
 
 def test_a_lost_one_floods_neither_bucket_nor_log_and_all_go_on_when_it_is_back(

@@ -1,4 +1,4 @@
-"""The store says nothing to GETs of one object. Each keeps its thread until its timeout, whether or not a caller still waits."""
+"""The store says nothing to GETs of some objects. Each keeps its thread until its timeout, whether or not a caller still waits."""
 
 import asyncio
 import contextlib
@@ -16,6 +16,7 @@ from automq_broker.adapters.s3_location import S3Location
 from automq_broker.engine import producer_state
 from automq_broker.engine.producer_state import LIMIT_S, PRESSED_LIMIT_S
 from automq_broker.kernel.errors import AutomqError, ClientFault
+from automq_broker.objects.keys import HEAD_KEY
 from automq_broker.ports import BucketUnavailable, Buffer
 from twins.memory_bucket import Faults
 from twins.moves_world import one_batch
@@ -45,13 +46,13 @@ class VirtualThreads:
 
 
 @contextlib.asynccontextmanager
-async def hanging(dead_connections: int = 0) -> AsyncIterator[Wide]:
+async def hanging(dead_connections: int = 0, objects: int = 1) -> AsyncIterator[Wide]:
     """Reads take the S3 adapter's way to the twin. With dead connections the first GETs hang instead, whatever they ask for."""
-    async with wide() as w:
+    async with wide(objects) as w:
         answered, numbers = w.life.bucket.get, count()
 
         async def get(key: str, start: int, end: int | None) -> Buffer:
-            if next(numbers) < dead_connections if dead_connections else key == w.key:
+            if next(numbers) < dead_connections if dead_connections else key in (w.key, *w.more_keys):
                 await asyncio.sleep(OBJECT_LANES.timeout_s)
                 raise BucketUnavailable("timed out")
             return await answered(key, start, end)
@@ -71,10 +72,10 @@ async def keep_producing(w: Wide, partition: int) -> None:
             return
 
 
-@pytest.mark.parametrize("readers", [2, 40])
-def test_its_readers_leave_threads_for_those_of_other_objects(readers: int) -> None:
+@pytest.mark.parametrize(("objects", "readers"), [(1, 2), (1, 40), (2, 40), (8, 120)])
+def test_its_readers_leave_threads_for_those_of_other_objects(objects: int, readers: int) -> None:
     async def scenario() -> None:
-        async with hanging() as w:
+        async with hanging(objects=objects) as w:
             waiting = w.readers(range(readers))
             for offset in range(SOUND):
                 await asyncio.sleep(25)
@@ -85,10 +86,10 @@ def test_its_readers_leave_threads_for_those_of_other_objects(readers: int) -> N
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("partitions", [4, 100])
-def test_producer_state_in_it_holds_up_no_other_and_is_given_up_in_the_end(partitions: int) -> None:
+@pytest.mark.parametrize(("objects", "partitions"), [(1, 4), (1, 100), (2, 24), (8, 24)])
+def test_producer_state_in_it_holds_up_no_other_and_is_given_up_in_the_end(objects: int, partitions: int) -> None:
     async def scenario() -> None:
-        async with hanging() as w:
+        async with hanging(objects=objects) as w:
             waiting = asyncio.gather(*(keep_producing(w, each) for each in range(partitions)))
             await asyncio.sleep(100)
             await asyncio.wait_for(keep_producing(w, WIDE), 1)
@@ -153,6 +154,25 @@ def test_gets_that_still_hang_do_not_keep_an_object_that_is_back_from_its_reader
             await asyncio.sleep(hangs_s)
             w.key = "none"
             await asyncio.wait_for(waiting, 30)
+            assert "producer state is lost" not in caplog.text
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize(("objects", "hangs_s", "limit_s"), [(4, 40, 20), (40, 50, 120), (40, 130, 120)])
+def test_gets_that_still_hang_after_a_silent_outage_cost_no_producer_state(
+    objects: int, hangs_s: int, limit_s: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Those of many objects take the reserve too, and have to time out."""
+    monkeypatch.setattr(producer_state, "LIMIT_S", PRESSED_LIMIT_S)
+
+    async def scenario() -> None:
+        async with hanging(objects=objects) as w:
+            w.more_keys.append(HEAD_KEY)
+            waiting = asyncio.gather(w.readers(range(40)), *(keep_producing(w, each) for each in range(80)))
+            await asyncio.sleep(hangs_s)
+            w.key, w.more_keys = "none", []
+            await asyncio.wait_for(waiting, limit_s)
             assert "producer state is lost" not in caplog.text
 
     run_virtual(scenario())

@@ -22,7 +22,7 @@ from typing import Any
 
 import obstore
 
-from automq_broker.adapters.bucket_threads import OBJECT_LANES, BucketThreads, Lanes
+from automq_broker.adapters.bucket_threads import OBJECT_LANES, BucketThreads, Lanes, ReaderThreads
 from automq_broker.adapters.s3_answers import body_of, check_deleted, page_of, rest_of, said, stat_of
 from automq_broker.adapters.s3_clients import CONTENT_TYPE, S3Clients, make_clients
 from automq_broker.adapters.s3_errors import SentElsewhere, UnnamedNotFound, translated
@@ -78,7 +78,7 @@ class S3Bucket:
         self._part_bytes = part_bytes
         self._single_put_bytes = single_put_bytes
         self._encryption = _encryption_of(location)
-        self._readers = BucketThreads("s3-get", lanes.readers)
+        self._readers = ReaderThreads("s3-get", lanes.readers)
         self._writers = BucketThreads("s3-put", lanes.writers)
         self._controllers = BucketThreads("s3-control", _CONTROLLERS)
         self._part_pool = ThreadPoolExecutor(max_workers=_PART_WRITERS, thread_name_prefix="s3-part")
@@ -91,7 +91,7 @@ class S3Bucket:
         """See Bucket.get; a view of obstore's own bytes, no copy. A range behind the object raises Corrupt."""
         if start == end:
             return b""
-        return await self._readers.read_object(key, partial(self._get, key, start, end))
+        return await self._readers.read(key, partial(self._get, key, start, end))
 
     async def get_with_etag(self, key: str) -> tuple[bytes, str]:
         """See Bucket.get_with_etag."""

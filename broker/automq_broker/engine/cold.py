@@ -1,7 +1,8 @@
 """Reads from the bucket: indexes, data blocks, read-ahead. A lane of its own with its own budget.
 
-Catch-up consumers must never slow the tail: at most `catch_up_concurrency` ranged GETs run, what they bring has its room in
-the block cache before they begin, and everything here awaits the network, never the loop's CPU for long.
+Catch-up consumers must never slow the tail: at most `catch_up_concurrency` ranged GETs run (half as many more while some hang),
+what they bring has its room in the block cache before they begin, and everything here awaits the network, never the loop's CPU
+for long.
 """
 
 import asyncio

@@ -14,6 +14,7 @@ from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
+from automq_broker.store.lane import Lane
 
 T = TypeVar("T")
 
@@ -59,7 +60,7 @@ class ColdLane:
 
     def __init__(self, store: Store, places: int) -> None:
         self._store = store
-        self._places = asyncio.Semaphore(places)
+        self._places = Lane(places, reserve=places // 2)
         self._size = places
         self._shares: WeakValueDictionary[ObjectId, _Share] = WeakValueDictionary()
         self._misses: OrderedDict[ObjectId, _Misses] = OrderedDict()
@@ -82,7 +83,7 @@ class ColdLane:
 
     async def _in_a_place(self, object_id: ObjectId, get: Callable[[], Awaitable[T]]) -> T:
         """For one attempt: what the store withholds must not keep the lane from what the store hands out."""
-        async with self._places:
+        async with self._places.place(object_id):
             before = self._recent_misses(object_id)
             if before is not None and before.times >= _MISSES_BELIEVED and _now() < before.at + _MISSING_S:
                 raise NotFound(before.reason)

@@ -40,7 +40,7 @@ _READS_AT_ONCE = 32
 _READS_OF_OBJECT = 20
 """One object may hold the state of thousands of partitions, and all its GETs may hang.
 
-SAFETY: fewer than the threads that the bucket gives one key. If dead connections kept all of those, it would look withheld."""
+Fewer than the bucket's threads, so that a read whose connection is dead can be repeated at once."""
 _HEAD_READS = 4
 _READ_S_MAX = 10.0
 _BRISK_S = 2.0

@@ -1,0 +1,115 @@
+"""Places for GETs, first come first served, and a reserve for when they hang.
+
+A store may say nothing about some objects (one of its servers is frozen) while it hands out the others. Their GETs cannot be
+taken back, so sooner or later they hold every place. The reserve then gives each other object one GET at a time.
+"""
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Hashable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Final
+
+STALLED_S: Final = 2.0
+"""The reserve is open while a place has been held for so long. A lane that is merely busy does not grow."""
+
+_LOOK_S: Final = 0.5
+
+
+@dataclass(slots=True, eq=False)
+class Place:
+    """Of one GET, from the moment in which it begins to wait."""
+
+    key: Hashable
+    granted: asyncio.Future[None]
+
+
+class Lane:
+    """The reserve is for keys that have got no place within `again_s`, or have given those back."""
+
+    def __init__(self, size: int, *, reserve: int, again_s: float = math.inf) -> None:
+        self._size = size
+        self._reserve = reserve
+        self._again_s = again_s
+        self._waiting: OrderedDict[Place, None] = OrderedDict()
+        self._waiting_by_key: dict[Hashable, dict[Place, None]] = {}
+        """COST: thousands may wait for one object that hangs. The key that had a place last comes last."""
+        self._held: dict[Place, float] = {}
+        """Since when, the oldest first."""
+        self._reserved: dict[Place, float] = {}
+        self._next_look: asyncio.TimerHandle | None = None
+
+    @asynccontextmanager
+    async def place(self, key: Hashable) -> AsyncIterator[None]:
+        """For a GET that ends with its caller."""
+        place = await self.take(key)
+        try:
+            yield
+        finally:
+            self.give_back(place)
+
+    async def take(self, key: Hashable) -> Place:
+        """Wait for a place, which must be given back."""
+        place = Place(key, asyncio.get_running_loop().create_future())
+        self._waiting[place] = None
+        self._waiting_by_key.setdefault(key, {})[place] = None
+        self._admit()
+        try:
+            await place.granted
+        except asyncio.CancelledError:
+            self.give_back(place)
+            raise
+        return place
+
+    def give_back(self, place: Place) -> None:
+        """Its GET has ended, or is no longer wanted and has not begun."""
+        if place in self._waiting:
+            self._dequeue(place)
+        self._held.pop(place, None)
+        self._reserved.pop(place, None)
+        self._admit()
+
+    def cancel_waiting(self) -> None:
+        """Those that have no place yet get none."""
+        for place in self._waiting:
+            place.granted.cancel()
+
+    def _admit(self) -> None:
+        if not self._waiting:
+            return
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        while self._waiting and len(self._held) < self._size:
+            self._grant(next(iter(self._waiting)), self._held, now)
+        while self._waiting and (place := self._next_for_reserve(now)):
+            self._grant(place, self._reserved, now)
+        if self._waiting and self._next_look is None:
+            self._next_look = loop.call_later(_LOOK_S, self._look)
+
+    def _look(self) -> None:
+        """Time alone opens the reserve."""
+        self._next_look = None
+        self._admit()
+
+    def _next_for_reserve(self, now: float) -> Place | None:
+        if len(self._reserved) >= self._reserve or now - next(iter(self._held.values())) < STALLED_S:
+            return None
+        served = {place.key for place, since in (self._held | self._reserved).items() if now - since < self._again_s}
+        return next((next(iter(queue)) for key, queue in self._waiting_by_key.items() if key not in served), None)
+
+    def _grant(self, place: Place, among: dict[Place, float], now: float) -> None:
+        self._dequeue(place)
+        if not place.granted.cancelled():
+            among[place] = now
+            place.granted.set_result(None)
+
+    def _dequeue(self, place: Place) -> None:
+        queue = self._waiting_by_key.pop(place.key)
+        del self._waiting[place], queue[place]
+        if queue:
+            self._waiting_by_key[place.key] = queue
+
+
+__all__ = ["STALLED_S", "Lane", "Place"]
