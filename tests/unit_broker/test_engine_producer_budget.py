@@ -276,3 +276,18 @@ def test_busy_producers_take_no_more_than_the_budget_counts_for_them() -> None:
     finally:
         tracemalloc.stop()
     assert PRODUCER_BYTES * 0.8 < taken / count <= PRODUCER_BYTES
+
+
+def test_a_late_marker_of_an_earlier_epoch_does_not_make_a_forgotten_producer_begin_at_sequence_0() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            quiet, *busy = await partitions(life, 11)
+            await quiet.append(transactional(7, 3, 0, b"first"))
+            await quiet.append(marker(7, 3, is_commit=True))
+            await come_and_go(busy, range(100, 150))
+            await quiet.append(marker(7, 2, is_commit=False))
+            send, following = FakeCoordinator(life).send, transactional(7, 3, 1, b"next")
+            assert await send(quiet, following, version=2) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            assert await send(quiet, following) is ErrorCode.NONE
+
+    run_virtual(scenario())
