@@ -8,7 +8,7 @@ import pytest
 from automq_broker.engine.shares import leader as share_leader
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.kernel.errors import Retry
-from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, CreateTopic, SetConfigs
+from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, CreatePartitions, CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.shares.values import Action, ShareState, StateCall, TopicIdPartition
@@ -101,11 +101,11 @@ class Brokers:
     def __init__(self, cluster: Cluster):
         self.cluster, self.nodes, self.queues = cluster, {}, {}
 
-    async def start_nodes(self):
+    async def start_nodes(self, node_ids=(1, 2, 3)):
         async def ask(node_id, request):
             return over_the_wire(await self.queues[node_id].shares.calls.answer(over_the_wire(request)))
 
-        for each in (1, 2, 3):
+        for each in node_ids:
             self.nodes[each] = await self.cluster.start(each)
             self.queues[each] = Queue(self.nodes[each].running, SimpleNamespace(ask=ask, answer=lambda *_: None))
 
@@ -131,6 +131,21 @@ class Brokers:
         await self.cluster.control.submit(
             AcceptWalLoss(node_id=1, expected_epoch=epoch, volume_uuid=volume.uuid, volume_handle=volume.handle)
         )
+
+    async def stop(self, *, uploads=True):
+        for each in self.nodes.values():
+            if uploads:
+                await each.running.engine.uploader.upload_all()
+            await each.die()
+
+    async def rescue(self, *, has_logs=False):
+        cluster = self.cluster
+        await cluster.control.stop()
+        for key in cluster.store.keys("meta/"):
+            del cluster.store.objects[key]
+        if not has_logs:
+            cluster.disks.clear()
+        await rescued(cluster.store, [cluster.node(each).device for each in list(cluster.disks)])
 
     async def work(self, node_id, *accepted):
         """The offsets that a new worker gets; it accepts those from first to last, and leaves."""
@@ -229,35 +244,69 @@ def test_a_rescue_repeats_and_skips_nothing(records, delivered):
     run_virtual(scenario())
 
 
-def test_a_second_rescue_does_not_fence_a_partition_that_was_idle_since_the_first():
+@pytest.mark.parametrize("is_state_uploaded", [True, False])
+def test_a_second_rescue_does_not_fence_a_partition_that_was_idle_since_the_first(is_state_uploaded):
     async def scenario():
         brokers = Brokers(cluster := Cluster())
-
-        async def stop():
-            for each in brokers.nodes.values():
-                await each.running.engine.uploader.upload_all()
-                await each.die()
-
-        async def rescue():
-            await cluster.control.stop()
-            for key in cluster.store.keys("meta/"):
-                del cluster.store.objects[key]
-            await rescued(cluster.store, [])
-            cluster.disks.clear()
-
         async with cluster.running():
             await brokers.start()
             await brokers.queues[1].put(3)
-            await stop()
-        await rescue()
+            await brokers.stop()
+        await brokers.rescue()
         async with cluster.running():
             await brokers.start_nodes()
-            await brokers.move(3)
+            for owner in (3, 1, 3):
+                await brokers.move(owner)
             assert await brokers.work(3, (0, 1)) == [0, 1, 2]
-            await stop()
-        await rescue()
+            await brokers.stop(uploads=is_state_uploaded)
+        await brokers.rescue(has_logs=not is_state_uploaded)
         async with cluster.running():
             await brokers.start_nodes()
             assert await brokers.work(1) == [2]
 
     run_virtual(scenario())
+
+
+def test_a_partition_that_a_rescue_did_not_find_may_be_added_again_before_its_share_coordinator_starts():
+    async def scenario():
+        brokers = Brokers(cluster := Cluster())
+
+        async def add_partition(*owners):
+            grown = await cluster.control.submit(CreatePartitions(topic_id=brokers.topic_id, total=2))
+            for owner in owners:
+                await cluster.assign(streams := [grown.topic.partitions[1].stream_id], owner)
+                await brokers.nodes[owner].serves(streams)
+
+        async def fetch():
+            worker = ShareRequests("g", "t", brokers.topic_id, "other")
+            return await brokers.queues[1].got(worker.fetch(partitions=[1], max_wait_ms=5000))
+
+        async with cluster.running():
+            await brokers.start()
+            await brokers.queues[1].put(3)
+            await brokers.work(1, (0, 1))
+            await add_partition(3, 1)
+            assert await fetch() == []
+            await brokers.stop()
+        await brokers.rescue()
+        async with cluster.running():
+            await brokers.start_nodes([1])
+            await add_partition(1)
+            await brokers.queues[1].put(2, partition=1)
+            await brokers.start_nodes([2])
+            assert await fetch() == [(0, 1, 1)]
+            assert await brokers.work(1) == [2]
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_coordinator_that_loads_anew_keeps_the_state_of_a_leader_that_its_metadata_lack_yet():
+    async with queue() as q:
+        await q.put(3)
+        await q.ask(q.one.alter_offset(2))
+        ahead = {TopicIdPartition(TOPIC_ID, 0): ShareState(leader_epoch=1)}
+        assert not (await q.shares.calls.call(StateCall(Action.OPEN, "g", ahead))).error
+        q.shares.coordinators.runtime.opened(q.engine.partition(SHARE_STATE_TOPIC, 0), "an unforeseen error")
+        await asyncio.sleep(5)
+        assert await q.start_and_lag() == (2, 1)

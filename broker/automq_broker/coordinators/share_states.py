@@ -10,14 +10,16 @@ from automq_broker.coordinators.runtime import CoordinatorRuntime, StartTask
 from automq_broker.coordinators.shard import Shard, ShardState
 from automq_broker.coordinators.share_fencing import FencingTokens
 from automq_broker.kernel.errors import ClientFault, CloseConnection
+from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.java import partition_for
 from automq_broker.metadata import features
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.metadata.records import Record, TopicRemoved
+from automq_broker.metadata.tables import Stream
 from automq_broker.ports import Clock, Metadata
 from automq_broker.shares import records
 from automq_broker.shares.coordinator import ShareCoordinator
-from automq_broker.shares.values import NEEDS_TOKEN, Action, StateAnswer, StateCall
+from automq_broker.shares.values import NEEDS_TOKEN, Action, StateAnswer, StateCall, TopicIdPartition
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -38,7 +40,7 @@ class ShareCoordinators:
             decode=records.decode,
             outlives_loss=records.outlives_loss,
         )
-        self.runtime = CoordinatorRuntime(kind, clock, start_task=start_task, loaded=_skip_epochs)
+        self.runtime = CoordinatorRuntime(kind, clock, start_task=start_task, loaded=self._loaded)
         metadata.subscribe(self._applied, lambda _: self._follow(is_any_topic_gone=True))
 
     def opened(self, handle: PartitionHandle) -> None:
@@ -103,6 +105,18 @@ class ShareCoordinators:
         topic = self._metadata.state.topic_by_id(topic_id)
         return 0 if topic is None else len(topic.partitions)
 
+    def _stream(self, key: TopicIdPartition) -> Stream:
+        state = self._metadata.state
+        return state.streams[StreamId(state.topics_by_id[key.topic_id].streams[key.partition])]
+
+    def _loaded(self, shard: Shard[ShareCoordinator]) -> None:
+        handle = shard.handle
+        shard.machine.skip_epochs(handle.log.end_offset)
+        own = self._stream(TopicIdPartition(self._metadata.state.topic_ids[SHARE_STATE_TOPIC], handle.index))
+        # SAFETY: what was written since this partition opened may name epochs that the copy of the metadata lacks yet.
+        if shard.state is ShardState.ACTIVE and (handle.stream_epoch, handle.log.end_offset) in own.epochs():
+            shard.feed(shard.machine.on_epochs_known, lambda key: self._stream(key).epoch)
+
     def _applied(self, changes: Sequence[Record]) -> None:
         self._follow(is_any_topic_gone=any(isinstance(each, TopicRemoved) for each in changes))
 
@@ -112,10 +126,6 @@ class ShareCoordinators:
         for shard in self.runtime.shards() if is_any_topic_gone else ():
             if shard.state is ShardState.ACTIVE:
                 shard.feed(shard.machine.on_topics_deleted)
-
-
-def _skip_epochs(shard: Shard[ShareCoordinator]) -> None:
-    shard.machine.skip_epochs(shard.handle.log.end_offset)
 
 
 def _itself(answer: StateAnswer) -> StateAnswer:

@@ -82,6 +82,7 @@ class _Planner:
         self._topics: dict[UUID, PlannedTopic] = {}
         self._left_out = [*survey.unreadable, *self._rescued.left_out]
         self._tails, self._losses = choose_tails(wal_tails, self._rescued, self._older)
+        self._last_logged_epoch = max((tail.stream_epoch for tail in wal_tails), default=0)
         self._notes: list[str] = []
         older_next = self._older.next_stream_id if self._older else 0
         self._known_end = max([older_next, self._rescued.next_stream_id, 1, *(each + 1 for each in self._tails)])
@@ -264,8 +265,8 @@ class _Planner:
             fillers.append(self._fill(name, ranges, end, target))
         elif target > end and older is not None:
             self._lose(name, end, target)
-        # SAFETY: the last epoch of all objects, not of its own: those of an idle stream do not show an earlier rescue.
-        known = [self._last_epoch(), *([older.epoch] if older else []), *([tail.stream_epoch] if tail else [])]
+        # SAFETY: the last epoch of all objects and logs: an idle stream's own do not show an earlier rescue.
+        known = [self._last_epoch(), self._last_logged_epoch, *([older.epoch] if older else [])]
         epoch = StreamEpoch(max(known) + EPOCH_MARGIN)
         start = max(trim, ranges[0].start) if ranges else target
         return PlannedStream(

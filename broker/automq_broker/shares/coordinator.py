@@ -84,6 +84,18 @@ class ShareCoordinator:
         gone = [key for key in dict.fromkeys([*keys, *self._under_way]) if not self._is_known(key[1])]
         return [self._append((StateRecord(*key, None),), None) for key in gone]
 
+    def on_epochs_known(self, epoch_of: Callable[[TopicIdPartition], int], now: Now) -> Effects:
+        """A state whose leader epoch its partition has not reached would fence every leader: it starts at 0 again.
+
+        It is that of a partition which a rescue did not find, and which was added again before this was loaded.
+        """
+        return [
+            self._append((StateRecord(group_id, key, ShareState(0)),), None)
+            for group_id, states in self._groups.items()
+            for key, state in states.items()
+            if self._is_known(key) and state.leader_epoch > epoch_of(key)
+        ]
+
     def on_appended(self, ticket: int, fault: ErrorCode, now: Now) -> Effects:
         """See Machine."""
         records, caller = self._appends.pop(ticket)
