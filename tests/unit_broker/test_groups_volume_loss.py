@@ -13,6 +13,7 @@ from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire.codes import ErrorCode as E
 from twins.engine_world import Fate, Life, World
 from twins.group_partition import counting_ids
+from twins.producing import batch, partitions
 from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_engine_cleaner_internal import compact_now
 
@@ -83,3 +84,17 @@ def test_a_pass_that_is_cut_off_anywhere_costs_no_group_its_offsets(applied: boo
     assert whole.count > 5
     for dies_at in range(1, whole.count + 1):
         assert run_virtual(offsets_after(Fate(dies_at, applied))) == dict.fromkeys(GROUPS, 1), dies_at
+
+
+def test_a_coordinators_log_is_trimmed_only_once_the_bucket_has_what_replaces_its_start() -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            (partition,) = await partitions(life)
+            await partition.append(batch(0))
+            await life.running.engine.uploader.upload_all()
+            copy = await partition.append(batch(1))
+            await partition.trim(copy.base_offset)
+            stream = life.control.state.streams[partition.stream_id]
+            assert (stream.start_offset, stream.committed_end) == (1, 2)
+
+    run_virtual(scenario())

@@ -15,7 +15,7 @@ from automq_broker.shares.acquiring import IN_FLIGHT_MAX, Acquisition
 from automq_broker.shares.config import DeliveryConfig
 from automq_broker.shares.coordinator import ShareCoordinator
 from automq_broker.shares.partition import SharePartition
-from automq_broker.shares.records import decode_state, encode_state
+from automq_broker.shares.records import decode_state, encode_state, outlives_loss
 from automq_broker.shares.values import (
     FINISHED,
     Action,
@@ -110,3 +110,10 @@ def test_every_partition_has_a_member_and_every_member_a_partition() -> None:
             loads = list(map(count, targets.values()))
             assert max(loads) - min(loads) <= 1
             assert assign(wanted, targets) == targets
+
+
+def test_a_value_that_this_release_cannot_read_outlives_a_loss() -> None:
+    unused = encode_state(ShareState())
+    assert not outlives_loss(unused)
+    assert outlives_loss(b"\x00\x09" + unused[2:])
+    assert outlives_loss(unused[:5])

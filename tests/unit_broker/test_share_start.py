@@ -310,3 +310,25 @@ async def test_a_coordinator_that_loads_anew_keeps_the_state_of_a_leader_that_it
         q.shares.coordinators.runtime.opened(q.engine.partition(SHARE_STATE_TOPIC, 0), "an unforeseen error")
         await asyncio.sleep(5)
         assert await q.start_and_lag() == (2, 1)
+
+
+def test_a_rescue_from_surviving_metadata_keeps_where_the_epoch_of_a_lost_log_ended():
+    async def scenario():
+        brokers = Brokers(cluster := Cluster())
+        async with cluster.running():
+            await brokers.start()
+            await brokers.queues[1].put(3)
+            await brokers.work(1, (0, 2))
+            await brokers.lose_first_log()
+            del brokers.nodes[1]
+            await brokers.move(3)
+            await brokers.queues[3].put(4)
+            await brokers.stop()
+        await cluster.control.stop()
+        cluster.disks.clear()
+        await rescued(cluster.store)
+        async with cluster.running():
+            await brokers.start_nodes()
+            assert await brokers.work(3) == [0, 1, 2, 3]
+
+    run_virtual(scenario())
