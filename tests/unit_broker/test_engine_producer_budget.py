@@ -291,3 +291,16 @@ def test_a_late_marker_of_an_earlier_epoch_does_not_make_a_forgotten_producer_be
             assert await send(quiet, following) is ErrorCode.NONE
 
     run_virtual(scenario())
+
+
+def test_where_nobody_was_forgotten_the_successor_of_a_fenced_producer_must_begin_at_sequence_0() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            (partition,) = await partitions(life, 1)
+            await partition.append(transactional(7, 1, 0, b"fenced"))
+            await partition.append(marker(7, 2, is_commit=False))
+            send = FakeCoordinator(life).send
+            assert await send(partition, transactional(7, 3, 1, b"second")) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            assert await send(partition, transactional(7, 3, 0, b"first")) is ErrorCode.NONE
+
+    run_virtual(scenario())

@@ -87,10 +87,7 @@ class Producer:
         return self.window[-1] if self.window and not has_ended else self.active_ms
 
     def has_only_ended(self, epoch: int) -> bool:
-        """Whether a marker is all that tells of it at this epoch: that says nothing of its sequences.
-
-        Nor does one of an earlier epoch, which may be a late copy that came when the producer had been forgotten.
-        """
+        """Whether a marker of this epoch or an earlier one is all that tells of it: that says nothing of its sequences."""
         return self.epoch <= epoch and not self.window and not self.is_open
 
     def renew(self, epoch: int) -> None:

@@ -98,7 +98,10 @@ class ProducerStates:
         """As `sequences.judge_batch`."""
         if not self.is_complete:
             raise Bug("a producer was judged before the partition's checkpoint was restored")
-        return judge_batch(header, self._table.get(header.producer_id), self.resends, self.entering, now_ms)
+        entry = self._table.get(header.producer_id)
+        if self.evicted and entry is not None and entry.has_only_ended(header.producer_epoch):
+            entry = None  # a late marker of an earlier epoch may have come after its present one was forgotten
+        return judge_batch(header, entry, self.resends, self.entering, now_ms)
 
     def check_marker(self, header: BatchHeader, marker: Marker) -> None:
         """As `sequences.judge_marker`."""

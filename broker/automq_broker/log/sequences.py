@@ -34,7 +34,7 @@ def judge_batch(
     """
     if entering.late and header.attributes & TRANSACTIONAL:
         entering.check(header.producer_id, header.producer_epoch)
-    if entry is None or (not entry.window and entry.has_only_ended(header.producer_epoch)):
+    if entry is None or (not entry.window and not entry.is_open and entry.epoch == header.producer_epoch):
         _judge_newcomer(header, resends, entering, now_ms)
         return None
     first, expected = header.base_sequence, entry.last_sequence + 1
