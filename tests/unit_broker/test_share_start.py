@@ -312,7 +312,8 @@ async def test_a_coordinator_that_loads_anew_keeps_the_state_of_a_leader_that_it
         assert await q.start_and_lag() == (2, 1)
 
 
-def test_a_rescue_from_surviving_metadata_keeps_where_the_epoch_of_a_lost_log_ended():
+@pytest.mark.parametrize("lost_prefix", ["nothing/", "meta/"])
+def test_a_rescue_keeps_where_the_epoch_of_a_lost_log_ended(lost_prefix):
     async def scenario():
         brokers = Brokers(cluster := Cluster())
         async with cluster.running():
@@ -326,6 +327,8 @@ def test_a_rescue_from_surviving_metadata_keeps_where_the_epoch_of_a_lost_log_en
             await brokers.stop()
         await cluster.control.stop()
         cluster.disks.clear()
+        for key in cluster.store.keys(lost_prefix):
+            del cluster.store.objects[key]
         await rescued(cluster.store)
         async with cluster.running():
             await brokers.start_nodes()

@@ -44,6 +44,7 @@ from automq_broker.objects.objects import (
     encode_object,
 )
 from automq_broker.objects.rebuild import RescuedRange
+from automq_broker.offline.leader_epochs import with_leader_epochs
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan
 from automq_broker.offline.survey import READS_AT_ONCE, SeenHead, highest_producer_id, last_commit
 from automq_broker.ports import Bucket, Buffer, NotFound
@@ -94,7 +95,7 @@ async def carry_out(
     meanwhile, Bug when the state breaks an invariant: then nothing but garbage was stored.
     """
     filled = await _fill(bucket, plan, now_ms)
-    state = await build(bucket, plan, filled, now_ms)
+    state = await build(bucket, await with_leader_epochs(bucket, plan), filled, now_ms)
     retrying = RetryingBucket(bucket, rng, ControllerConfig())
     for each in filled:
         await retrying.put(data_key(each.row.object_id), each.encoded.segments)

@@ -353,8 +353,7 @@ class _Planner:
 def _opens(older: StreamRow | None, epoch: StreamEpoch, end: Offset) -> tuple[tuple[StreamEpoch, Offset], ...]:
     """The epoch history as far as it is known, and the rescue's own epoch at the end, behind what a log still holds.
 
-    SAFETY: consumers and share groups go back to where their epoch ended, so none may begin too early. Ranges do not tell:
-    one has the epoch of whoever uploaded it, or the newest of those that were joined.
+    Ranges do not tell those between: `leader_epochs` reads them when the plan is carried out.
     """
     history = [pair for pair in older.opens if pair[1] < end] if older else []
     return (*history, (epoch, end))

@@ -1,0 +1,73 @@
+"""A rescue from objects alone finds where leader epochs began, wherever the borders of ranges and blocks lie."""
+
+import uuid
+from itertools import pairwise
+from random import Random
+
+import pytest
+from automq_broker.objects.keys import data_key
+from automq_broker.objects.objects import Batch, ObjectHeader, ObjectKind, StreamSlice, encode_object
+from automq_broker.offline.leader_epochs import EPOCHS_MAX, with_leader_epochs
+from automq_broker.offline.rebuild_planner import plan_rescue
+from automq_broker.wire.records import Record, encode_batch
+from twins.memory_bucket import MemoryBucket, MemoryStore
+from twins.virtual_time import run_virtual
+from unit_broker.test_rescue_holes import surveyed
+
+
+def batch(offset: int, epoch: int) -> Batch:
+    data = encode_batch([Record(timestamp=1, key=None, value=b"v")], base_offset=offset, leader_epoch=epoch)
+    return Batch(offset, offset, 1, 1, [data])
+
+
+async def found(epochs, cuts=(), *, later=0, block_bytes=1, damaged=None):
+    """The history without the rescue's own epoch, and the GETs for it. Ranges are uploaded `later` epochs later."""
+    bucket = MemoryBucket(store := MemoryStore())
+    for number, (start, end) in enumerate(pairwise([0, *cuts, len(epochs)]), 1):
+        header = ObjectHeader(
+            cluster_id="c", node_id=1, broker_epoch=1, object_id=number, created_ms=1, kind=ObjectKind.STREAM
+        )
+        piece = StreamSlice(
+            stream_id=1,
+            topic_id=uuid.UUID(int=1),
+            topic="t",
+            partition=0,
+            stream_epoch=epochs[end - 1] + later,
+            batches=[batch(offset, epochs[offset]) for offset in range(start, end)],
+        )
+        data = bytearray(b"".join(encode_object(header, [piece], block_bytes=block_bytes).segments))
+        if damaged is not None:
+            data[damaged] ^= 1
+        await bucket.put(data_key(number), [data])
+    seen, ids = await surveyed(store), iter(uuid.uuid4, None)
+    plan = plan_rescue(seen, cluster_id="c", wal_tails=[], node_id=1, partitions_of={}, new_ids=ids, now_ms=1)
+    gets = bucket.requests["get"]
+    *history, own = (await with_leader_epochs(bucket, plan)).streams[1].opens
+    assert own == plan.streams[1].opens[-1]
+    return history, bucket.requests["get"] - gets
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_epoch_begins_at_its_first_batch(seed):
+    rng = Random(seed)
+    epochs = sorted(rng.choices(range(6), [rng.random() ** 3 for _ in range(6)], k=60))
+    cuts = sorted(rng.sample(range(1, 60), rng.randrange(6)))
+    history, _ = run_virtual(found(epochs, cuts, later=rng.randrange(2), block_bytes=rng.choice((1, 300, 5000))))
+    assert history == [(epoch, epochs.index(epoch)) for epoch in sorted(set(epochs))]
+
+
+def test_each_of_the_latest_epochs_costs_one_get_where_it_began_with_a_range():
+    history, gets = run_virtual(found([offset // 10 for offset in range(200)], range(5, 200, 5)))
+    assert history == [(epoch, 10 * epoch) for epoch in range(20 - EPOCHS_MAX, 20)]
+    assert gets == EPOCHS_MAX
+
+
+def test_a_long_range_is_not_read_through():
+    history, gets = run_virtual(found([0] * 300 + [1] * 212))
+    assert history == [(0, 0), (1, 300)]
+    assert gets <= 10
+
+
+def test_a_damaged_epoch_is_not_believed_and_hides_no_other():
+    history, _ = run_virtual(found([0, 0, 0, 1, 1], damaged=15))
+    assert history == [(0, 1), (1, 3)]
