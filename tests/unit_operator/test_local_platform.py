@@ -143,6 +143,18 @@ def test_an_adopter_is_started_once_also_where_a_crash_left_its_lock_empty(tmp_p
     on_a_bench(tmp_path, body)
 
 
+def test_an_adopter_is_started_after_the_folder_of_old_logs_was_cleared_away(tmp_path: Path) -> None:
+    async def body(bench: Bench) -> None:
+        fleet, platform = bench.up(BrokerApi({}, ""))
+        bench.layout.adopters.rmdir()
+        key = RecoveryKey(node_id=2, broker_epoch=5, volume="v")
+        await platform.act(CreateAdopter(key=key, granted_epoch=7, beside=1, attempt=1, reason=""))
+        bench.processes += fleet.adopters.values()
+        assert len(fleet.seen_adopters()) == 1
+
+    on_a_bench(tmp_path, body)
+
+
 @pytest.mark.parametrize("healthy", [{1}, {1, 2}], ids=["frozen", "starting"])
 def test_all_are_said_to_serve_only_once_each_says_so_itself(
     tmp_path: Path, healthy: set[int], capsys: pytest.CaptureFixture[str]

@@ -193,6 +193,7 @@ class Fleet:
             "beside": step.beside,
             "attempt": step.attempt,
         }
+        lock.parent.mkdir(exist_ok=True)  # it holds old logs, which people clear away
         try:
             process = await spawn(
                 command,
