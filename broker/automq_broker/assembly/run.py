@@ -30,13 +30,13 @@ _ENDING_SHARE = 0.05
 
 def run(settings: Settings) -> int:
     """Run a broker until SIGTERM or Ctrl-C; the exit code. Raises Refused with one clear line before it serves."""
+    use_one_arena()  # ORDER: before the first line of the log, which may start a thread
     settings = measured(settings)
     for ignored in settings.ignored:
         log.warning("ignored setting", extra={"key": ignored.key, "reason": ignored.reason, "origin": ignored.origin})
     if settings.topics.retention_ms == 0:  # Kafka refuses it; here a released setting goes on working
         log.warning("a retention of 0 deletes every record", extra={"hint": "log.retention.ms=-1 keeps them for ever"})
     raise_open_files_limit()
-    use_one_arena()
     ask_for_short_slices()
     return run_loop(_run(settings))
 

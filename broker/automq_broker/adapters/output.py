@@ -1,0 +1,76 @@
+"""Standard output and error whose reader may pause: Ctrl-S, a pager, a stalled ssh or log collector.
+
+A plain write would hold the event loop until then, and with it every client and the handling of signals.
+"""
+
+import contextlib
+import io
+import logging
+import os
+import stat
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import Any, TextIO
+
+log = logging.getLogger("automq.output")
+
+_PATIENCE_S = 1.0
+_KEPT_BYTES_MAX = 256 << 10
+
+
+def outlast_paused_readers() -> None:
+    """From now on `sys.stdout` and `sys.stderr` wait for a paused reader only once. Call it before logging is set up."""
+    sys.stdout, sys.stderr = _relayed(sys.stdout), _relayed(sys.stderr)
+
+
+def _relayed(stream: TextIO) -> TextIO:
+    try:
+        mode = os.fstat(stream.fileno()).st_mode
+    except io.UnsupportedOperation:  # captured by a caller in this process
+        return stream
+    if not (stream.isatty() or stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)):
+        return stream
+    return io.TextIOWrapper(Relay(stream.fileno()), stream.encoding, stream.errors, line_buffering=True)
+
+
+class Relay(io.FileIO):
+    """Writes from a thread. The caller waits for it while the reader keeps up, so that an exit loses no last line."""
+
+    def __init__(self, descriptor: int, patience_s: float = _PATIENCE_S) -> None:
+        super().__init__(descriptor, "w", closefd=False)
+        self._patience_s = patience_s
+        self._writer = ThreadPoolExecutor(1, thread_name_prefix="output")
+        self._lock = threading.RLock()  # a finalizer may log in the middle of a write
+        self._kept_bytes = 0
+        self._left_out = 0
+
+    def write(self, data: Any, /) -> int:
+        """Best effort: what is beyond the limit, or finds its reader gone, is dropped."""
+        lines = bytes(data)
+        with self._lock:
+            is_behind = self._kept_bytes > 0
+            if self._kept_bytes >= _KEPT_BYTES_MAX:
+                self._left_out += lines.count(b"\n")
+                return len(lines)
+            self._kept_bytes += len(lines)
+        written = self._writer.submit(self._pass_on, lines)
+        if not is_behind:
+            wait([written], self._patience_s)
+        return len(lines)
+
+    def _pass_on(self, lines: bytes) -> None:
+        rest = lines
+        with contextlib.suppress(OSError):
+            while rest:
+                rest = rest[os.write(self.fileno(), rest) :]
+        with self._lock:
+            left_out = self._left_out if self._kept_bytes == len(lines) else 0
+            self._left_out -= left_out
+        if left_out:  # ORDER: while these lines still count as kept, or this thread would wait for itself
+            log.warning("lines were left out while the output was not read", extra={"lines": left_out})
+        with self._lock:
+            self._kept_bytes -= len(lines)
+
+
+__all__ = ["Relay", "outlast_paused_readers"]

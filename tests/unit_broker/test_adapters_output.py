@@ -1,0 +1,43 @@
+"""Output to a reader that keeps up, pauses, or is gone."""
+
+import os
+
+import pytest
+from automq_broker.adapters.output import Relay
+from twins.child_process import wait_until
+
+
+def test_a_line_is_with_its_reader_when_the_write_returns_and_a_reader_may_leave() -> None:
+    reading, writing = os.pipe()
+    os.set_blocking(reading, False)
+    relay = Relay(writing, patience_s=30)
+    for line in (b"first\n", b"last\n"):
+        relay.write(line)
+        assert os.read(reading, 100) == line
+    os.close(reading)
+    assert relay.write(b"unheard\n") == 8
+    os.close(writing)
+
+
+def test_after_a_pause_the_kept_lines_come_in_order_and_the_others_are_counted(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    reading, writing = os.pipe()
+    relay = Relay(writing, patience_s=0.05)
+    lines = [b"%0999d\n" % number for number in range(3000)]
+    for line in lines:
+        relay.write(line)
+    os.set_blocking(reading, False)
+    told = bytearray()
+    with open(reading, "rb") as reader:
+
+        def has_caught_up() -> bool:
+            counted = sum(vars(each)["lines"] for each in caplog.records)
+            told.extend(reader.read() or b"")
+            return told.count(b"\n") + counted == len(lines)
+
+        wait_until(has_caught_up, 30, "every line is read or counted")
+    os.close(writing)
+    kept = bytes(told).splitlines(keepends=True)
+    assert 250 < len(kept) < 1500
+    assert kept == sorted(set(kept) & set(lines))
