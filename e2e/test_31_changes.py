@@ -76,6 +76,20 @@ def test_no_broker_is_rolled_to_settings_that_a_quota_refuses(kubectl: Kubectl, 
     waiting.until(lambda: starts(kubectl) != before, "the rollout begins", seconds=120)
 
 
+def test_a_scale_in_makes_room_for_a_larger_pod_that_a_quota_refuses(
+    kubectl: Kubectl, orders: Orders, load: LoadOn
+) -> None:
+    clients = load(orders(zones=[], brokers={"resources": {"requests": {"cpu": "100m"}}}))
+    kubectl.run("create", "quota", "cpu", "--hard=requests.cpu=100")
+    waiting.until(lambda: kubectl.get("quota", "cpu")["status"].get("used"), "the quota counts", seconds=60)
+    used = int(kubectl.get("quota", "cpu")["status"]["used"]["requests.cpu"].removesuffix("m"))  # the operator's too
+    kubectl.patch("quota", "cpu", {"spec": {"hard": {"requests.cpu": f"{used + 100}m"}}})
+    kubectl.patch("amq", "orders", {"spec": {"brokers": {"resources": {"requests": {"cpu": "200m"}}}}})
+    waiting.until(lambda: "broker 1: FailedCreate" in str(status(kubectl)), "a pod is refused", seconds=budgets.ROLLED)
+    scale(kubectl, 2)
+    clients.judge()
+
+
 def test_after_a_scale_in_every_broker_is_renewed(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:

@@ -305,6 +305,8 @@ class World:
     """In the order in which they are to be applied."""
     places: tuple[Slot, ...] = ()
     """Brokers that the platform keeps a place for, wanted or not: it goes last, from the highest node id of a zone down."""
+    lingering: tuple[int, ...] = ()
+    """Brokers whose place is gone, and that the platform does not stop by itself."""
     first_to_go: int | None = None
     """The broker that is not wanted any more if there is to be one less; None where the platform does not tell."""
     unplaced: tuple[tuple[int, str], ...] = ()

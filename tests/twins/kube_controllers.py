@@ -64,6 +64,8 @@ class Controllers:
     """Somebody makes the volumes that are asked for."""
     cores_max: int | None = None
     """What a LimitRange allows a container."""
+    cores_quota: int | None = None
+    """What a ResourceQuota allows all pods together, those without a node included."""
     is_careful: bool = False
     """As early patches of 1.35: no pod of a set is made anew while one of it is not ready."""
     start: Callable[[Object], str] = lambda _: ""
@@ -181,10 +183,12 @@ class Controllers:
                 self._create(stateful_set, name, ordinal, is_new=ordinal >= partition)
             elif not pods[name]["spec"].get("nodeName"):
                 self._make_claims(stateful_set, name)
+        # A pod that cannot be made ends the controller's pass: it deletes none, neither to shrink nor to roll.
+        is_complete = wanted.keys() <= {each["metadata"]["name"] for each in self.api.of("Pod") if _is_owned(each, uid)}
         for name, pod in pods.items():
-            if name not in wanted:
+            if is_complete and name not in wanted:
                 self.api.remove(pod)
-        if is_rolling:
+        if is_complete and is_rolling:
             self._roll(stateful_set, pods, wanted, partition)
         alive = [each for each in self.api.of("Pod") if _is_owned(each, uid)]
         revision = spec["template"]["metadata"]["annotations"][names.REVISION]
@@ -238,6 +242,9 @@ class Controllers:
         if self.cores_max is not None and _cores(template) > self.cores_max:
             refusal = f'pods "{name}" is forbidden: maximum cpu usage per Container is {self.cores_max}'
             self.complain(stateful_set, "FailedCreate", f"create Pod {name} in StatefulSet failed error: {refusal}")
+            return
+        if self.cores_quota is not None and sum(map(_cores, [template, *self.api.of("Pod")])) > self.cores_quota:
+            self.complain(stateful_set, "FailedCreate", f'failed error: pods "{name}" is forbidden: exceeded quota')
             return
         labels = template["metadata"]["labels"] | {names.POD_INDEX: str(ordinal), names.POD_NAME: name}
         labels["controller-revision-hash"] = template["metadata"]["annotations"][names.REVISION]

@@ -277,3 +277,33 @@ def test_an_evicted_broker_comes_back_as_it_was_while_pods_of_the_new_form_are_r
     world.controllers.cores_max = None
     world.settle(reconciler)
     assert {each["spec"]["containers"][0]["resources"]["requests"]["cpu"] for each in world.api.of("Pod")} == {"4"}
+
+
+def test_a_scale_in_makes_room_for_a_larger_pod_that_a_quota_refuses() -> None:
+    world, reconciler = running(brokers=with_cores(1, replicas=3))
+    world.controllers.cores_quota = 4
+    world.change(brokers=with_cores(2, replicas=3))
+    world.run(reconciler, 16, seconds=10.0)
+    assert "broker 1: FailedCreate" in world.condition("Ready")["message"]
+    world.change(brokers=with_cores(2, replicas=2))
+    restarts = Restarts(world)
+    for _ in range(16):
+        with restarts.watched({0, 1}):
+            world.run(reconciler, 1)
+    assert [each["spec"]["containers"][0]["resources"]["requests"]["cpu"] for each in world.api.of("Pod")] == ["2", "2"]
+    assert (world.condition("Ready")["status"], restarts.broken) == ("True", [])
+
+
+@pytest.mark.parametrize("trouble", ["crashing", "unplaceable"])
+def test_a_scale_in_frees_the_quota_of_a_broker_that_never_served(trouble: str) -> None:
+    world, reconciler = running(brokers=with_cores(1, replicas=2))
+    getattr(world.controllers, trouble).add("orders-broker-2")
+    world.change(brokers=with_cores(1, replicas=3))
+    world.run(reconciler, 4)
+    world.controllers.cores_quota = 2
+    world.api.remove(world.pod(1))
+    world.run(reconciler, 6, seconds=10.0)
+    assert world.pod(1) is None
+    world.change(brokers=with_cores(1, replicas=2))
+    world.run(reconciler, 10)
+    assert (world.lives(1), world.pod(2), world.harmed) == (True, None, [])

@@ -169,7 +169,7 @@ def _is_free_above(node_id: int, context: StepContext) -> bool:
 
 async def _stop(step: StopBroker, context: StepContext) -> None:
     """One that is wanted comes back, in its new form if there is one; one that is not goes with the last place of its
-    StatefulSet."""
+    StatefulSet, or after it where that deletes no pods."""
     cluster = context.cluster
     pod = context.pod(step.uid)
     stateful_set = context.stateful_set(cluster.zone_of(step.node_id))
@@ -184,6 +184,8 @@ async def _stop(step: StopBroker, context: StepContext) -> None:
         await _roll(index, pod, stateful_set, context)
     elif stateful_set["spec"]["replicas"] == index + 1:
         await _change(stateful_set, "/spec/replicas", index, context)
+    elif step.node_id in context.world.lingering:
+        await _delete(pod or _waiting(context)[step.node_id], context)
     else:
         raise StepFailedError("brokers with higher node ids of its zone have to go first")
 

@@ -182,9 +182,12 @@ def _last_places(world: World) -> list[int]:
 
 
 def _vacate(world: World, paused: frozenset[int]) -> list[Step]:
-    """Take the last place of a zone away if its broker is unwanted, and never came, or has nothing left and does not serve."""
+    """Take the last place of a zone away if its broker is unwanted, and never came, or has nothing left and does not serve.
+
+    Such a broker that has outlived its place is stopped once more.
+    """
     steps: list[Step] = []
-    for node_id in _last_places(world):
+    for node_id in (*_last_places(world), *world.lingering):
         broker, instance = world.broker(node_id), world.instance(node_id)
         is_up = instance is not None and is_well(world, instance) and instance.stalled_since is None
         is_over = broker is None or (

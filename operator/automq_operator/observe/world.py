@@ -74,6 +74,7 @@ def world_of(
     return World(
         slots=() if ends else _slots(cluster, memory),
         places=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
+        lingering=_lingering(look, cluster),
         first_to_go=_first_to_go(cluster, memory),
         revision=revision(cluster),
         is_form_known=_is_form_known(look, cluster),
@@ -147,6 +148,14 @@ def _unplaced(look: Look, waited: Mapping[str, float]) -> tuple[tuple[int, str],
     not_made = refused(look.stateful_sets, look.pods, look.complaints, waited)
     waiting = unprovided(look.pods, look.claims, waited)
     return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
+
+
+def _lingering(look: Look, cluster: Cluster) -> tuple[int, ...]:
+    """A StatefulSet deletes no pod while it cannot make one, not even the one whose share of a quota the other lacks."""
+    halted = {each["metadata"]["name"] for each in missing(look.stateful_sets, look.pods).values()}
+    staying = (each for each in look.pods if "deletionTimestamp" not in each["metadata"])
+    found = {pods.node_id_of(each) for each in staying if each["metadata"]["name"].rpartition("-")[0] in halted}
+    return tuple(sorted(each for each in found.difference(cluster.node_ids()) if each is not None))
 
 
 def _coming(look: Look, waited: Mapping[str, float]) -> frozenset[int]:
