@@ -18,6 +18,7 @@ from importlib.metadata import entry_points
 import click
 
 from automq_broker import commands as own
+from automq_broker.adapters.output import outlast_paused_readers
 from automq_broker.commands.hints import similar_command, usage_hint
 from automq_broker.kernel.errors import AutomqError, Bug
 
@@ -26,6 +27,8 @@ OK, REFUSED, USAGE, BUG, INTERRUPTED, PIPE_CLOSED = 0, 1, 2, 70, 130, 141
 ENTRY_POINTS = "automq.commands"
 _OF_THE_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
 """No bugs of ours, wherever they strike."""
+_SERVING = ("serve", "up")
+"""Their output is a log, for which clients must not wait. That of other commands is their result."""
 
 
 class Commands(click.Group):
@@ -95,6 +98,8 @@ Examples:
 @click.version_option(package_name="automq", prog_name="automq")
 def automq() -> None:
     """Kafka whose brokers own nothing: a small write-ahead log in front, a bucket behind."""
+    if click.get_current_context().invoked_subcommand in _SERVING:
+        outlast_paused_readers()
 
 
 def run(arguments: Sequence[str]) -> int:

@@ -1,28 +1,53 @@
-"""Ctrl-S in the terminal of `automq serve`."""
+"""Ctrl-S in the terminal of a command that serves."""
 
 import os
+import signal
 import subprocess
 import termios
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import pytest
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
 from twins.child_process import die_with_parent, wait_until
+from twins.up_process import UpProcess
 
 
-def test_a_broker_whose_terminal_is_paused_starts_serves_and_stops_in_order(tmp_path: Path) -> None:
-    broker = BrokerProcess(tmp_path, settings={"s3.wal.capacity": str(64 << 20)})
+@contextmanager
+def paused(command: list[str]) -> Iterator[None]:
+    """It must stop in order at the end, while its terminal is still paused."""
     window, terminal = os.openpty()
     termios.tcflow(terminal, termios.TCOOFF)
-    with subprocess.Popen([*die_with_parent(), *broker.command()], stdout=terminal, stderr=terminal) as process:
+    with subprocess.Popen([*die_with_parent(), *command], stdout=terminal, stderr=terminal) as process:
         try:
-            wait_until(broker.is_ready, 60, "it serves")
-            make_topic(broker.bootstrap, "t")
-            assert produce(broker.bootstrap, "t", [b"a"]) == [b"a"]
-            assert read_back(broker.bootstrap, "t", 1) == [b"a"]
+            yield
             process.terminate()
             assert process.wait(30) == 0
         finally:
             process.kill()
             os.close(terminal)
             os.close(window)
+
+
+def test_a_broker_whose_terminal_is_paused_starts_serves_and_stops_in_order(tmp_path: Path) -> None:
+    broker = BrokerProcess(tmp_path, settings={"s3.wal.capacity": str(64 << 20)})
+    with paused(broker.command()):
+        wait_until(broker.is_ready, 60, "it serves")
+        make_topic(broker.bootstrap, "t")
+        assert produce(broker.bootstrap, "t", [b"a"]) == [b"a"]
+        assert read_back(broker.bootstrap, "t", 1) == [b"a"]
+
+
+@pytest.mark.thorough
+def test_up_replaces_a_dead_broker_while_its_terminal_is_paused(tmp_path: Path) -> None:
+    up = UpProcess(tmp_path)
+    up.brokers = 2
+    with ExitStack() as stack:
+        stack.callback(up.end_leftovers)
+        stack.enter_context(paused(up.command()))
+        wait_until(up.is_ready, 60, "both serve")
+        up.signal(2, signal.SIGKILL)
+        wait_until(lambda: up.alive() == [1], 10, "it is dead")
+        wait_until(up.is_ready, 60, "both serve again")

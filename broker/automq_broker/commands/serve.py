@@ -36,10 +36,8 @@ def command(settings: Settings) -> None:
     from automq_broker.adapters.loop import collect_seldom  # noqa: PLC0415
 
     collect_seldom()  # COST: before the bulk of the imports
-    from automq_broker.adapters.output import outlast_paused_readers  # noqa: PLC0415
     from automq_broker.assembly.run import run  # noqa: PLC0415
 
-    outlast_paused_readers()
     set_up_logging(level=settings.node.log_level, form=settings.node.log_format)
     raise SystemExit(run(settings) or 0)
 
