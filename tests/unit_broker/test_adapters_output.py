@@ -1,6 +1,8 @@
 """Output to a reader that keeps up, pauses, or is gone."""
 
 import os
+import subprocess
+import sys
 
 import pytest
 from automq_broker.adapters.output import Relay
@@ -41,3 +43,30 @@ def test_after_a_pause_the_kept_lines_come_in_order_and_the_others_are_counted(
     kept = bytes(told).splitlines(keepends=True)
     assert 250 < len(kept) < 1500
     assert kept == sorted(set(kept) & set(lines))
+
+
+_FINALIZERS = """
+import gc
+from concurrent.futures import ThreadPoolExecutor
+from automq_broker.adapters.output import Relay
+
+class Garbage:
+    def __init__(self):
+        self.cycle = self
+    def __del__(self):
+        relay.write(b"collected ")
+
+relay, pool = Relay(1, patience_s=30), ThreadPoolExecutor(1)
+for allocations in range(1, 31):
+    gc.set_threshold(allocations)
+    Garbage()
+    pool.submit(int).result()
+    gc.collect(1)
+gc.collect()
+"""
+
+
+def test_a_finalizer_may_write_while_work_is_handed_to_a_thread_pool() -> None:
+    """As asyncio does for a task whose error was never retrieved."""
+    ended = subprocess.run([sys.executable, "-c", _FINALIZERS], capture_output=True, timeout=20, check=True)
+    assert ended.stdout.split() == [b"collected"] * 30

@@ -10,7 +10,7 @@ import os
 import stat
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor, wait
+from queue import Empty, SimpleQueue
 from typing import Any, TextIO
 
 log = logging.getLogger("automq.output")
@@ -40,7 +40,9 @@ class Relay(io.FileIO):
     def __init__(self, descriptor: int, patience_s: float = _PATIENCE_S) -> None:
         super().__init__(descriptor, "w", closefd=False)
         self._patience_s = patience_s
-        self._writer = ThreadPoolExecutor(1, thread_name_prefix="output")
+        # SAFETY: no thread pool. All pools share one lock, and a finalizer may log while its thread holds that.
+        self._queue: SimpleQueue[tuple[bytes, SimpleQueue[None]]] = SimpleQueue()
+        self._has_writer = False
         self._lock = threading.RLock()  # a finalizer may log in the middle of a write
         self._kept_bytes = 0
         self._left_out = 0
@@ -54,10 +56,23 @@ class Relay(io.FileIO):
                 self._left_out += lines.count(b"\n")
                 return len(lines)
             self._kept_bytes += len(lines)
-        written = self._writer.submit(self._pass_on, lines)
-        if not is_behind:
-            wait([written], self._patience_s)
+            had_writer, self._has_writer = self._has_writer, True
+        if not had_writer:
+            threading.Thread(target=self._write_on, name="output", daemon=True).start()
+        self._hand_over(lines, 0 if is_behind else self._patience_s)
         return len(lines)
+
+    def _hand_over(self, lines: bytes, patience_s: float) -> None:
+        written: SimpleQueue[None] = SimpleQueue()
+        self._queue.put((lines, written))
+        with contextlib.suppress(Empty):
+            written.get(timeout=patience_s)
+
+    def _write_on(self) -> None:
+        while True:
+            lines, written = self._queue.get()
+            self._pass_on(lines)
+            written.put(None)
 
     def _pass_on(self, lines: bytes) -> None:
         rest = lines
