@@ -4,6 +4,7 @@ A subcommand is `command` in a module of automq_broker.commands, loaded only whe
 distributions add theirs through entry points of the group "automq.commands": functions that return click commands.
 """
 
+import contextlib
 import errno
 import importlib.util
 import logging
@@ -18,7 +19,7 @@ from importlib.metadata import entry_points
 import click
 
 from automq_broker import commands as own
-from automq_broker.adapters.output import outlast_paused_readers
+from automq_broker.adapters.output import outlast_paused_readers, wait_for_last_errors
 from automq_broker.commands.hints import similar_command, usage_hint
 from automq_broker.kernel.errors import AutomqError, Bug
 
@@ -172,6 +173,9 @@ def leave(code: int) -> None:
             continue
         except OSError:  # what its writer was refused already; Python would try once more, and change the exit code
             _discard(stream.fileno())
+    if code in (REFUSED, USAGE, BUG):
+        with contextlib.suppress(KeyboardInterrupt):
+            wait_for_last_errors()
     if "obstore" in sys.modules or threading.active_count() > 1:
         os._exit(code)
     sys.exit(code)

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import termios
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -38,6 +39,19 @@ def test_a_broker_whose_terminal_is_paused_starts_serves_and_stops_in_order(tmp_
         make_topic(broker.bootstrap, "t")
         assert produce(broker.bootstrap, "t", [b"a"]) == [b"a"]
         assert read_back(broker.bootstrap, "t", 1) == [b"a"]
+
+
+def test_the_reason_of_a_failure_outlasts_a_short_pause(tmp_path: Path) -> None:
+    command = BrokerProcess(tmp_path, settings={"num.partitions": "many"}).command()
+    window, terminal = os.openpty()
+    termios.tcflow(terminal, termios.TCOOFF)
+    with open(window, "rb", 0) as shown, open(terminal, "wb", 0) as shell:
+        with subprocess.Popen(command, stdout=terminal, stderr=terminal) as process:
+            time.sleep(3)
+            termios.tcflow(terminal, termios.TCOON)
+        shell.write(b"$\n")
+        assert process.returncode == 1
+        assert b"num.partitions=many is not possible" in shown.readline()
 
 
 @pytest.mark.thorough

@@ -56,13 +56,15 @@ class Garbage:
     def __del__(self):
         relay.write(b"collected ")
 
-relay, pool = Relay(1, patience_s=30), ThreadPoolExecutor(1)
+relay, pool = Relay(1), ThreadPoolExecutor(1)
 for allocations in range(1, 31):
     gc.set_threshold(allocations)
     Garbage()
     pool.submit(int).result()
     gc.collect(1)
+pool.shutdown()
 gc.collect()
+relay.drain(10)
 """
 
 

@@ -16,12 +16,20 @@ from typing import Any, TextIO
 log = logging.getLogger("automq.output")
 
 _PATIENCE_S = 1.0
+_LAST_PATIENCE_S = 5.0
+"""Not longer: a takeover waits for the end of a broker that has failed."""
 _KEPT_BYTES_MAX = 256 << 10
 
 
 def outlast_paused_readers() -> None:
     """From now on `sys.stdout` and `sys.stderr` wait for a paused reader only once. Call it before logging is set up."""
     sys.stdout, sys.stderr = _relayed(sys.stdout), _relayed(sys.stderr)
+
+
+def wait_for_last_errors() -> None:
+    """Before a process that has failed ends: its reason may still be kept for a reader that is behind."""
+    if isinstance(relay := getattr(sys.stderr, "buffer", None), Relay):
+        relay.drain(_LAST_PATIENCE_S)
 
 
 def _relayed(stream: TextIO) -> TextIO:
@@ -62,6 +70,11 @@ class Relay(io.FileIO):
         self._hand_over(lines, 0 if is_behind else self._patience_s)
         return len(lines)
 
+    def drain(self, patience_s: float) -> None:
+        """Wait until what is kept has been written, at most so long."""
+        if self._kept_bytes:
+            self._hand_over(b"", patience_s)
+
     def _hand_over(self, lines: bytes, patience_s: float) -> None:
         written: SimpleQueue[None] = SimpleQueue()
         self._queue.put((lines, written))
@@ -71,7 +84,8 @@ class Relay(io.FileIO):
     def _write_on(self) -> None:
         while True:
             lines, written = self._queue.get()
-            self._pass_on(lines)
+            if lines:
+                self._pass_on(lines)
             written.put(None)
 
     def _pass_on(self, lines: bytes) -> None:
@@ -88,4 +102,4 @@ class Relay(io.FileIO):
             self._kept_bytes -= len(lines)
 
 
-__all__ = ["Relay", "outlast_paused_readers"]
+__all__ = ["Relay", "outlast_paused_readers", "wait_for_last_errors"]
