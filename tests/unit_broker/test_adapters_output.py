@@ -1,6 +1,7 @@
 """Output to a reader that keeps up, pauses, or is gone."""
 
 import os
+import socket
 import subprocess
 import sys
 
@@ -72,3 +73,22 @@ def test_a_finalizer_may_write_while_work_is_handed_to_a_thread_pool() -> None:
     """As asyncio does for a task whose error was never retrieved."""
     ended = subprocess.run([sys.executable, "-c", _FINALIZERS], capture_output=True, timeout=20, check=True)
     assert ended.stdout.split() == [b"collected"] * 30
+
+
+_FLOOD = """
+import os, sys
+from automq_broker.adapters.output import outlast_paused_readers
+
+outlast_paused_readers()
+for stream in sys.stdout, sys.stderr:
+    print("x" * (8 << 20), file=stream)
+os._exit(0)
+"""
+
+
+def test_neither_a_full_pipe_nor_a_full_socket_holds_the_process() -> None:
+    """Containers log to pipes, systemd's services to a socket."""
+    reading, writing = os.pipe()
+    journal, service = socket.socketpair()
+    with open(reading, "rb"), open(writing, "wb") as pipe, journal, service:
+        subprocess.run([sys.executable, "-c", _FLOOD], stdout=pipe, stderr=service.fileno(), timeout=20, check=True)

@@ -304,3 +304,16 @@ def test_where_nobody_was_forgotten_the_successor_of_a_fenced_producer_must_begi
             assert await send(partition, transactional(7, 3, 0, b"first")) is ErrorCode.NONE
 
     run_virtual(scenario())
+
+
+def test_a_fenced_producer_stays_fenced_where_others_were_forgotten() -> None:
+    async def scenario() -> None:
+        async with World().life(config=SMALL) as life:
+            quiet, *busy = await partitions(life, 11)
+            await come_and_go([quiet, *busy], range(100, 150))
+            assert quiet.log.producers.evicted
+            await quiet.append(marker(7, 2, is_commit=False))
+            with pytest.raises(ClientFault, match="smaller than the last seen epoch"):
+                await quiet.append(transactional(7, 1, 0, b"fenced"))
+
+    run_virtual(scenario())

@@ -335,3 +335,20 @@ def test_a_rescue_keeps_where_the_epoch_of_a_lost_log_ended(lost_prefix):
             assert await brokers.work(3) == [0, 1, 2, 3]
 
     run_virtual(scenario())
+
+
+def test_a_share_coordinator_that_moves_keeps_the_state_of_a_partition_that_stays():
+    async def scenario():
+        brokers = Brokers(cluster := Cluster())
+        async with cluster.running():
+            await brokers.start()
+            await brokers.queues[1].put(3)
+            await brokers.work(1, (0, 1))
+            states = [cluster.control.state.topic(SHARE_STATE_TOPIC).partitions[0].stream_id]
+            await cluster.assign(states, 3)
+            await brokers.nodes[3].serves(states)
+            await asyncio.sleep(5)
+            await brokers.move(2)
+            assert await brokers.work(2) == [2]
+
+    run_virtual(scenario())

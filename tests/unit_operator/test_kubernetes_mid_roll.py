@@ -307,3 +307,19 @@ def test_a_scale_in_frees_the_quota_of_a_broker_that_never_served(trouble: str) 
     world.change(brokers=with_cores(1, replicas=2))
     world.run(reconciler, 10)
     assert (world.lives(1), world.pod(2), world.harmed) == (True, None, [])
+
+
+def test_a_broker_whose_place_was_taken_by_hand_under_a_full_quota_is_emptied_before_it_goes() -> None:
+    world, reconciler = running(brokers=with_cores(1, replicas=3))
+    world.controllers.cores_quota = 4
+    world.change(brokers=with_cores(2, replicas=3))
+    world.run(reconciler, 16, seconds=10.0)
+    assert world.brokers[2].open
+    world.change(brokers=with_cores(2, replicas=2))
+    (stateful_set,) = world.api.of("StatefulSet")
+    stateful_set["spec"]["replicas"] = 2
+    restarts = Restarts(world)
+    for _ in range(16):
+        with restarts.watched({0, 1}):
+            world.run(reconciler, 1)
+    assert (world.pod(2), restarts.broken) == (None, [])
