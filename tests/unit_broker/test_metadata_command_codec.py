@@ -62,9 +62,8 @@ def any_of(kind):
     return st.builds(kind, **{field.name: values_of(hints[field.name]) for field in dataclasses.fields(kind)})
 
 
-COMMANDS = [
-    kind for name in commands.__all__ if issubclass(kind := getattr(commands, name), Command) and kind is not Command
-]
+CLASSES = [each for name in commands.__all__ if isinstance(each := getattr(commands, name), type)]
+COMMANDS = [kind for kind in CLASSES if issubclass(kind, Command) and kind is not Command]
 ANSWERS = [
     commands.Registered,
     commands.TakeoverGranted,
