@@ -1,11 +1,10 @@
 """The block cache: a strict budget, and scans that leave shared blocks alone."""
 
-import tracemalloc
-
 from automq_broker.cache.blocks import BLOCK_OVERHEAD_BYTES, BlockCache
 from automq_broker.kernel.ids import ObjectId
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from twins.heap import traced_heap
 
 SIZE = 1000
 COST = SIZE + BLOCK_OVERHEAD_BYTES
@@ -179,15 +178,11 @@ def test_a_third_reader_shrinks_the_share_of_everyone() -> None:
 
 
 def test_the_cost_counted_per_block_covers_what_the_interpreter_takes() -> None:
-    tracemalloc.start()
-    try:
-        before = tracemalloc.get_traced_memory()[0]
+    with traced_heap() as kept_bytes:
         cache = BlockCache(1 << 30)
         for i in range(20_000):
             cache.put(ObjectId(10**9 + i // 20), [(10**9 + i % 20, bytes(1000))], "a")
-        taken = (tracemalloc.get_traced_memory()[0] - before) / 20_000 - 1000
-    finally:
-        tracemalloc.stop()
+        taken = kept_bytes() / 20_000 - 1000
     assert 0.7 * BLOCK_OVERHEAD_BYTES <= taken <= BLOCK_OVERHEAD_BYTES
 
 

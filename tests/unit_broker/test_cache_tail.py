@@ -3,8 +3,6 @@
 A block here is a header of BLOCK bytes and one batch behind a header of RECORD bytes, unless a test lays it out itself.
 """
 
-import gc
-import tracemalloc
 from dataclasses import dataclass, field
 
 import pytest
@@ -15,6 +13,7 @@ from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from twins.heap import traced_heap
 
 NO_LIMIT = 2**62
 BLOCK, RECORD = 8, 4
@@ -342,8 +341,7 @@ def test_the_costs_counted_are_what_the_interpreter_takes() -> None:
     memory = memoryview(bytearray(1 << 20))
 
     def taken(blocks: int, batches: int) -> int:
-        gc.collect()
-        before = tracemalloc.get_traced_memory()[0]
+        before = kept_bytes()
         cache = new_cache(1 << 40)
         for i in range(blocks):
             cache.hold(Lsn(10**12 + i * 900), memory[i : i + 900])
@@ -351,14 +349,11 @@ def test_the_costs_counted_are_what_the_interpreter_takes() -> None:
         for i in range(batches):
             base = 10**9 + i * 10
             cache.append(StreamId(1), Offset(base), Offset(base + 9), Lsn(10**12 + i * 900), 900, 10**12 + i, 1000)
-        return tracemalloc.get_traced_memory()[0] - before
+        return kept_bytes() - before
 
-    tracemalloc.start()
-    try:
+    with traced_heap() as kept_bytes:
         assert 0.8 * ENTRY_BYTES <= taken(0, 20_000) / 20_000 <= ENTRY_BYTES
         assert 0.8 * (BLOCK_BYTES + ENTRY_BYTES) <= taken(20_000, 0) / 20_000 <= BLOCK_BYTES + ENTRY_BYTES
-    finally:
-        tracemalloc.stop()
 
 
 @dataclass

@@ -3,7 +3,6 @@
 import asyncio
 import dataclasses
 import logging
-import tracemalloc
 import uuid
 from collections.abc import Iterable, Sequence
 from random import Random
@@ -22,6 +21,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 from automq_broker.wire.records import BatchHeader, Record
 from twins.engine_world import ENGINE_CONFIG, Life, World
+from twins.heap import traced_heap
 from twins.producing import NOW, partitions
 from twins.transactions import marker, transactional
 from twins.virtual_time import run_virtual
@@ -266,15 +266,12 @@ def test_an_adopter_remembers_no_more_than_its_pod_has_room_for() -> None:
 
 def test_busy_producers_take_no_more_than_the_budget_counts_for_them() -> None:
     states, count = ProducerStates(expiration_ms=1, producers_max=20_000), 5000
-    tracemalloc.start()
-    try:
+    with traced_heap() as kept_bytes:
         for producer in range(10**15, 10**15 + count):
             for sequence in range(1000, 1008):
                 header = PLAIN._replace(producer_id=producer, base_sequence=sequence)
                 states.update(header, sequence, NOW, NOW + sequence)
-        taken, _ = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
+        taken = kept_bytes()
     assert PRODUCER_BYTES * 0.8 < taken / count <= PRODUCER_BYTES
 
 

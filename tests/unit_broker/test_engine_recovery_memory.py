@@ -1,8 +1,6 @@
 """A broker that was killed with a log full of small batches fits the memory that it had, and so does its adopter."""
 
 import asyncio
-import gc
-import tracemalloc
 import uuid
 
 from automq_broker.engine.recover import read_superblock, read_wal
@@ -13,6 +11,7 @@ from automq_broker.wire.markers import read_marker
 from automq_broker.wire.records import read_batch_header
 from twins.engine_world import Life, World
 from twins.group_broker import story
+from twins.heap import traced_heap
 from twins.moves_world import one_batch
 from twins.transactions import marker, transactional
 
@@ -30,14 +29,10 @@ async def fill(life: Life) -> None:
 async def bytes_kept_by_a_scan(life: Life) -> int:
     superblock = await read_superblock(life.device)
     assert superblock is not None
-    tracemalloc.start()
-    try:
+    with traced_heap() as kept_bytes:
         contents = await read_wal(life.device, superblock, lambda _: Offset(0))
-        gc.collect()
         assert len(contents.records) == GROUPS * BATCHES_PER_GROUP
-        return tracemalloc.get_traced_memory()[0]
-    finally:
-        tracemalloc.stop()
+        return kept_bytes()
 
 
 @story

@@ -2,14 +2,13 @@
 
 import asyncio
 import dataclasses
-import gc
-import tracemalloc
 from random import Random
 
 import pytest
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.wire import records
 from twins.engine_world import ENGINE_CONFIG, World
+from twins.heap import traced_heap
 from twins.memory_bucket import Faults
 from twins.producing import NOW, partitions
 from twins.virtual_time import run_virtual
@@ -121,14 +120,10 @@ def test_batches_from_half_empty_blocks_take_the_memory_that_is_counted_for_them
             await uploader.upload_round()  # leases object ids
             await fill(life, streams, rounds=35, value_bytes=4500, is_one_by_one=True)
             life.bucket.faults = Faults(outage=True)
-            tracemalloc.start()
-            try:
+            with traced_heap() as kept_bytes:
                 uploader.press()
                 await asyncio.sleep(5)
-                gc.collect()
-                taken_bytes, _ = tracemalloc.get_traced_memory()
-            finally:
-                tracemalloc.stop()
+                taken_bytes = kept_bytes()
             assert uploader.memory_bytes > config.upload_wave_bytes
             assert taken_bytes < 1.6 * uploader.memory_bytes
 

@@ -1,7 +1,5 @@
 """The packed index says what the decoded one says, in so little memory that a busy broker's all fit the cache."""
 
-import tracemalloc
-
 import pytest
 from automq_broker.engine.config import EngineConfig
 from automq_broker.kernel.errors import Corrupt
@@ -9,6 +7,7 @@ from automq_broker.objects.block_table import BlockTable
 from automq_broker.objects.objects import decode_index, encode_object
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from twins.heap import traced_heap
 from twins.stored_objects import header, joined, slice_of
 from unit_broker.test_objects_objects import slices
 
@@ -56,9 +55,8 @@ def test_a_flipped_bit_is_noticed():
 def test_the_cache_holds_twice_the_ranges_that_wait_to_be_joined_in_70_mb(streams):
     tail, config = index_of([slice_of(each, 0, [(3, 20, 1)]) for each in range(streams)]), EngineConfig()
     BlockTable(tail)
-    tracemalloc.start()
-    tables = [BlockTable(tail) for _ in range(50)]
-    size, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_heap() as kept_bytes:
+        tables = [BlockTable(tail) for _ in range(50)]
+        size = kept_bytes()
     assert size / sum(each.weight for each in tables) * config.index_cache_entries < 70e6
     assert config.index_cache_entries > 2 * config.compaction.ranges_crowded
