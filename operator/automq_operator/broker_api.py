@@ -124,7 +124,7 @@ class BrokerApi:
 
     def __init__(self, addresses: Mapping[int, tuple[str, int]], token: str) -> None:
         self._addresses = addresses
-        self._token = token
+        self.token = token
         self._places = asyncio.Semaphore(_AT_ONCE)
 
     async def is_healthy(self, node_id: int) -> bool:
@@ -236,7 +236,7 @@ class BrokerApi:
     def _exchange(
         self, connection: http.client.HTTPConnection, method: str, path: str, body: bytes | None = None
     ) -> tuple[int, bytes]:
-        connection.request(method, path, body, {"Authorization": f"Bearer {self._token}"})
+        connection.request(method, path, body, {"Authorization": f"Bearer {self.token}"})
         response = connection.getresponse()
         return response.status, response.read(_BODY_BYTES_MAX)
 

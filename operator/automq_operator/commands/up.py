@@ -226,7 +226,7 @@ def _only_one(data: Path) -> Iterator[None]:
 
 async def _run(layout: Layout) -> int:
     ended, stop = asyncio.Event(), asyncio.Event()
-    api = BrokerApi(layout.admin_pages, layout.token_file.read_text().strip())
+    api = BrokerApi(layout.admin_pages, token="")  # the platform reads it at each look
     fleet = Fleet(layout, api, ended)
     platform = LocalPlatform(layout, fleet, api)
     forced = _on_signals(stop)

@@ -177,7 +177,7 @@ def lay_out(
         # would register there, and the original's logs would count as rolled back.
         layout.secret_file.unlink(missing_ok=True)
     for path in (layout.token_file, layout.secret_file):
-        _write_secret_once(path)
+        write_secret_once(path)
     _write_properties(layout)
     local = LocalCluster(
         admin=tuple(f"http://127.0.0.1:{each.admin}" for each in ports.values()),
@@ -347,7 +347,7 @@ def _is_free(port: int) -> bool:
     return True
 
 
-def _write_secret_once(path: Path) -> None:
+def write_secret_once(path: Path) -> None:
     """A process that dies meanwhile, or a power cut, leaves no empty secret: every later start would find that one."""
     if not path.exists() or not path.stat().st_size:
         write_whole(path, secrets.token_urlsafe(32) + "\n", mode=0o600)
@@ -378,5 +378,6 @@ __all__ = [
     "Ports",
     "RunsElsewhereError",
     "lay_out",
+    "write_secret_once",
     "write_whole",
 ]

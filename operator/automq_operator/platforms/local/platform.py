@@ -15,6 +15,7 @@ from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import HOST, Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import Layout, write_whole
+from automq_operator.platforms.local.own_files import OwnFiles
 from automq_operator.platforms.local.place import Place
 from automq_operator.steps import (
     ApplyObject,
@@ -54,6 +55,7 @@ class LocalPlatform:
         self._untold = ""
         """Why the memory is in this process alone."""
         self._clusters = KnownClusters(layout)
+        self._files = OwnFiles(layout)
         self._place = Place(layout.data)
         self._lost = f"{layout.data} was moved, deleted or replaced"
         self.figures: dict[int, Figures] = {}
@@ -66,6 +68,7 @@ class LocalPlatform:
             # SAFETY: they would acknowledge records into logs that are deleted, as after a move to another disk.
             for process in self._fleet.brokers.values():
                 process.stop()
+        await self._read_token()
         if self._untold:
             await self.remember(self._memory)
         instances = await self._fleet.look(clock.now())
@@ -103,8 +106,13 @@ class LocalPlatform:
 
     async def look_last(self) -> tuple[Broker, ...] | None:
         """`known`, asked again before a stop: a loss that was accepted a moment ago leaves no log to be missed."""
+        await self._read_token()
         metadata = await self._api.metadata(self._fleet.answering)
         return tuple(map(self._as_it_is, metadata.brokers)) if metadata else self.known
+
+    async def _read_token(self) -> None:
+        if not self._place.is_lost():
+            self._api.token = await asyncio.to_thread(self._files.token)
 
     def _waits(self) -> str:
         """What only a person can bring about."""
@@ -114,6 +122,8 @@ class LocalPlatform:
             )
         if self._untold:
             return f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
+        if not self._api.token:
+            return f"{self._layout.token_file} to hold one line of 16 characters or more; delete it for a new token"
         if outdated := self._fleet.outdated():
             return (
                 f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "
@@ -188,6 +198,7 @@ class LocalPlatform:
                 # The kernel frees the lock of an ended process; there is nothing that could be done by force.
                 raise StepFailedError("the lock of an ended process is free already")
             case CreateAdopter():
+                await asyncio.to_thread(self._files.restore, step.key.node_id)
                 await self._fleet.create_adopter(step)
             case DeleteAdopter():
                 await self._fleet.delete_adopter(step.uid)
@@ -196,6 +207,7 @@ class LocalPlatform:
                 await self._api.change(self._fleet.answering, admin.ADOPT_DONE, admin.Done, question)
                 self._fleet.forget_left_out(step.key.node_id)
             case StartBroker():
+                await asyncio.to_thread(self._files.restore, step.node_id)
                 await self._fleet.start_broker(step.node_id, self._clusters.expected_by(step.node_id))
             case DrainBroker():
                 await broker_api.drain(self._api, self._fleet.answering, step.node_id)
