@@ -9,6 +9,7 @@ from automq_broker.groups import records as group_records
 from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.coordinator import Coordinator
 from automq_broker.groups.modern.group import ModernGroup
+from automq_broker.groups.timeouts import TimedOut
 from automq_broker.groups.values import (
     CommitRequest,
     FetchRequest,
@@ -40,6 +41,7 @@ class Bench:
         self.answers: dict[Any, Any] = {}
         self.log: list[tuple[bytes, bytes | None]] = []
         self.waiting: list[Append] = []
+        self.timed_out: list[TimedOut] = []
         self.holds = False
         self.checks = True
         self.refuses: ErrorCode | None = None
@@ -55,6 +57,8 @@ class Bench:
             if isinstance(effect, Reply):
                 assert effect.token not in self.answers, f"{effect.token} was answered twice"
                 self.answers[effect.token] = effect.answer
+            elif isinstance(effect, TimedOut):
+                self.timed_out.append(effect)
             else:
                 self.waiting.append(effect)
         if self.checks:

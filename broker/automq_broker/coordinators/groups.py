@@ -1,8 +1,9 @@
 """The group coordinators of this broker: what clients ask of groups, on the runtime of `__consumer_offsets`."""
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
@@ -17,6 +18,7 @@ from automq_broker.groups.coordinator import Coordinator, Decide
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.groups.share.state import ShareGroup
+from automq_broker.groups.timeouts import TimedOut
 from automq_broker.groups.topics import Topics
 from automq_broker.groups.values import (
     CommitAnswer,
@@ -38,10 +40,12 @@ from automq_broker.groups.values import (
     TransactionalCommitRequest,
 )
 from automq_broker.kernel.java import partition_for
+from automq_broker.kernel.limited_log import LimitedLog
 from automq_broker.ports import Clock
 
 Q = TypeVar("Q")
 R = TypeVar("R")
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +77,8 @@ class GroupCoordinators:
         """
         self.config = config
         self.make_id = make_id
+        self._clock = clock
+        self._timeouts = LimitedLog(logger, "group member timed out")
         self._is_topic = is_topic
         self._partition_count = partition_count
         self._created_topics: dict[int, set[str]] = {}
@@ -86,6 +92,7 @@ class GroupCoordinators:
                 encode=records.encode,
                 decode=records.decode,
                 load_pending=Coordinator.load_pending,
+                carry_out=self._log_timeout,
             ),
             clock,
             start_task=start_task,
@@ -262,6 +269,9 @@ class GroupCoordinators:
 
     def _shard(self, group_id: str) -> Shard[Coordinator]:
         return self._runtime.shard(self.partition_of(group_id))
+
+    def _log_timeout(self, _: Shard[Coordinator], effect: TimedOut) -> None:
+        self._timeouts.log(self._clock.monotonic(), logging.INFO, **asdict(effect))
 
     def _loaded(self, shard: Shard[Coordinator]) -> None:
         self._forget_topics(shard, frozenset(self._created_topics.pop(shard.handle.index, ())))

@@ -90,7 +90,7 @@ def complete(turn: Turn, group: Group) -> None:
     """Close the join phase: drop who did not come (static members keep their place), start the next generation."""
     turn.disarm(group, TimerKind.JOIN)
     for member in [m for m in group.members.values() if m.join_token is None and not m.is_static]:
-        forget_member(turn, group, member)
+        _expel(turn, group, TimerKind.JOIN, member)
     if group.members and not group.elect_joined_leader():
         # Only static members are left and none of them came: their sessions decide, not this deadline.
         turn.arm(group, TimerKind.JOIN, max(group.rebalance_timeout_ms, _PATIENCE_MS_MIN))
@@ -164,7 +164,7 @@ def on_sync_deadline(turn: Turn, group: Group) -> None:
     if group.state not in (GroupState.COMPLETING_REBALANCE, GroupState.STABLE) or not group.pending_syncs:
         return
     for member_id in sorted(group.pending_syncs):
-        forget_member(turn, group, group.members[member_id])
+        _expel(turn, group, TimerKind.SYNC, group.members[member_id])
     prepare(turn, group)
 
 
@@ -196,6 +196,11 @@ def forget_member(turn: Turn, group: Group, member: Member) -> None:
     group.remove(member.member_id)
 
 
+def _expel(turn: Turn, group: Group, missed: TimerKind, member: Member) -> None:
+    turn.timed_out(group, missed, member.member_id, member)
+    forget_member(turn, group, member)
+
+
 def on_session_deadline(turn: Turn, group: Group, member_id: str) -> None:
     """A member (or a handed-out id) was silent for its session timeout."""
     if member_id in group.pending_joins:
@@ -206,7 +211,7 @@ def on_session_deadline(turn: Turn, group: Group, member_id: str) -> None:
     member = group.members.get(member_id)
     if member is None or member.is_awaiting:
         return
-    forget_member(turn, group, member)
+    _expel(turn, group, TimerKind.SESSION, member)
     if group.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
         prepare(turn, group)
     elif group.state is GroupState.PREPARING_REBALANCE and group.has_all_joined:

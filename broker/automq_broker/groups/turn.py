@@ -9,6 +9,7 @@ from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.group import Group
 from automq_broker.groups.member import Member
 from automq_broker.groups.modern.group import ModernGroup
+from automq_broker.groups.timeouts import Client, TimedOut
 from automq_broker.groups.topics import Topics
 from automq_broker.groups.values import Answer, Effect, JoinAnswer, SyncAnswer
 from automq_broker.groups.writes import WritesUnderWay
@@ -80,6 +81,10 @@ class Turn:
     def reply(self, token: Token, answer: Answer) -> None:
         """Answer one waiting caller."""
         self.effects.append(Reply(token, answer))
+
+    def timed_out(self, group: Writing, kind: TimerKind, member_id: str, client: Client) -> None:
+        """Have it logged that a member is removed for a deadline: one that hangs says nothing itself."""
+        self.effects.append(TimedOut(group.group_id, member_id, client.client_id, client.client_host, kind.value))
 
     def configured(self, group: ModernGroup, defaults: C) -> C:
         """A dataclass of settings with the group's own configs on top: `TYPE.a.b` replaces the field `a_b`."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from automq_broker.groups.modern.values import ModernAnswer
 from automq_broker.groups.protocol import Protocol
+from automq_broker.groups.timeouts import TimedOut
 from automq_broker.groups.written import NO_TOPIC_ID, CommittedOffset, Record
 from automq_broker.kernel.machines import Append, Reply
 from automq_broker.wire.codes import ErrorCode
@@ -255,7 +256,7 @@ Answer = (
     | ModernAnswer
 )
 
-Effect = Reply | Append[Record]
+Effect = Reply | Append[Record] | TimedOut
 """What comes out of an event."""
 
 

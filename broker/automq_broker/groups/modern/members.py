@@ -3,10 +3,12 @@
 from collections.abc import Callable
 from typing import Any
 
+from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.modern.partitions import PartitionsOf, is_within
 from automq_broker.groups.modern.reconciling import AnyReconciling
 from automq_broker.groups.modern.sittings import Event, Sitting, submit
 from automq_broker.groups.modern.values import MemberState
+from automq_broker.groups.timeouts import Client
 from automq_broker.groups.turn import TimerKind, Turn
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.codes import ErrorCode
@@ -15,6 +17,8 @@ WAITING_INTERVAL_MS = 1000
 """A member that waits for partitions asks again sooner than one that has everything."""
 
 _RETRY_MS = 500
+
+Remove = Callable[[Sitting[Any], str], None]
 
 
 def check_room(group: AnyReconciling, member_id: str, max_size: int) -> None:
@@ -52,22 +56,36 @@ def interval_ms(group: AnyReconciling, member_id: str, configured_ms: int) -> in
     return configured_ms if has_all else min(configured_ms, WAITING_INTERVAL_MS)
 
 
-def fence(
-    turn: Turn, group: AnyReconciling, kind: TimerKind, member_id: str, remove: Callable[[Sitting[Any], str], None]
-) -> None:
+def fence(turn: Turn, group: AnyReconciling, kind: TimerKind, member_id: str, remove: Remove) -> None:
     """A member was silent, or did not do what it was asked to, for too long: it is removed, and learns it if it lives."""
 
+    def overdue() -> Client | None:
+        has_revoked = kind is TimerKind.REVOCATION and group.holding(member_id).state is not MemberState.UNREVOKED
+        return None if has_revoked else group.subscribers.get(member_id)
+
+    submit(turn, group, removal(group, kind, member_id, overdue, remove))
+
+
+def removal(
+    group: ModernGroup, kind: TimerKind, member_id: str, overdue: Callable[[], Client | None], remove: Remove
+) -> Event:
+    """Of a member of any type that missed a deadline. `overdue` finds it, unless it has gone or caught up meanwhile."""
+    removed: Client | None = None
+
     def decide(sitting: Sitting[Any]) -> None:
-        if member_id not in group.subscribers or sitting.turn.is_armed(group, kind, member_id):
-            return  # it has gone, or was heard of while this waited
-        if kind is not TimerKind.REVOCATION or group.holding(member_id).state is MemberState.UNREVOKED:
+        nonlocal removed
+        if sitting.turn.is_armed(group, kind, member_id):
+            return  # it was heard of while this waited
+        if (removed := overdue()) is not None:
             remove(sitting, member_id)
 
     def tell(turn: Turn, _: object, fault: ClientFault | None) -> None:
-        if fault is not None and member_id in group.subscribers:
+        if fault is None and removed is not None:
+            turn.timed_out(group, kind, member_id, removed)
+        elif fault is not None and overdue() is not None:
             turn.arm(group, kind, _RETRY_MS, member_id)
 
-    submit(turn, group, Event(decide, tell))
+    return Event(decide, tell)
 
 
-__all__ = ["WAITING_INTERVAL_MS", "check_epoch", "check_known", "check_room", "fence", "interval_ms"]
+__all__ = ["WAITING_INTERVAL_MS", "check_epoch", "check_known", "check_room", "fence", "interval_ms", "removal"]

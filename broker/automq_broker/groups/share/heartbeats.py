@@ -4,8 +4,8 @@ from functools import partial
 
 from automq_broker.groups.config import ShareGroupConfig
 from automq_broker.groups.modern.finding import check_remembered, existing, existing_or_new
-from automq_broker.groups.modern.members import WAITING_INTERVAL_MS
-from automq_broker.groups.modern.sittings import Event, Sitting, asked, submit
+from automq_broker.groups.modern.members import WAITING_INTERVAL_MS, removal
+from automq_broker.groups.modern.sittings import Sitting, asked, submit
 from automq_broker.groups.modern.values import JOINS, LEAVES, Standing, Target
 from automq_broker.groups.share import assignor
 from automq_broker.groups.share.state import ShareGroup
@@ -25,8 +25,6 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.machines import Token
 from automq_broker.wire.codes import ErrorCode
 
-_RETRY_MS = 500
-
 
 def on_heartbeat(turn: Turn, group: AnyGroup | None, beat: ShareHeartbeat, token: Token) -> None:
     """Answered once what it changed is durable. A member that joins makes the group."""
@@ -41,16 +39,7 @@ def on_heartbeat(turn: Turn, group: AnyGroup | None, beat: ShareHeartbeat, token
 
 def on_deadline(turn: Turn, group: ShareGroup, kind: TimerKind, member_id: str) -> None:
     """A member was silent for a whole session."""
-
-    def fence(sitting: Sitting[ShareGroup]) -> None:
-        if member_id in group.members and not sitting.turn.is_armed(group, kind, member_id):
-            _remove(sitting, member_id)
-
-    def tell(turn: Turn, _: object, fault: ClientFault | None) -> None:
-        if fault is not None and member_id in group.members:
-            turn.arm(group, kind, _RETRY_MS, member_id)
-
-    submit(turn, group, Event(fence, tell))
+    submit(turn, group, removal(group, kind, member_id, lambda: group.members.get(member_id), _remove))
 
 
 def _refusal(fault: ClientFault) -> ShareHeartbeatAnswer:

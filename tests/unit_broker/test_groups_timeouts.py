@@ -1,0 +1,58 @@
+"""The log names each member that is removed without having left, once, with the deadline that it missed."""
+
+import asyncio
+import logging
+
+import pytest
+from automq_broker.groups.values import LeavingMember
+from automq_broker.wire.codes import ErrorCode as E
+from twins.group_broker import Broker
+from twins.group_log import Bench
+from twins.group_partition import GroupStream
+from twins.virtual_time import run_virtual
+from unit_broker.test_groups_forgotten import consumer_beat, share_beat
+from unit_broker.test_streams_groups import beat as streams_beat
+from unit_broker.test_streams_groups import bench_of
+
+
+def told(bench):
+    return [(each.member_id, each.missed) for each in bench.timed_out]
+
+
+@pytest.mark.parametrize("speak", [consumer_beat, share_beat, streams_beat])
+def test_a_silent_member_is_told_of_once_its_removal_is_durable_and_one_that_left_never(speak):
+    bench = bench_of()
+    for member, epoch in ("silent", 0), ("leaving", 0), ("leaving", -1):
+        assert speak(bench, member, epoch).error is E.NONE
+    bench.refuses = E.COORDINATOR_NOT_AVAILABLE
+    bench.advance(60_000)
+    assert not told(bench)
+    bench.refuses = None
+    bench.advance(1000)
+    assert told(bench) == [("silent", "session")]
+
+
+@pytest.mark.parametrize("missed", ["join", "sync"])
+def test_a_classic_member_that_only_sends_heartbeats_is_told_of(missed):
+    bench = Bench(initial_rebalance_delay_ms=10)
+    stuck, leaving = bench.stable("stuck", "leaving")
+    bench.leave(LeavingMember(leaving, None))
+    generation = 1 if missed == "join" else bench.join(stuck).generation
+    for _ in range(13):
+        bench.heartbeat(stuck, generation)
+        bench.advance(5000)
+    assert told(bench) == [(stuck, missed)]
+
+
+def test_the_lines_name_the_client_and_cannot_flood_the_log(caplog):
+    async def scenario():
+        broker = await Broker(GroupStream()).open()
+        await asyncio.gather(*(broker.stable(f"g{number}") for number in range(70)))
+        await asyncio.sleep(20)
+        broker.close()
+
+    with caplog.at_level(logging.INFO):
+        run_virtual(scenario())
+    lines = [each for each in caplog.records if each.message == "group member timed out"]
+    assert len({each.group_id for each in lines}) == len(lines) == 60
+    assert {(each.client_id, each.client_host, each.missed) for each in lines} == {("c", "/127.0.0.1", "session")}
