@@ -15,7 +15,12 @@ from twins.virtual_time import LoopClock
 
 _DEFAULTS = handler_settings(load_settings())
 PEER: Any = SimpleNamespace(
-    room=lambda: 1 << 30, reserve=lambda size: None, fetches_next=None, end_long_poll=None, is_closed=False
+    room=lambda: 1 << 30,
+    reserve=lambda size: None,
+    fetches_next=None,
+    end_long_poll=None,
+    is_closed=False,
+    software_name="",
 )
 
 

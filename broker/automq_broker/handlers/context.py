@@ -78,6 +78,9 @@ class Peer(Protocol):
     end_long_poll: Callable[[], None] | None
     """Has its Fetch answered now, if that still waits for records."""
 
+    is_stalled: Callable[[float], bool] | None
+    """Asked about once a second while no request is under way, with the seconds of silence; True closes the connection."""
+
     principal: str | None
     """Who it is; None until that is proven."""
 

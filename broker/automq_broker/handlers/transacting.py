@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from automq_broker.groups.placement import GROUPS_TOPIC
+from automq_broker.handlers import stalled_offsets
 from automq_broker.handlers.access import Operation, group_named, topic_named, transactional_id_named
 from automq_broker.handlers.context import has_transactions
 from automq_broker.handlers.find_coordinator import create_coordinators_topic
@@ -86,11 +87,14 @@ async def add_offsets(request: AddOffsetsToTxnRequest, context: "RequestContext"
         added = AddRequest(request.transactional_id, who, frozenset([partition]))
         answer = await ask(_coordinators(context).add, added)
         code = told(answer.error, context.api_version, _FENCED_SINCE)
+        if code is ErrorCode.NONE:
+            stalled_offsets.watch(partition.partition, context)
     return AddOffsetsToTxnResponse(error_code=code)
 
 
 async def end(request: EndTxnRequest, context: "RequestContext") -> EndTxnResponse:
     """Commit or abort; answered when that is decided for ever. From version 5 on with the identity to go on with."""
+    context.peer.is_stalled = None
     code, who = refusal(request.transactional_id, context), NO_PRODUCER
     if code is ErrorCode.NONE:
         version = EPOCH_PER_TRANSACTION if context.api_version >= _END_WITH_EPOCH_SINCE else 0

@@ -123,6 +123,8 @@ class Connection(Responder):
             self.abort("request arrives too slowly")
         elif self._is_idle(now):
             self.abort("idle")
+        elif self.view.is_stalled is not None and not self._has_work() and self.view.is_stalled(now - self.active_at):
+            self.close("stalled in a transaction")
 
     def _is_idle(self, now: float) -> bool:
         """Kafka's rule: no byte went either way for connections.max.idle.ms. Who reads slowly takes some in that time."""

@@ -28,6 +28,7 @@ class ConnectionView:
         "is_delegated",
         "is_on_this_machine",
         "is_reserving",
+        "is_stalled",
         "is_tls",
         "listener",
         "login",
@@ -97,6 +98,9 @@ class ConnectionView:
 
         self.end_long_poll: Callable[[], None] | None = None
         """Set by the handler of Fetch, and called by that of FindCoordinator."""
+
+        self.is_stalled: Callable[[float], bool] | None = None
+        """Set by the handler of AddOffsetsToTxn: whether the peer, silent for so many seconds, goes on only if we hang up."""
 
         self.waiting_bytes = 0
         """Of answers that wait for an older one."""

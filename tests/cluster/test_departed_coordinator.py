@@ -1,0 +1,61 @@
+"""librdkafka's transactional producer goes on after the group coordinator that it remembers has died."""
+
+import signal
+from concurrent.futures import Future
+from contextlib import closing, suppress
+from threading import Thread
+
+import pytest
+from automq_broker.kernel.java import partition_for
+from cluster.test_up import TOPIC, cluster
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+from twins.child_process import wait_until
+
+__all__ = ["cluster"]
+pytestmark = pytest.mark.thorough
+
+
+def coordinator(admin, topic, key):
+    partitions = admin.list_topics(topic, 30).topics[topic].partitions
+    return partitions[partition_for(key, len(partitions))].leader
+
+
+def is_unlisted(node_id, client):
+    with suppress(KafkaException):  # it may have asked the dead one
+        return node_id not in client.list_topics(timeout=2).brokers
+    return False
+
+
+def commit(producer, consumer, offset):
+    """In a thread, since the call that hangs ignores its timeout."""
+    done = Future()
+
+    def transact():
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, offset)], consumer.consumer_group_metadata(), 55)
+        producer.commit_transaction(30)
+        done.set_result(None)
+
+    Thread(target=transact, daemon=True).start()
+    done.result(55)
+
+
+def test_offsets_are_committed_after_their_coordinator_was_replaced(cluster):
+    bootstrap = {"bootstrap.servers": cluster.bootstrap}
+    admin, producer = AdminClient(bootstrap), Producer({**bootstrap, "transactional.id": "p"})
+    producer.init_transactions(60)
+    survivor = coordinator(admin, "__transaction_state", "p")
+    described = admin.describe_consumer_groups([f"g{number}" for number in range(10)])
+    coordinators = {group: each.result(60).coordinator.id for group, each in described.items()}
+    group, victim = next(each for each in coordinators.items() if each[1] != survivor)
+    with closing(Consumer({**bootstrap, "group.id": group})) as consumer:
+        commit(producer, consumer, 1)
+        cluster.kill()  # or the broker might be back before the producer has missed it
+        cluster.signal(victim, signal.SIGKILL)
+        wait_until(lambda: is_unlisted(victim, producer), 60, "the producer sees it leave")
+        cluster.spawn()
+        commit(producer, consumer, 2)
+    with closing(Consumer({**bootstrap, "group.id": group})) as consumer:
+        assert consumer.committed([TopicPartition(TOPIC, 0)], 30)[0].offset == 2
+    wait_until(cluster.is_ready, 60, "all brokers serve again")
