@@ -1,6 +1,7 @@
 """A rescue from objects alone finds where leader epochs began, wherever the borders of ranges and blocks lie."""
 
 import uuid
+from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
@@ -10,6 +11,7 @@ from automq_broker.objects.objects import Batch, ObjectHeader, ObjectKind, Strea
 from automq_broker.offline.leader_epochs import EPOCHS_MAX, with_leader_epochs
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.wire.records import Record, encode_batch
+from twins.group_broker import story
 from twins.memory_bucket import MemoryBucket, MemoryStore
 from twins.virtual_time import run_virtual
 from unit_broker.test_rescue_holes import surveyed
@@ -20,8 +22,8 @@ def batch(offset: int, epoch: int) -> Batch:
     return Batch(offset, offset, 1, 1, [data])
 
 
-async def found(epochs, cuts=(), *, later=0, block_bytes=1, damaged=None):
-    """The history without the rescue's own epoch, and the GETs for it. Ranges are uploaded `later` epochs later."""
+async def planned(epochs, cuts=(), *, later=0, block_bytes=1, damaged=None):
+    """A bucket with one batch for each of `epochs`, and its plan. Ranges are uploaded `later` epochs later."""
     bucket = MemoryBucket(store := MemoryStore())
     for number, (start, end) in enumerate(pairwise([0, *cuts, len(epochs)]), 1):
         header = ObjectHeader(
@@ -41,6 +43,13 @@ async def found(epochs, cuts=(), *, later=0, block_bytes=1, damaged=None):
         await bucket.put(data_key(number), [data])
     seen, ids = await surveyed(store), iter(uuid.uuid4, None)
     plan = plan_rescue(seen, cluster_id="c", wal_tails=[], node_id=1, partitions_of={}, new_ids=ids, now_ms=1)
+    return bucket, plan
+
+
+async def found(epochs, cuts=(), *, known=(), **layout):
+    """The history without the rescue's own epoch, and the GETs for it. Surviving metadata tell the `known` part."""
+    bucket, plan = await planned(epochs, cuts, **layout)
+    plan = replace(plan, streams={1: replace(plan.streams[1], opens=(*known, *plan.streams[1].opens))})
     gets = bucket.requests["get"]
     *history, own = (await with_leader_epochs(bucket, plan)).streams[1].opens
     assert own == plan.streams[1].opens[-1]
@@ -71,3 +80,15 @@ def test_a_long_range_is_not_read_through():
 def test_a_damaged_epoch_is_not_believed_and_hides_no_other():
     history, _ = run_virtual(found([0, 0, 0, 1, 1], damaged=15))
     assert history == [(0, 1), (1, 3)]
+
+
+def test_epochs_that_surviving_metadata_know_are_kept_and_cost_no_get():
+    known = [(0, 0), (1, 2), (2, 4)]  # the last one has uploaded nothing
+    assert run_virtual(found([0, 0, 1, 1], [2], known=known)) == (known, 0)
+
+
+@story
+async def test_an_object_that_is_gone_since_the_plan_hides_no_epoch_of_another():
+    bucket, plan = await planned([0, 0, 1, 1], [2])
+    await bucket.delete_many([data_key(1)])
+    assert (await with_leader_epochs(bucket, plan)).streams[1].opens[:-1] == ((1, 2),)

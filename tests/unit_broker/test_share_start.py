@@ -352,3 +352,13 @@ def test_a_share_coordinator_that_moves_keeps_the_state_of_a_partition_that_stay
             assert await brokers.work(2) == [2]
 
     run_virtual(scenario())
+
+
+@story
+async def test_a_read_committed_group_that_starts_at_latest_gets_the_transaction_that_was_open():
+    async with queue(auto_offset_reset="latest", isolation_level="read_committed") as q:
+        await q.put(2)
+        await q.engine.partition("t", 0).append(transactional(1, 0, 0, b"open"))
+        assert await q.got(q.one.fetch()) == []
+        await q.engine.partition("t", 0).append(marker(1, 0, is_commit=True))
+        assert await q.got(q.one.fetch()) == [(2, 2, 1)]

@@ -1,9 +1,11 @@
 """Who gets a place for a GET, and when."""
 
 import asyncio
+import threading
 from random import Random
 
 import pytest
+from automq_broker.adapters.bucket_threads import ReaderThreads
 from automq_broker.store.lane import STALLED_S, Lane
 from twins.virtual_time import run_virtual
 
@@ -63,3 +65,16 @@ def test_no_place_is_lost_or_gained_wherever_callers_are_cancelled(seed: int) ->
         assert await waits(lane, "ABCd") == [0, 0, STALLED_S, 100]
 
     run_virtual(scenario())
+
+
+def test_a_get_that_waits_for_a_thread_ends_when_the_bucket_is_closed() -> None:
+    async def scenario() -> None:
+        threads, release = ReaderThreads("t", 1), threading.Event()
+        first, second = (asyncio.create_task(threads.read("a", lambda: release.wait(20))) for _ in range(2))
+        await asyncio.sleep(0)
+        threads.close()
+        release.set()
+        await asyncio.wait([first, second], timeout=20)
+        assert second.cancelled()
+
+    asyncio.run(scenario())

@@ -1,9 +1,12 @@
 """A change of the resource in the middle of a rollout leaves brokers in an old form above the one whose turn it is."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 from automq_operator.kube import Object
+from automq_operator.observe.look import Look
+from automq_operator.observe.world import _lingering
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.shapes.brokers import ON_DELETE, rolling
 from twins.kube_restarts import Restarts
@@ -323,3 +326,18 @@ def test_a_broker_whose_place_was_taken_by_hand_under_a_full_quota_is_emptied_be
         with restarts.watched({0, 1}):
             world.run(reconciler, 1)
     assert (world.pod(2), restarts.broken) == (None, [])
+
+
+def test_a_pod_without_a_place_lingers_only_while_its_stateful_set_is_halted_and_until_it_is_deleted() -> None:
+    world, _ = running()
+    (stateful_set,) = world.api.of("StatefulSet")
+    stateful_set["spec"]["replicas"] = 2
+
+    def lingering(*present: int) -> tuple[int, ...]:
+        look = Look(resource=world.resource, stateful_sets=[stateful_set], pods=[world.pod(each) for each in present])
+        return _lingering(look, Mock(node_ids=lambda: [0, 1]))
+
+    assert lingering(0, 1, 2) == ()
+    assert lingering(0, 2) == (2,)
+    world.api.remove(world.pod(2))
+    assert lingering(0, 2) == ()
