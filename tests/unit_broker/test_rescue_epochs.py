@@ -1,15 +1,19 @@
 """A rescue from objects alone finds where leader epochs began, wherever the borders of ranges and blocks lie."""
 
+import asyncio
 import uuid
 from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
 import pytest
+from automq_broker.kernel.errors import Refused
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import Batch, ObjectHeader, ObjectKind, StreamSlice, encode_object
+from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.leader_epochs import EPOCHS_MAX, with_leader_epochs
 from automq_broker.offline.rebuild_planner import plan_rescue
+from automq_broker.ports import BucketUnavailable
 from automq_broker.wire.records import Record, encode_batch
 from twins.group_broker import story
 from twins.memory_bucket import MemoryBucket, MemoryStore
@@ -92,3 +96,29 @@ async def test_an_object_that_is_gone_since_the_plan_hides_no_epoch_of_another()
     bucket, plan = await planned([0, 0, 1, 1], [2])
     await bucket.delete_many([data_key(1)])
     assert (await with_leader_epochs(bucket, plan)).streams[1].opens[:-1] == ((1, 2),)
+
+
+@pytest.mark.parametrize(("fault", "reason"), [("outage", "cannot be reached"), ("denied", "denies access")])
+def test_trouble_of_the_whole_bucket_does_not_pass_for_damaged_blocks(fault, reason):
+    async def scenario():
+        bucket, plan = await planned([0, 0, 1, 1])
+        setattr(bucket.faults, fault, True)
+        with pytest.raises(Refused, match=reason):
+            await with_leader_epochs(DeadlineBucket(bucket, Random(1), 20), plan)
+
+    run_virtual(scenario())
+
+
+@story
+async def test_blocks_that_the_store_withholds_are_passed_over_without_a_wait_for_each():
+    bucket, plan = await planned([0] * 50 + [1] * 2)
+    answered = bucket.get
+
+    async def get(key, start, end):
+        if start < plan.objects[0].entries[50].position:
+            raise BucketUnavailable("a chunk is damaged")
+        return await answered(key, start, end)
+
+    bucket.get = get
+    completed = await asyncio.wait_for(with_leader_epochs(DeadlineBucket(bucket, Random(1), 20), plan), 120)
+    assert completed.streams[1].opens[:-1] == ((1, 50),)

@@ -28,27 +28,30 @@ _Starts = list[tuple[StreamEpoch, Offset]]
 
 
 async def with_leader_epochs(bucket: Bucket, plan: RescuePlan) -> RescuePlan:
-    """The plan with the epochs between the last one that it knows of each stream and the rescue's own."""
-    indexes = {index.header.object_id: index for index in plan.objects}
+    """The plan with the epochs between the last one that it knows of each stream and the rescue's own.
+
+    Raises Refused if the bucket is away or denies access.
+    """
+    searches = {index.header.object_id: _Search(bucket, index) for index in plan.objects}
     gate = asyncio.Semaphore(READS_AT_ONCE)
 
     async def completed(stream: PlannedStream) -> PlannedStream:
         async with gate:
-            return replace(stream, opens=tuple(await _history(bucket, stream, indexes)))
+            return replace(stream, opens=tuple(await _history(stream, searches)))
 
     streams = await asyncio.gather(*map(completed, plan.streams.values()))
     return replace(plan, streams={each.stream_id: each for each in streams})
 
 
-async def _history(bucket: Bucket, stream: PlannedStream, indexes: Mapping[ObjectId, ObjectIndex]) -> _Starts:
+async def _history(stream: PlannedStream, searches: Mapping[ObjectId, "_Search"]) -> _Starts:
     *history, own = stream.opens
     newest = max((piece.stream_epoch for piece in stream.ranges), default=-1)
     known = max(history[-1][0] if history else -1, newest - EPOCHS_MAX)
     for piece in stream.ranges:
         if piece.stream_epoch <= known:
             continue
-        blocks = blocks_within(indexes[piece.object_id], piece.position, piece.length)
-        search = _Search(bucket, data_key(piece.object_id))
+        search = searches[piece.object_id]
+        blocks = blocks_within(search.index, piece.position, piece.length)
         for epoch, start in await search.bisect(blocks, known, piece.stream_epoch, at=0):  # most begin with a range
             if known < epoch <= piece.stream_epoch:
                 history = [*(each for each in history if each[1] < start), (epoch, start)]
@@ -56,10 +59,12 @@ async def _history(bucket: Bucket, stream: PlannedStream, indexes: Mapping[Objec
     return [*history, own]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Search:
     bucket: Bucket
-    key: str
+    index: ObjectIndex
+    is_partly_withheld: bool = False
+    """COST: found out once, since each answer renews the command's patience with the bucket."""
 
     async def bisect(self, blocks: Sequence[IndexEntry], above: int, up_to: int, at: int | None = None) -> _Starts:
         """Epochs and offsets of some batches, in their order, with the first batch of each epoch in (above, up_to]."""
@@ -74,11 +79,20 @@ class _Search:
     async def _read(self, block: IndexEntry) -> _Starts:
         try:
             return await read_intact(
-                lambda: self.bucket.get(self.key, block.position, block.position + block.length),
+                lambda: self._get(block.position, block.position + block.length),
                 lambda data: _starts_in(block, data),
             )
-        except (Corrupt, NotFound, Refused, WireError):
+        except (Corrupt, NotFound, WireError):
             return []  # `automq verify --deep` names it; the rest of the cluster must not wait for that
+        except Refused:
+            if not self.is_partly_withheld:
+                # SAFETY: an outage must not pass for damage. The survey has read this byte, so its failure ends the rescue.
+                await self._get(self.index.size - 1, self.index.size)
+                self.is_partly_withheld = True
+            return []
+
+    async def _get(self, start: int, end: int) -> Buffer:
+        return await self.bucket.get(data_key(self.index.header.object_id), start, end)
 
 
 def _starts_in(block: IndexEntry, data: Buffer) -> _Starts:
