@@ -362,3 +362,22 @@ async def test_a_read_committed_group_that_starts_at_latest_gets_the_transaction
         assert await q.got(q.one.fetch()) == []
         await q.engine.partition("t", 0).append(marker(1, 0, is_commit=True))
         assert await q.got(q.one.fetch()) == [(2, 2, 1)]
+
+
+@pytest.mark.parametrize(("is_reset", "start"), [(False, 0), (True, 3)])
+def test_a_leader_that_only_opened_the_state_before_its_log_was_lost_does_not_make_it_look_reset(is_reset, start):
+    async def scenario():
+        async with queue() as q:
+            await q.put(3)
+            if is_reset:
+                await q.ask(q.one.alter_offset(3))
+            else:
+                await q.got(q.one.fetch())
+                assert await q.code(q.one.acknowledge((0, 2, ACCEPT))) == 0
+            key, after_restart, after_loss = TopicIdPartition(TOPIC_ID, 0), [(0, 0), (1, 3)], [(2, 0)]
+            for history in after_restart, after_loss:
+                asked = {key: ShareState(leader_epoch=history[-1][0])}
+                answer = await q.shares.calls.call(StateCall(Action.OPEN, "g", asked, epoch_starts=history))
+            assert answer.states[key].start_offset == start
+
+    run_virtual(scenario())

@@ -215,7 +215,8 @@ class ShareCoordinator:
         if asked.leader_epoch == present.leader_epoch and present.snapshot_epoch < _EPOCH_MAX // 2:
             return present  # a late copy of a leader's own call must not fence it
         kept = _truncated(present, call.epoch_starts)
-        return ShareState(kept.start_offset, kept.batches, asked.leader_epoch, self._next_epoch())
+        written = min(present.snapshot_epoch, 1)  # SAFETY: at 0 it would pass for reset until this leader writes
+        return ShareState(kept.start_offset, kept.batches, asked.leader_epoch, self._next_epoch(), written)
 
     def _is_known(self, key: TopicIdPartition) -> bool:
         return key.partition < self._partition_count(key.topic_id)

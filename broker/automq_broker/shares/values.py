@@ -43,7 +43,8 @@ class StateBatch(NamedTuple):
 class ShareState(NamedTuple):
     """All that is durable of one share partition. Offsets from the start on that no batch names were never delivered.
 
-    `state_epoch` changes when a new leader opens the state and when it is reset; `snapshot_epoch` counts the writes since.
+    `state_epoch` changes when a new leader opens the state and when it is reset; `snapshot_epoch` counts the writes since,
+    from 1 if the opened state was a leader's.
     """
 
     start_offset: int = NO_OFFSET
