@@ -11,7 +11,8 @@ from automq_broker.engine.recover import _drive
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.objects.keys import data_key
-from automq_broker.offline.rebuild import carry_out
+from automq_broker.offline.bucket import DeadlineBucket
+from automq_broker.offline.rebuild import _fill, carry_out
 from automq_broker.offline.rebuild_plan import RescuePlan
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import Survey, survey
@@ -153,5 +154,24 @@ def test_a_transaction_across_lost_objects_counts_as_its_marker_says(is_commit: 
             for which in slice(0, 2), slice(None), slice(None):
                 assert await committed(engine, partition, 0, 1) == wanted
                 await joined(engine, partition, which)
+
+    run_virtual(scenario())
+
+
+def test_an_outage_during_the_rescue_does_not_pass_for_a_damaged_checkpoint() -> None:
+    """The filler would say that no transaction is open, and readers would get aborted records."""
+
+    async def scenario() -> None:
+        world = World()
+        async with world.life(config=CONFIG) as life:
+            partition, _ = await started(life)
+            for number in range(3):
+                await stored(life.running.engine, partition, transactional(1, 0, number, b"open"))
+            _, lost, _ = life.control.state.stream(partition.stream_id).ranges
+        del world.store.objects[data_key(lost.object_id)]
+        away = MemoryBucket(world.store)
+        away.faults.outage = True
+        with pytest.raises(Refused, match="cannot be reached"):
+            await _fill(DeadlineBucket(away, Random(1), 20), await rescued(world.store), now_ms=1)
 
     run_virtual(scenario())

@@ -1,7 +1,7 @@
 """A change of the resource in the middle of a rollout leaves brokers in an old form above the one whose turn it is."""
 
 import asyncio
-from unittest.mock import Mock
+from types import SimpleNamespace
 
 import pytest
 from automq_operator.kube import Object
@@ -335,7 +335,7 @@ def test_a_pod_without_a_place_lingers_only_while_its_stateful_set_is_halted_and
 
     def lingering(*present: int) -> tuple[int, ...]:
         look = Look(resource=world.resource, stateful_sets=[stateful_set], pods=[world.pod(each) for each in present])
-        return _lingering(look, Mock(node_ids=lambda: [0, 1]))
+        return _lingering(look, SimpleNamespace(node_ids=lambda: [0, 1]))
 
     assert lingering(0, 1, 2) == ()
     assert lingering(0, 2) == (2,)

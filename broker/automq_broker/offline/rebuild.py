@@ -208,6 +208,7 @@ async def _checkpoint_of(bucket: Bucket, filler: Filler, stream: PlannedStream) 
             lambda data: _open_at(filler.end, data),
         )
     except (Corrupt, Refused):  # `automq verify` names it; the rest of the cluster must not wait for that
+        await _head_now(bucket)  # SAFETY: raises for an outage, which must not pass for damage
         return b""
 
 
