@@ -47,6 +47,7 @@ class Acceptor:
         self._unauthenticated: dict[int, Connection] = {}
         self._tls = TlsHandshakes(shared.turns)
         self._failures = LimitedLog(log, "handshake failed")
+        self._shortages = LimitedLog(log, "cannot accept a connection")
 
     @property
     def tasks(self) -> "tuple[asyncio.Task[None], ...]":
@@ -62,7 +63,8 @@ class Acceptor:
             except OSError as error:
                 # Gone before it was accepted, or no file left for it: neither may end the accepting.
                 if error.errno in _OUT_OF_FILES:
-                    log.error("cannot accept a connection", extra={"reason": error.strerror, "listener": listener.name})
+                    now = self._shared.monotonic()
+                    self._shortages.log(now, logging.ERROR, reason=error.strerror, listener=listener.name)
                     await asyncio.sleep(0.1)
                 continue
             self._admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
