@@ -18,12 +18,14 @@ from automq_broker.metadata.codec import split_batches
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.snapshots import encode_snapshot
 from automq_broker.metadata.state import State
-from automq_broker.objects.keys import DELTA_PREFIX, SNAPSHOT_PREFIX, parse_meta_key, snapshot_key
+from automq_broker.objects.keys import DATA_PREFIX, DELTA_PREFIX, SNAPSHOT_PREFIX, parse_meta_key, snapshot_key
 
 _log = logging.getLogger(__name__)
 
 _SWEEP_S = 60.0
 """A sweep may take so long, and so may reading back. Snapshots wait for it, and without them the metadata's log grows."""
+
+_LAST_SNAPSHOT_S = 15.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,21 @@ class Chores:
             pieces.append(piece)
             await asyncio.sleep(0)
         self._start(self._store(pieces, seq, nonce), "metadata snapshot")
+
+    async def leave_last_snapshot(self, state: State, seq: int, nonce: str) -> None:
+        """The head is lost, and with it the latest commits: a rescue builds on the newest snapshot, referenced or not.
+
+        A bucket without data gets none: it may have been emptied to start over, which any object would prevent.
+        """
+        await self.drop()
+        key = snapshot_key(seq, nonce)
+        try:
+            async with asyncio.timeout(_LAST_SNAPSHOT_S):
+                if await self._bucket.list(DATA_PREFIX):
+                    await self._bucket.put(key, list(encode_snapshot(state)))
+                    _log.warning("metadata saved for the rescue key=%s", key)
+        except TimeoutError:
+            _log.error("metadata could not be saved for the rescue reason=%s", self._bucket.trouble or "no answer")
 
     def start_sweep(self, head: Head) -> None:
         """Remove what `head`, which this controller committed, made superfluous."""

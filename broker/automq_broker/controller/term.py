@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from automq_broker.controller.head import RetryingBucket
+from automq_broker.controller.head import MetadataLost, RetryingBucket
 from automq_broker.controller.image import MetadataImage
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.snapshots import Chores, TermFigures
@@ -133,6 +133,10 @@ class Term:
                 await self._step()
             await self._chores.drop()
             await self._leadership.release()
+        except MetadataLost:
+            self._is_over = True
+            await self._chores.leave_last_snapshot(self._copy.state, self._copy.seq, self._leadership.new_nonce())
+            raise
         finally:
             self._is_over = True
             while self._queue:
