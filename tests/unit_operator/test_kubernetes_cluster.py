@@ -379,6 +379,20 @@ def test_volumes_that_cannot_grow_empty_no_broker_and_hold_up_other_changes_for_
     assert before.items().isdisjoint(uids(world).items())
 
 
+@pytest.mark.parametrize("node_id", [0, 2])
+def test_a_broker_whose_claim_was_deleted_does_not_wait_for_volumes_to_grow(node_id: int) -> None:
+    world, reconciler = running()
+    before = uids(world)
+    world.controllers.is_resizing = False
+    world.change(wal={"size": "20Gi"})
+    world.run(reconciler, 5)
+    world.controllers.delete_claim(f"wal-orders-broker-{node_id}")
+    world.run(reconciler, 60)
+    assert world.condition("VolumeDeleted") == {}
+    assert all(each.open and not each.cordoned for each in world.brokers.values())
+    assert len(before.items() & uids(world).items()) == node_id, "those below it still wait"
+
+
 def test_a_form_that_kubernetes_refuses_takes_no_broker_out_of_service() -> None:
     world, reconciler = running()
     before = uids(world)

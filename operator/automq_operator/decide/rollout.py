@@ -163,7 +163,7 @@ def _why_halted(
         ("busy", busy or unwell),
         ("form", "" if world.is_form_known else "their new form is not taken yet"),
         ("retention", why_retention_is_at_stake(world) if changes_form else ""),
-        ("growing", _why_growing(world, memory, now)),
+        ("growing", _why_growing(world, memory, now, policy.paused)),
         ("paused", "" if target else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),
         ("volume deleted", _why_log_is_at_stake(world, target.node_id) if target else ""),
         ("moving", "" if is_begun else _why_moving(world, memory, now)),
@@ -194,8 +194,15 @@ def _growing(world: World) -> str:
     return ", ".join(str(each.node_id) for each in world.volumes if each.is_growing and world.is_wanted(each.node_id))
 
 
-def _why_growing(world: World, memory: Memory, now: float) -> str:
-    """A larger volume is used from the next start on. One that cannot grow keeps no other change away for ever."""
+def _why_growing(world: World, memory: Memory, now: float, paused: frozenset[int]) -> str:
+    """A larger volume is used from the next start on. One that cannot grow keeps no other change away for ever.
+
+    SAFETY: nor does it keep a broker writing to a volume that goes with its pod.
+    """
+    if any(
+        _loses_volume(world, each) and not _is_held(world, memory, each, paused) for each in _wanted_instances(world)
+    ):
+        return ""
     growing = _growing(world)
     left_s = _GROWING_MAX_S - (elapsed(memory.growing_since, now) if memory.growing_since is not None else 0.0)
     if not growing or left_s <= 0:
