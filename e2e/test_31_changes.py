@@ -185,6 +185,26 @@ def configs(kubectl: Kubectl, pod: str) -> dict[str, str]:
     return found
 
 
+def test_a_scale_in_does_not_pass_a_missing_image_on_to_the_last_broker(
+    kubectl: Kubectl, orders: Orders, platform: Platform
+) -> None:
+    orders(zones=[NODES[0].zone], brokers={"replicas": 2})
+    pod = min(brokers(kubectl))
+    before = uid_of(kubectl, pod)
+    kubectl.patch("amq", "orders", {"spec": {"image": f"{platform.broker_image}-missing"}})
+    kubectl.wait("amq/orders", "condition=PodsCannotStart", seconds=budgets.ROLLED)
+    kubectl.run("scale", "amq/orders", "--replicas=1")
+    waiting.until(lambda: "is the only one" in str(status(kubectl)["conditions"]), "the cause is told", seconds=90)
+    time.sleep(QUIET_SECONDS)
+    assert (list(brokers(kubectl)), uid_of(kubectl, pod)) == ([pod], before)
+
+    image = next_image(platform)
+    kubectl.patch("amq", "orders", {"spec": {"image": image}})
+    waiting.until(lambda: uid_of(kubectl, pod) not in ("", before), "there is a new pod", seconds=budgets.ROLLED)
+    kubectl.wait(f"pod/{pod}", "condition=Ready", seconds=budgets.CLUSTER_READY)
+    assert image_of(kubectl, pod) == image
+
+
 def test_a_rollout_halts_at_an_image_that_is_not_there_and_who_crashes_meanwhile_comes_back_as_it_was(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, platform: Platform
 ) -> None:

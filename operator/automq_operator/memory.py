@@ -99,6 +99,8 @@ class Memory:
     that it drained and rolled for its own."""
     rolling: int | None = None
     """The broker that the rollout works on."""
+    failed_revision: str = ""
+    """The wanted form, if a broker did not start in it and none has served in it since."""
     moving_since: float | None = None
     """Since when a rollout has been waiting for partitions that move."""
     growing_since: float | None = None

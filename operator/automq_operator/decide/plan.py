@@ -108,7 +108,7 @@ def _why_rolling(world: World, rollout: Plan) -> str | None:
         # None may ever come, and then it is a scale-in that lets the rollout go on.
         return None
     # What waits for a person, a time or another broker may wait for long.
-    lasting = ("window", "paused", "volume deleted", "retention", "growing", "form")
+    lasting = ("window", "paused", "volume deleted", "retention", "growing", "form", "failed form")
     waits = [each.reason for each in rollout.deferrals if each.gate not in lasting]
     return waits[0] if waits else None
 

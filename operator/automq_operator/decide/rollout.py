@@ -5,6 +5,7 @@ from dataclasses import replace
 from automq_operator.decide.configs import why_retention_is_at_stake
 from automq_operator.decide.cordons import is_ours, uncordon
 from automq_operator.decide.drain import is_anybody_else_there
+from automq_operator.decide.failed_form import why_form_is_withheld, with_failed_form
 from automq_operator.decide.proof import is_well
 from automq_operator.decide.values import Deferral, Plan, Policy, Window
 from automq_operator.decide.waits import elapsed
@@ -20,7 +21,7 @@ _GROWING_MAX_S = 1800.0
 
 def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy: str | None) -> Plan:
     """The next step towards `world.revision`, or a wanted restart. A broker that ended is started new by failover."""
-    growing = _growing(world)
+    growing, memory = _growing(world), with_failed_form(world, memory, now)
     memory = replace(memory, growing_since=(memory.growing_since or now) if growing else None)
     if memory.rolling in policy.paused and _may_be_put_off(world, memory.rolling):
         # A pause may last for days. Drains lift the cordon that is left over, once it has ended.
@@ -38,6 +39,8 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
     if gate in ("retention", "growing") and memory.rolling is not None and _may_be_put_off(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
+    if gate == "failed form":
+        memory = replace(memory, rolling=None)  # the turn of a broker that is gone would hold up the watermark
     if gate or target is None:
         count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
         reason = f"{count} to be restarted, but {why}"
@@ -162,6 +165,7 @@ def _why_halted(
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
         ("form", "" if world.is_form_known else "their new form is not taken yet"),
+        ("failed form", why_form_is_withheld(world, memory, target) if target and changes_form else ""),
         ("retention", why_retention_is_at_stake(world) if changes_form else ""),
         ("growing", _why_growing(world, memory, now, policy.paused)),
         ("paused", "" if target else f"brokers {', '.join(map(str, sorted(policy.paused)))} are paused"),

@@ -102,6 +102,7 @@ def _recovered(world: World, recovering: int) -> Told:
 
 _HALTS = {
     "not well": "BrokerNotWell",
+    "failed form": "BrokerNotWell",
     "retention": "RetentionNotApplied",
     "growing": "VolumesGrow",
     "window": "OutsideWindow",

@@ -1,0 +1,40 @@
+"""A form that no broker could start in is kept from the last one, also after a scale-in has removed those that showed it.
+
+With two or more left, the next one tries it beside the others: the cause may be gone, or have been a lack of room.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from automq_operator import names
+from automq_operator.decide.waits import elapsed
+from automq_operator.memory import Memory
+from automq_operator.world import Instance, World
+
+_START_MAX_S: Final = 180.0
+
+
+def with_failed_form(world: World, memory: Memory, now: float) -> Memory:
+    """Remembered until another form is wanted, or a broker serves in this one."""
+    renewed = [each for each in world.instances if each.revision == world.revision]
+    has_failed = memory.failed_revision == world.revision or any(_fails(each, now) for each in renewed)
+    is_proven = any(each.is_working for each in renewed)
+    return replace(memory, failed_revision=world.revision if has_failed and not is_proven else "")
+
+
+def _fails(instance: Instance, now: float) -> bool:
+    is_late = instance.unready_since is not None and elapsed(instance.unready_since, now) >= _START_MAX_S
+    return instance.is_stuck or (is_late and not instance.was_ready)
+
+
+def why_form_is_withheld(world: World, memory: Memory, target: Instance) -> str:
+    """Why this broker is not to be stopped for the wanted form; "" if it may be."""
+    if not memory.failed_revision or len(world.slots) > 1 or target.wants_restart:
+        return ""
+    return (
+        f"broker {target.node_id} is the only one, and another did not start in the new form: correct that, "
+        f"add a broker to try it again, or annotate its pod with {names.RESTART_BROKER}=true"
+    )
+
+
+__all__ = ["why_form_is_withheld", "with_failed_form"]

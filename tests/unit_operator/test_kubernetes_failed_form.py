@@ -1,0 +1,61 @@
+"""A scale-in removes the broker at which a rollout has halted: the last one is not stopped for the same form."""
+
+import pytest
+from automq_operator import names
+from automq_operator.observe.frame import MEMORY
+from unit_operator.test_kubernetes_failover import running
+from unit_operator.test_kubernetes_mid_roll import image_of
+
+TYPO = "broker:typo"
+
+
+def halted(fault="missing_images"):
+    world, reconciler = running(brokers={"replicas": 2})
+    setattr(world.controllers, fault, {TYPO})
+    world.change(image=TYPO)
+    world.run(reconciler, 20)
+    world.api.now += 200
+    world.run(reconciler, 3)
+    assert image_of(world, 1) == TYPO
+    return world, reconciler
+
+
+def scale_in(world, reconciler):
+    world.change(brokers={"replicas": 1})
+    world.run(reconciler, 20)
+    assert world.pod(1) is None
+
+
+@pytest.mark.parametrize("fault", ["missing_images", "hanging_images"])
+def test_the_last_broker_serves_on_and_the_condition_says_why(fault):
+    world, reconciler = halted(fault)
+    uid = world.pod(0)["metadata"]["uid"]
+    scale_in(world, reconciler)
+    world.run(world.operator(), 5)
+    assert (world.pod(0)["metadata"]["uid"], world.brokers[0].status) == (uid, "ACTIVE")
+    assert names.RESTART_BROKER in world.condition("RolloutHalted")["message"]
+    assert MEMORY.validate_python(world.status["memory"]).rolling is None, "it would hold up the watermark"
+
+
+@pytest.mark.parametrize("way_on", ["correction", "scale-out", "annotation"])
+def test_the_rollout_goes_on(way_on):
+    world, reconciler = halted()
+    scale_in(world, reconciler)
+    world.controllers.missing_images = set()
+    if way_on == "annotation":
+        world.pod(0)["metadata"].setdefault("annotations", {})[names.RESTART_BROKER] = "true"
+    else:
+        world.change(**({"image": "broker:2"} if way_on == "correction" else {"brokers": {"replicas": 2}}))
+    world.run(reconciler, 40)
+    assert (image_of(world, 0), world.condition("RolloutHalted")) == (world.resource["spec"]["image"], {})
+
+
+def test_a_form_that_came_to_serve_after_all_is_not_held_against_the_last_broker():
+    world, reconciler = halted()
+    world.controllers.missing_images = set()
+    world.change(brokers={"replicas": 2, "paused": [0]})
+    world.run(reconciler, 15)
+    assert world.brokers[1].status == "ACTIVE"
+    world.change(brokers={"replicas": 1, "paused": []})
+    world.run(reconciler, 40)
+    assert image_of(world, 0) == TYPO
