@@ -56,3 +56,16 @@ def test_the_lines_name_the_client_and_cannot_flood_the_log(caplog):
     lines = [each for each in caplog.records if each.message == "group member timed out"]
     assert len({each.group_id for each in lines}) == len(lines) == 60
     assert {(each.client_id, each.client_host, each.missed) for each in lines} == {("c", "/127.0.0.1", "session")}
+
+
+@pytest.mark.parametrize("speak", [consumer_beat, share_beat, streams_beat])
+def test_a_member_stays_whose_heartbeat_waited_for_a_slow_log(speak):
+    bench = bench_of()
+    epoch = speak(bench, "a", 0).epoch
+    bench.advance(40_000)
+    bench.holds = True
+    speak(bench, "b", 0)
+    speak(bench, "a", epoch)
+    bench.advance(10_000)
+    bench.let_go()
+    assert not told(bench)

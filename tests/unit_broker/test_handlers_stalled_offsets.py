@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from automq_broker.engine.leaders import Leader
+from automq_broker.groups.placement import GROUPS_TOPIC
 from automq_broker.handlers.stalled_offsets import OffsetsWatch
 from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
 from automq_broker.wire.codes import ErrorCode as E
@@ -53,6 +54,21 @@ def test_librdkafka_alone_is_watched_and_only_until_it_ends_its_transaction(soft
             assert (peer.is_stalled is not None) is is_watched
             assert await producer.end() is E.NONE
             assert peer.is_stalled is None
+
+    run_virtual(scenario())
+
+
+def test_the_coordinator_that_is_watched_is_that_of_the_group(monkeypatch):
+    async def scenario():
+        async with World().life() as life:
+            context = replace(await joined(life), peer=SimpleNamespace(software_name="librdkafka"))
+            await with_groups(life, context)
+            leaders = {(GROUPS_TOPIC, 7): NEW}
+            monkeypatch.setattr(context.services.groups, "partition_of", {"g": 7}.get)
+            context.services.engine = SimpleNamespace(leader=lambda topic, _, index, __: leaders.get((topic, index)))
+            producer = Producer(context, has_own_epochs=False)
+            assert [await producer.init(), await producer.add_offsets()] == [E.NONE] * 2
+            assert context.peer.is_stalled(15)
 
     run_virtual(scenario())
 
