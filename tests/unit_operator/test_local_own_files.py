@@ -8,8 +8,11 @@ import pytest
 from automq_broker.admin.token import Token
 from automq_broker.contract.local import UP_LOCK_FILE
 from automq_operator.broker_api import BrokerApi
+from automq_operator.loop import StepFailedError
 from automq_operator.memory import RecoveryKey
+from automq_operator.platforms.local.layout import lay_out
 from automq_operator.steps import CreateAdopter, StartBroker
+from automq_operator.world import Broker, Status
 from unit_operator.test_local_platform import on_a_bench
 
 START = StartBroker(node_id=2, reason="")
@@ -50,6 +53,9 @@ def test_brokers_are_asked_with_a_token_that_was_replaced_or_deleted(tmp_path, g
         assert await api.is_ready(1)
         assert not await BrokerApi({1: guarded}, former).is_ready(1)
         assert path.read_bytes() == saved.encode() if saved else path.stat().st_mode & 0o077 == 0
+        path.write_text("replaced just before the stop")
+        await platform.look_last()
+        assert await api.is_ready(1)
 
     on_a_bench(tmp_path, body)
 
@@ -81,11 +87,13 @@ def test_no_token_is_written_into_a_directory_that_is_no_longer_its_own(tmp_path
 @pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "edited"])
 def test_a_start_gets_its_settings_and_a_secret_back_and_keeps_what_is_there(tmp_path, step, is_deleted):
     async def body(bench):
+        if step is ADOPT:  # also for a broker that is no longer asked for
+            bench.layout = lay_out(tmp_path, brokers=1, bucket=None, port=None, settings=())
         fleet, platform = bench.up(BrokerApi({}, ""))
         properties, secret = bench.layout.properties_file(2), bench.layout.secret_file
         settings, former = properties.read_text(), secret.read_text()
         if is_deleted:
-            shutil.rmtree(tmp_path / "brokers")
+            properties.unlink()
             secret.unlink()
         else:
             properties.write_text(settings := f"{settings}num.partitions=4\n")
@@ -93,5 +101,25 @@ def test_a_start_gets_its_settings_and_a_secret_back_and_keeps_what_is_there(tmp
         bench.processes += [*fleet.brokers.values(), *fleet.adopters.values()]
         assert properties.read_text() == settings
         assert (secret.read_text() != former) is is_deleted
+
+    on_a_bench(tmp_path, body)
+
+
+def test_a_missing_folder_is_made_only_once_nothing_depends_on_its_log(tmp_path):
+    def known(partitions_open):
+        return (Broker(node_id=2, status=Status.STOPPED, broker_epoch=5, volume="v", partitions_open=partitions_open),)
+
+    async def body(bench):
+        fleet, platform = bench.up(BrokerApi({}, ""))
+        shutil.rmtree(bench.layout.broker(2))
+        for brokers in None, known(1):
+            platform.known = brokers
+            with pytest.raises(StepFailedError, match="brokers/2 is missing: put it back"):
+                await platform.act(START)
+        assert not bench.layout.broker(2).exists()
+        platform.known = known(0)
+        await platform.act(START)
+        bench.processes += fleet.brokers.values()
+        assert bench.layout.properties_file(2).exists()
 
     on_a_bench(tmp_path, body)

@@ -29,10 +29,15 @@ class OwnFiles:
                 return found.decode("latin-1")  # as headers are encoded, so that these bytes arrive
         return ""
 
-    def restore(self, node_id: int) -> None:
-        """Write what is missing for a start of this broker, or of its adopter. Raises OSError."""
+    def restore(self, node_id: int, *, is_log_needed: bool) -> None:
+        """Write what is missing for a start of this broker, or of its adopter. Raises OSError.
+
+        No folder takes the place of one whose log is needed: `mv` would put that one inside it.
+        """
         write_secret_once(self._layout.secret_file)
         path = self._layout.properties_file(node_id)
+        if is_log_needed and not path.parent.exists():
+            raise FileNotFoundError(f"{path.parent} is missing: put it back, or make an empty one if it is lost")
         if node_id in self._properties and not path.exists():
             path.parent.mkdir(parents=True, exist_ok=True)
             write_whole(path, self._properties[node_id])

@@ -123,7 +123,7 @@ class LocalPlatform:
         if self._untold:
             return f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
         if not self._api.token:
-            return f"{self._layout.token_file} to hold one line of 16 characters or more; delete it for a new token"
+            return f"{self._layout.token_file} to hold one line of 16 characters or more in UTF-8; delete it for a new token"
         if outdated := self._fleet.outdated():
             return (
                 f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "
@@ -198,7 +198,7 @@ class LocalPlatform:
                 # The kernel frees the lock of an ended process; there is nothing that could be done by force.
                 raise StepFailedError("the lock of an ended process is free already")
             case CreateAdopter():
-                await asyncio.to_thread(self._files.restore, step.key.node_id)
+                await self._restore_files(step.key.node_id)
                 await self._fleet.create_adopter(step)
             case DeleteAdopter():
                 await self._fleet.delete_adopter(step.uid)
@@ -207,7 +207,7 @@ class LocalPlatform:
                 await self._api.change(self._fleet.answering, admin.ADOPT_DONE, admin.Done, question)
                 self._fleet.forget_left_out(step.key.node_id)
             case StartBroker():
-                await asyncio.to_thread(self._files.restore, step.node_id)
+                await self._restore_files(step.node_id)
                 await self._fleet.start_broker(step.node_id, self._clusters.expected_by(step.node_id))
             case DrainBroker():
                 await broker_api.drain(self._api, self._fleet.answering, step.node_id)
@@ -221,6 +221,10 @@ class LocalPlatform:
                 raise StepFailedError("a local cluster consists of files that only automq up changes")
             case _:
                 assert_never(step)
+
+    async def _restore_files(self, node_id: int) -> None:
+        is_needed = self.known is None or any(each.node_id == node_id and each.partitions_open for each in self.known)
+        await asyncio.to_thread(self._files.restore, node_id, is_log_needed=is_needed)
 
     async def _grant(self, step: GrantRescue | RetireBroker) -> None:
         """SAFETY: the process is looked at once more; the controller refuses any epoch but the dead one's."""
