@@ -76,3 +76,24 @@ def test_a_snapshot_that_the_store_never_takes_does_not_keep_the_controller_aliv
             await ended(life)
 
     run_virtual(scenario())
+
+
+@story
+async def test_it_does_not_outlive_the_return_to_an_older_head_and_mislead_the_next_rescue():
+    world = World()
+    async with world.life() as life:
+        await used(life)
+        await life.running.engine.uploader.upload_all()
+        backup = world.store.objects[HEAD_KEY]
+        await life.control.submit(CreateTopic(name="abandoned", topic_id=uuid.UUID(int=78), partitions=1))
+        await asyncio.sleep(300)
+        del world.store.objects[HEAD_KEY]
+        await ended(life)
+    world.store.objects[HEAD_KEY] = backup
+    async with world.life() as life:
+        await life.start()
+        await life.control.submit(CreateTopic(name="later", topic_id=uuid.UUID(int=79), partitions=1))
+        await asyncio.sleep(5)
+        del world.store.objects[HEAD_KEY]
+        await ended(life)
+    assert {each.name for each in (await rescued(world.store)).older.topics()} == {"t", "young", "later"}

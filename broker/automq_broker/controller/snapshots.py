@@ -26,6 +26,8 @@ _SWEEP_S = 60.0
 """A sweep may take so long, and so may reading back. Snapshots wait for it, and without them the metadata's log grows."""
 
 _LAST_SNAPSHOT_S = 15.0
+_LAST_NONCE = "last"
+"""Marks the snapshot that is left when the head is lost; no head ever references one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,13 +96,13 @@ class Chores:
             await asyncio.sleep(0)
         self._start(self._store(pieces, seq, nonce), "metadata snapshot")
 
-    async def leave_last_snapshot(self, state: State, seq: int, nonce: str) -> None:
+    async def leave_last_snapshot(self, state: State, seq: int) -> None:
         """The head is lost, and with it the latest commits: a rescue builds on the newest snapshot, referenced or not.
 
         A bucket without data gets none: it may have been emptied to start over, which any object would prevent.
         """
         await self.drop()
-        key = snapshot_key(seq, nonce)
+        key = snapshot_key(seq, _LAST_NONCE)
         try:
             async with asyncio.timeout(_LAST_SNAPSHOT_S):
                 if await self._bucket.list(DATA_PREFIX):
@@ -178,8 +180,11 @@ async def sweep(bucket: RetryingBucket, head: Head, on_lost: Callable[[str], Non
 
 
 def _is_garbage(key: str, head: Head) -> bool:
+    """SAFETY: a last snapshot above a head that was put back is of another history, and would win the next rescue."""
     parsed = parse_meta_key(key)
-    return parsed is not None and parsed.seq <= head.seq and not head.references(key)
+    if parsed is None or head.references(key):
+        return False
+    return parsed.seq <= head.seq or parsed.nonce == _LAST_NONCE
 
 
 __all__ = ["Chores", "StoredSnapshot", "TermFigures", "sweep"]

@@ -135,7 +135,7 @@ class Term:
             await self._leadership.release()
         except MetadataLost:
             self._is_over = True
-            await self._chores.leave_last_snapshot(self._copy.state, self._copy.seq, self._leadership.new_nonce())
+            await self._chores.leave_last_snapshot(self._copy.state, self._copy.seq)
             raise
         finally:
             self._is_over = True
