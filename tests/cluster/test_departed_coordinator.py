@@ -17,8 +17,17 @@ pytestmark = pytest.mark.thorough
 
 
 def coordinator(admin, topic, key):
-    partitions = admin.list_topics(topic, 30).topics[topic].partitions
-    return partitions[partition_for(key, len(partitions))].leader
+    """Waits for it: the topic may be just about to open."""
+    leader = -1
+
+    def is_led():
+        nonlocal leader
+        if (found := admin.list_topics(timeout=30).topics.get(topic)) and found.partitions:
+            leader = found.partitions[partition_for(key, len(found.partitions))].leader
+        return leader >= 0
+
+    wait_until(is_led, 60, f"{key} has a coordinator")
+    return leader
 
 
 def is_unlisted(node_id, client):
@@ -46,8 +55,8 @@ def test_offsets_are_committed_after_their_coordinator_was_replaced(cluster):
     admin, producer = AdminClient(bootstrap), Producer({**bootstrap, "transactional.id": "p"})
     producer.init_transactions(60)
     survivor = coordinator(admin, "__transaction_state", "p")
-    described = admin.describe_consumer_groups([f"g{number}" for number in range(10)])
-    coordinators = {group: each.result(60).coordinator.id for group, each in described.items()}
+    admin.describe_consumer_groups(["g0"])["g0"].exception(60)  # makes the groups' topic, whatever the answer is
+    coordinators = {f"g{number}": coordinator(admin, "__consumer_offsets", f"g{number}") for number in range(10)}
     group, victim = next(each for each in coordinators.items() if each[1] != survivor)
     with closing(Consumer({**bootstrap, "group.id": group})) as consumer:
         commit(producer, consumer, 1)
