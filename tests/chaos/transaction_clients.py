@@ -71,12 +71,12 @@ class _Worker:
         if ends := {each.partition(): each.offset() + 1 for each in messages}:
             offsets = [TopicPartition(_TOPIC, *end) for end in ends.items()]
             group = consumer.consumer_group_metadata()
-            _or_give_up(lambda: producer.send_offsets_to_transaction(offsets, group, _CALL_S))
+            or_give_up(lambda: producer.send_offsets_to_transaction(offsets, group, _CALL_S))
         return attempt
 
 
-def _or_give_up(call: Callable[[], None]) -> None:
-    """Raises TimeoutError if the call outlasts its own timeout, and leaves it to its thread.
+def or_give_up(call: Callable[[], None], limit_s: float = _CALL_S + 1) -> None:
+    """Raises TimeoutError if the call outlasts the limit, and leaves it to its thread.
 
     librdkafka neither sends nor times out TxnOffsetCommit while the coordinator that it has cached is a broker that has left the
     metadata (confluentinc/librdkafka#5511).
@@ -90,7 +90,7 @@ def _or_give_up(call: Callable[[], None]) -> None:
             outcome.set_exception(error)
 
     Thread(target=run, daemon=True).start()
-    outcome.result(_CALL_S + 1)
+    outcome.result(limit_s)
 
 
 @contextmanager

@@ -1,12 +1,11 @@
 """librdkafka's transactional producer goes on after the group coordinator that it remembers has died."""
 
 import signal
-from concurrent.futures import Future
 from contextlib import closing, suppress
-from threading import Thread
 
 import pytest
 from automq_broker.kernel.java import partition_for
+from chaos.transaction_clients import or_give_up
 from cluster.test_up import TOPIC, cluster
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -37,17 +36,12 @@ def is_unlisted(node_id, client):
 
 
 def commit(producer, consumer, offset):
-    """In a thread, since the call that hangs ignores its timeout."""
-    done = Future()
-
     def transact():
         producer.begin_transaction()
         producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, offset)], consumer.consumer_group_metadata(), 55)
         producer.commit_transaction(30)
-        done.set_result(None)
 
-    Thread(target=transact, daemon=True).start()
-    done.result(55)
+    or_give_up(transact, 55)
 
 
 def test_offsets_are_committed_after_their_coordinator_was_replaced(cluster):
