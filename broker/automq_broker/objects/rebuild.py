@@ -59,6 +59,11 @@ class RescuedStream:
     ranges: tuple[RescuedRange, ...]
     gaps: tuple[tuple[Offset, Offset], ...]
 
+    @property
+    def name(self) -> str:
+        """Of its partition, as Kafka's tools write it."""
+        return f"{self.topic}-{self.partition}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeftOut:
@@ -74,6 +79,8 @@ class Rescued:
 
     cluster_id: str
     streams: tuple[RescuedStream, ...]
+    displaced: tuple[RescuedStream, ...]
+    """Partitions whose stream id a later one was given too, by brokers that served from old metadata."""
     objects: tuple[ObjectIndex, ...]
     left_out: tuple[LeftOut, ...]
     next_object_id: ObjectId
@@ -91,18 +98,22 @@ def rebuild(found: Iterable[tuple[str, ObjectIndex, int]], *, cluster_id: str | 
     cluster = cluster_id if cluster_id is not None else _commonest([index for _, index, _ in everything])
     left_out: list[LeftOut] = []
     objects = _plausible(everything, cluster, left_out)
-    streams = _name_winners([_rebuild_stream(one) for one in _slices_by_stream(objects)], objects, left_out)
+    holders = [[_rebuild_stream(each) for each in _by_partition(one)] for one in _slices_by_stream(objects)]
+    streams = _name_winners([each[-1] for each in holders], objects, left_out)
+    displaced = [stream for each in holders for stream in each[:-1]]
+    named = {piece.object_id for stream in displaced for piece in stream.ranges}
     used = {piece.object_id for stream in streams for piece in stream.ranges}
     left_out.extend(
         LeftOut(subject=f"object {index.header.object_id}", reason="its records are all in newer objects")
         for index in objects
-        if index.header.object_id not in used
+        if index.header.object_id not in used and index.header.object_id not in named
     )
     every_slice = [piece for index in objects for piece in index.slices]
     epochs = [index.header.broker_epoch for index in objects] + [piece.stream_epoch for piece in every_slice]
     return Rescued(
         cluster_id=cluster,
         streams=tuple(streams),
+        displaced=tuple(displaced),
         objects=tuple(index for index in objects if index.header.object_id in used),
         left_out=tuple(left_out),
         next_object_id=ObjectId(max((index.header.object_id for index in objects), default=-1) + 1),
@@ -161,6 +172,14 @@ def _slices_by_stream(objects: Iterable[ObjectIndex]) -> list[list[_Slice]]:
         for piece in index.slices:
             by_stream[piece.stream_id].append(_Slice(index.header, piece))
     return [by_stream[stream_id] for stream_id in sorted(by_stream)]
+
+
+def _by_partition(slices: Iterable[_Slice]) -> list[list[_Slice]]:
+    """The slices of one stream id; the partition that was written last comes last."""
+    by_partition: dict[tuple[str, int], list[_Slice]] = defaultdict(list)
+    for one in slices:
+        by_partition[one.piece.topic, one.piece.partition].append(one)
+    return sorted(by_partition.values(), key=lambda each: max(one.header.created_ms for one in each))
 
 
 def _rebuild_stream(slices: Sequence[_Slice]) -> RescuedStream:

@@ -1,6 +1,7 @@
 """Which log a rescued stream goes on from, and what has to give way where offsets were given twice.
 
 That happens when brokers serve from old metadata. A rescue can keep only one history: the bucket's, and behind it one log's.
+They give stream ids twice, too. Objects name their partition, so they decide whose an id is; logs do not.
 """
 
 from bisect import bisect_left
@@ -28,10 +29,15 @@ def choose_tails(
     chosen, losses = {}, []
     for stream_id, rivals in by_stream.items():
         ranges = found[stream_id].ranges if stream_id in found else ()
-        chosen[stream_id], lost = _choose(rivals, older.streams.get(stream_id) if older else None, ranges, writers)
+        names = _names(stream_id, found.get(stream_id), older)
+        if len(names) > 1:
+            chosen[stream_id], lost = _pass_over(rivals)
+            reason = f"both were stream {stream_id}, and a log does not tell whose its records are"
+        else:
+            chosen[stream_id], lost = _choose(rivals, older.streams.get(stream_id) if older else None, ranges, writers)
+            reason = "other records were given such offsets too"
         losses += [
-            f"{_name(stream_id, found.get(stream_id), older)} offsets {offsets[0]}..{offsets[-1]} in the WAL of node "
-            f"{node_id}: other records were given such offsets too"
+            f"{' or '.join(names)} offsets {offsets[0]}..{offsets[-1]} in the WAL of node {node_id}: {reason}"
             for node_id, offsets in lost
             if offsets
         ]
@@ -52,12 +58,24 @@ def _choose(
     return last, lost
 
 
-def _name(stream_id: StreamId, found: RescuedStream | None, older: State | None) -> str:
-    if found is not None:
-        return f"{found.topic}-{found.partition}"
+def _pass_over(tails: Sequence[WalTail]) -> tuple[WalTail, list[tuple[NodeId, range]]]:
+    """An empty tail behind all of them, so that no start replays any."""
+    last = max(tails, key=lambda tail: tail.end_offset)
+    lost = [(tail.node_id, range(tail.first_offset, tail.end_offset)) for tail in tails]
+    return replace(last, first_offset=last.end_offset), lost
+
+
+def contested_ids(rescued: Rescued, older: State | None) -> set[StreamId]:
+    """Stream ids that the metadata give to another partition than the objects do."""
+    return {each.stream_id for each in rescued.streams if len(_names(each.stream_id, each, older)) > 1}
+
+
+def _names(stream_id: StreamId, found: RescuedStream | None, older: State | None) -> list[str]:
+    """Not by topic id: who misses a topic makes it again under its name, and wants its records there."""
+    names = set() if found is None else {found.name}
     if older is not None and (stream := older.streams.get(stream_id)) is not None:
-        return f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}"
-    return f"stream {stream_id}"
+        names.add(f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}")
+    return sorted(names) or [f"stream {stream_id}"]
 
 
 def displaced(
@@ -92,4 +110,4 @@ def _is_foreign(piece: RescuedRange, writer: NodeId, tail: WalTail, stream: Stre
     return is_superseded and judge_tail(stream, writer, piece.stream_epoch, piece.end) is Tail.UNKNOWN
 
 
-__all__ = ["choose_tails", "displaced"]
+__all__ = ["choose_tails", "contested_ids", "displaced"]

@@ -17,7 +17,7 @@ from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_
 from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
-from automq_broker.offline.forks import choose_tails
+from automq_broker.offline.forks import choose_tails, contested_ids
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
 from automq_broker.offline.survey import Survey
 
@@ -82,6 +82,7 @@ class _Planner:
         self._topics: dict[UUID, PlannedTopic] = {}
         self._left_out = [*survey.unreadable, *self._rescued.left_out]
         self._tails, self._losses = choose_tails(wal_tails, self._rescued, self._older)
+        self._contested = contested_ids(self._rescued, self._older)
         self._last_logged_epoch = max((tail.stream_epoch for tail in wal_tails), default=0)
         self._notes: list[str] = []
         older_next = self._older.next_stream_id if self._older else 0
@@ -112,6 +113,7 @@ class _Planner:
         has_new_levels = self._older is None and (self._survey.is_newborn or had_features)
         self._tell_what_is_unknown(has_new_levels=has_new_levels)
         self._tell_owners(streams.values())
+        self._tell_displaced()
         return RescuePlan(
             cluster_id=self._cluster_id,
             source=self._survey.older.source if self._survey.older else "objects alone",
@@ -120,7 +122,7 @@ class _Planner:
             streams=streams,
             objects=tuple(index for index in self._rescued.objects if index.header.object_id in used),
             left_out=tuple(self._left_out),
-            losses=tuple(self._losses),
+            losses=tuple(dict.fromkeys(self._losses)),
             notes=tuple(self._notes),
             last_epoch=self._last_epoch() + EPOCH_MARGIN,
             next_stream_id=self._fresh_stream_id,
@@ -146,22 +148,27 @@ class _Planner:
                 is_internal=row.is_internal,
                 created_ms=row.created_ms,
                 configs=row.configs,
-                streams={partition.index: partition.stream_id for partition in row.partitions},
+                streams={
+                    each.index: self._fresh_stream() if each.stream_id in self._contested else each.stream_id
+                    for each in row.partitions
+                },
             )
 
     def _take_found_topics(self) -> None:
         """Topics and partitions that only objects know: made after the older metadata, unless deleted before it."""
+        known = {key: topic for topic in self._topics.values() for key in topic.streams.values()}
+        made_again = {each.topic_id: known[key] for key, each in self._found.items() if key in known}
         for stream in sorted(self._found.values(), key=lambda one: one.stream_id):
-            if self._is_known(stream.stream_id):
+            if stream.stream_id in known:
                 continue
-            if self._older is not None and stream.stream_id < self._older.next_stream_id:
+            if self._was_given(stream.stream_id) and stream.stream_id not in self._contested:
                 del self._found[stream.stream_id]
                 reason = f"topic {stream.topic} was deleted before {self._survey.older and self._survey.older.source}"
                 self._left_out.append(LeftOut(subject=f"stream {stream.stream_id}", reason=reason))
                 continue
-            self._make_room(stream)
-            topic = self._topics.get(stream.topic_id)
+            topic = self._topics.get(stream.topic_id) or made_again.get(stream.topic_id)
             if topic is None:
+                self._make_room(stream)
                 topic = self._topics[stream.topic_id] = PlannedTopic(
                     topic_id=stream.topic_id,
                     name=stream.topic,
@@ -170,15 +177,14 @@ class _Planner:
                 )
             topic.streams[stream.partition] = stream.stream_id
 
-    def _is_known(self, stream_id: int) -> bool:
-        return self._older is not None and stream_id in self._older.streams
+    def _was_given(self, stream_id: int) -> bool:
+        return self._older is not None and stream_id < self._older.next_stream_id
 
     def _make_room(self, stream: RescuedStream) -> None:
         """The same name under another id: the older topic was deleted, and made anew."""
         for topic in [each for each in self._topics.values() if each.name == stream.topic]:
-            if topic.topic_id != stream.topic_id:
-                del self._topics[topic.topic_id]
-                self._notes.append(f"topic {topic.name} of id {topic.topic_id} had been deleted and made anew")
+            del self._topics[topic.topic_id]
+            self._notes.append(f"topic {topic.name} of id {topic.topic_id} had been deleted and made anew")
 
     def _fill_partitions(self, topic: PlannedTopic) -> None:
         """Partitions of which no record reached an object, as far as others tell that they exist.
@@ -205,8 +211,10 @@ class _Planner:
         """Partitions that are made together get neighbouring stream ids, which matters for what only a WAL holds."""
         nearest = min(topic.streams, key=lambda known: abs(known - partition))
         likely = StreamId(topic.streams[nearest] - nearest + partition)
-        if likely > 0 and likely not in used and likely < self._known_end and likely not in self._seen:
-            return likely
+        is_taken = likely in used or likely in self._seen or self._was_given(likely)
+        return likely if 0 < likely < self._known_end and not is_taken else self._fresh_stream()
+
+    def _fresh_stream(self) -> StreamId:
         self._fresh_stream_id += 1
         return StreamId(self._fresh_stream_id - 1)
 
@@ -215,7 +223,7 @@ class _Planner:
         for tail in self._tails.values():
             if tail.stream_id in used or tail.stream_id in self._seen:
                 continue
-            if self._older is not None and tail.stream_id < self._older.next_stream_id:
+            if self._was_given(tail.stream_id):
                 subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
                 self._left_out.append(LeftOut(subject=subject, reason=_DELETED_OR_UNSEEN))
                 continue
@@ -247,7 +255,7 @@ class _Planner:
 
     def _stream(self, topic: PlannedTopic, partition: int, stream_id: StreamId) -> PlannedStream:
         found = self._found.get(stream_id)
-        older = self._older.stream(stream_id) if self._older else None
+        older = self._older_stream(topic, partition, stream_id)
         tail = self._tails.get(stream_id)
         name = f"{topic.name}-{partition}"
         trim = older.start_offset if older else Offset(0)
@@ -279,6 +287,14 @@ class _Planner:
             ranges=ranges,
             fillers=tuple(fillers),
         )
+
+    def _older_stream(self, topic: PlannedTopic, partition: int, stream_id: StreamId) -> StreamRow | None:
+        """A partition that had to give up its stream id keeps its offsets and epochs, which its consumers know."""
+        known = self._older.topics_by_id.get(topic.topic_id) if self._older else None
+        if self._older is None or known is None or partition >= len(known.streams):
+            return None
+        former = StreamId(known.streams[partition])
+        return self._older.stream(former) if former == stream_id or stream_id not in self._found else None
 
     def _owner(self, found: RescuedStream | None, older: StreamRow | None) -> NodeId:
         """Who had it last. The node of most objects stands for one that nothing names; without any, this one.
@@ -316,6 +332,11 @@ class _Planner:
 
     def _lose(self, name: str, start: int, end: int) -> None:
         self._losses.append(f"{name} offsets {start}..{end - 1}")
+
+    def _tell_displaced(self) -> None:
+        for stream in self._rescued.displaced:
+            if stream.ranges:
+                self._lose(stream.name, stream.ranges[0].start, stream.ranges[-1].end)
 
     def _tell_owners(self, streams: Iterable[PlannedStream]) -> None:
         """No other broker may inherit by itself: an owner's log may hold the newest records."""
