@@ -75,6 +75,19 @@ def test_each_of_the_latest_epochs_costs_one_get_where_it_began_with_a_range():
     assert gets == EPOCHS_MAX
 
 
+@pytest.mark.parametrize("cuts", [(), (1,), (2,), (1, 2, 3)])
+def test_epochs_from_before_an_earlier_rescue_are_found_however_ranges_were_joined(cuts):
+    history, _ = run_virtual(found([0, 1, 2004, 2005], cuts))
+    assert history == [(0, 0), (1, 1), (2004, 2), (2005, 3)]
+
+
+@pytest.mark.parametrize("since", [1, EPOCHS_MAX - 1, EPOCHS_MAX, EPOCHS_MAX + 1])
+def test_the_leap_of_an_earlier_rescue_counts_as_one_epoch(since):
+    epochs = [*range(20), *range(2000, 2000 + since)]
+    history, gets = run_virtual(found(epochs, range(1, len(epochs))))
+    assert ([epoch for epoch, _ in history], gets) == (epochs[-EPOCHS_MAX:], EPOCHS_MAX)
+
+
 def test_a_long_range_is_not_read_through():
     history, gets = run_virtual(found([0] * 300 + [1] * 212))
     assert history == [(0, 0), (1, 300)]

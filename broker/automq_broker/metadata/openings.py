@@ -7,7 +7,7 @@ epoch ends in the metadata exactly where it ends in its node's log, unless one o
 from enum import Enum, auto
 
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch
-from automq_broker.metadata.rebuilding import EPOCH_MARGIN
+from automq_broker.metadata.rebuilding import is_across_rescue
 from automq_broker.metadata.tables import Stream
 
 
@@ -25,7 +25,7 @@ def judge_tail(stream: Stream, node_id: NodeId, epoch: StreamEpoch, end: Offset)
     """`epoch` and `end` are those of the stream's last record in the log of that node."""
     if epoch > stream.epoch:
         return Tail.UNKNOWN
-    if stream.epoch - epoch > EPOCH_MARGIN // 2:  # a rescue takes streams away unasked, and leaps in epochs
+    if is_across_rescue(epoch, stream.epoch):  # it takes streams away unasked
         return Tail.AGREED
     if epoch == stream.epoch and stream.is_open:
         return Tail.AGREED if stream.owner == node_id else Tail.UNKNOWN

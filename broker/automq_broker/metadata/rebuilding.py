@@ -17,6 +17,11 @@ EPOCH_MARGIN: Final = 1000
 """How far a rescued stream's next epoch lies above what is known: clients ignore metadata whose epochs fall."""
 
 
+def is_across_rescue(earlier_epoch: int, later_epoch: int) -> bool:
+    """Whether two epochs of a stream lie so far apart that a rescue is taken to have come between them."""
+    return later_epoch - earlier_epoch > EPOCH_MARGIN // 2
+
+
 def build_state(
     cluster_id: str,
     *,
@@ -112,4 +117,4 @@ _REBUILT: Final = frozenset({
     "blocks", "config_rows", "partition_counts", "range_counts",
 })  # fmt: skip
 
-__all__ = ["EPOCH_MARGIN", "build_state"]
+__all__ = ["EPOCH_MARGIN", "build_state", "is_across_rescue"]

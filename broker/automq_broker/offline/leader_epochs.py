@@ -6,12 +6,14 @@ uploaded it, or the newest of those that were joined.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from typing import Final
 
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch
+from automq_broker.metadata.rebuilding import is_across_rescue
 from automq_broker.objects.keys import data_key
 from automq_broker.objects.objects import IndexEntry, ObjectIndex, blocks_within, check_block
 from automq_broker.offline.rebuild_plan import PlannedStream, RescuePlan
@@ -45,8 +47,7 @@ async def with_leader_epochs(bucket: Bucket, plan: RescuePlan) -> RescuePlan:
 
 async def _history(stream: PlannedStream, searches: Mapping[ObjectId, "_Search"]) -> _Starts:
     *history, own = stream.opens
-    newest = max((piece.stream_epoch for piece in stream.ranges), default=-1)
-    known = max(history[-1][0] if history else -1, newest - EPOCHS_MAX)
+    known = _below_latest((piece.stream_epoch for piece in stream.ranges), history[-1][0] if history else -1)
     for piece in stream.ranges:
         if piece.stream_epoch <= known:
             continue
@@ -57,6 +58,17 @@ async def _history(stream: PlannedStream, searches: Mapping[ObjectId, "_Search"]
                 history = [*(each for each in history if each[1] < start), (epoch, start)]
                 known = epoch
     return [*history, own]
+
+
+def _below_latest(of_ranges: Iterable[int], known: int) -> int:
+    """The epoch above which the search begins, `known` at least. The leap of an earlier rescue counts as one."""
+    left = EPOCHS_MAX
+    for later, earlier in pairwise(sorted({known, *(each for each in of_ranges if each > known)}, reverse=True)):
+        passed = 1 if is_across_rescue(earlier, later) else later - earlier
+        if passed > left:
+            return later - left
+        left -= passed
+    return known
 
 
 @dataclass(slots=True)
