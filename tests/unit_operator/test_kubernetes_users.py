@@ -33,10 +33,10 @@ class Users(Claims):
         found: Object = self.world.api.objects.get(("Secret", "shop", name), {"data": {}})
         return {key: base64.b64decode(value).decode() for key, value in found["data"].items()}
 
-    def put(self, name: str, **data: str) -> None:
+    def put(self, name: str, encoding: str = "utf-8", **data: str) -> None:
         """A Secret of somebody else."""
         before = self.world.api.objects.get(("Secret", "shop", name), {"metadata": {"name": name, "namespace": "shop"}})
-        encoded = {key: base64.b64encode(value.encode()).decode() for key, value in data.items()}
+        encoded = {key: base64.b64encode(value.encode(encoding)).decode() for key, value in data.items()}
         self.world.api.put({"apiVersion": "v1", "kind": "Secret", "metadata": before["metadata"], "data": encoded})
 
     def logs_in(self, user: str, password: str) -> bool:
@@ -119,6 +119,13 @@ def test_a_password_that_leaked_ends_at_once(kafka: Users) -> None:
         kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}, "previousPasswordSeconds": seconds})
         kafka.reconcile()
     assert (kafka.logs_in("app", "leaked"), kafka.logs_in("app", "fresh")) == (False, True)
+
+
+def test_a_password_from_a_file_that_powershell_wrote_is_the_one_that_was_typed(kafka: Users) -> None:
+    kafka.put("mine", "utf-16", password="open sesame\r\n")
+    kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}})
+    kafka.reconcile()
+    assert kafka.logs_in("app", "open sesame")
 
 
 def test_passwords_stand_in_secrets_and_nowhere_else(kafka: Users, caplog: pytest.LogCaptureFixture) -> None:

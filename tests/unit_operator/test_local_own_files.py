@@ -38,7 +38,15 @@ def guarded(tmp_path):
         server.shutdown()
 
 
-@pytest.mark.parametrize("saved", ["0123456789abcdef\n", "\ufeff0123456789abcdef\r\n", "ein Paßwort für 20 €", None])
+@pytest.mark.parametrize(
+    "saved",
+    [
+        b"0123456789abcdef\n",
+        *map("0123456789abcdef\r\n".encode, ("utf-8-sig", "utf-16")),
+        "ein Paßwort für 20 €".encode(),
+        None,
+    ],
+)
 def test_brokers_are_asked_with_a_token_that_was_replaced_or_deleted(tmp_path, guarded, saved):
     async def body(bench):
         path = bench.layout.token_file
@@ -48,11 +56,11 @@ def test_brokers_are_asked_with_a_token_that_was_replaced_or_deleted(tmp_path, g
         await platform.observe()
         path.unlink()
         if saved:
-            path.write_bytes(saved.encode())
+            path.write_bytes(saved)
         assert not (await platform.observe()).waits
         assert await api.is_ready(1)
         assert not await BrokerApi({1: guarded}, former).is_ready(1)
-        assert path.read_bytes() == saved.encode() if saved else path.stat().st_mode & 0o077 == 0
+        assert path.read_bytes() == saved if saved else path.stat().st_mode & 0o077 == 0
         path.write_text("replaced just before the stop")
         await platform.look_last()
         assert await api.is_ready(1)

@@ -3,7 +3,7 @@
 import ssl
 from pathlib import Path
 
-from automq_broker.kernel.text import is_utf16
+from automq_broker.contract.text import is_utf16
 
 
 def client_context(ca_file: Path | str | None) -> ssl.SSLContext:

@@ -17,8 +17,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from automq_broker.adapters.bucket_threads import OBJECT_LANES, Lanes
 from automq_broker.adapters.directory_bucket import DirectoryBucket
 from automq_broker.adapters.s3_location import S3Location
+from automq_broker.contract.text import is_utf16
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import is_utf16
 from automq_broker.ports import Bucket
 
 _BUCKET_ID = re.compile(r"(-?\d+)@(.*)", re.DOTALL)

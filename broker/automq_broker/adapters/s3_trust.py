@@ -11,7 +11,7 @@ from threading import Lock
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
-from automq_broker.kernel.text import utf8_of
+from automq_broker.contract.text import utf8_of
 from automq_broker.ports import BucketDenied
 
 log = logging.getLogger("automq.broker")

@@ -8,8 +8,8 @@ import hmac
 from collections.abc import Iterator
 from pathlib import Path
 
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import utf8_of
 
 _LENGTH_MIN = 16
 _BYTES_MAX = 4096

@@ -17,8 +17,8 @@ from automq_broker.commands.local_cluster import local_cluster
 from automq_broker.commands.standstill import standstills
 from automq_broker.contract import admin, readiness
 from automq_broker.contract.local import DEFAULT_ADMIN_URL
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import utf8_of
 
 A = TypeVar("A", bound=admin.Answer)
 

@@ -13,8 +13,8 @@ from automq_broker.commands.output import print_json, print_table
 from automq_broker.commands.settings_options import settings_options
 from automq_broker.commands.users_at_brokers import brokers_option
 from automq_broker.commands.wal_place import with_bucket_of_up
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.kernel.text import utf8_of
 from automq_broker.security import scram
 from automq_broker.security.credentials import STORED_AS, Credentials, Deletion, Stored, Upsertion, altered, salt_of
 from automq_broker.settings import Settings

@@ -4,9 +4,9 @@ import tomllib
 from dataclasses import dataclass, fields, replace
 from typing import Final
 
+from automq_broker.contract.text import utf8_of
 from automq_broker.cost.terms import Term, given
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import utf8_of
 
 FILE_BYTES_MAX: Final = 64 * 1024
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
+from automq_broker.contract.text import is_utf16
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import is_utf16
 from automq_broker.network import jks
 
 log = logging.getLogger("automq.front.tls")

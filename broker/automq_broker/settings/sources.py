@@ -7,8 +7,8 @@ from pathlib import Path
 
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.text import utf8_of
 from automq_broker.settings.properties import parse_properties
 
 CONFIG_FILE_VARIABLE = "AUTOMQ_CONFIG"

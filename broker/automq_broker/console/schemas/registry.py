@@ -15,8 +15,8 @@ from urllib.parse import quote, urlsplit
 from uuid import UUID
 
 from automq_broker.adapters.authorities import client_context
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Retry
-from automq_broker.kernel.text import utf8_of
 
 _TIMEOUT_S: Final = 4.0
 _PAUSE_S: Final = 5.0

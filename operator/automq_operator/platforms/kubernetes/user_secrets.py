@@ -8,6 +8,7 @@ import base64
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from automq_broker.contract.text import utf8_of
 from cryptography import x509
 
 from automq_operator import kube, names
@@ -140,9 +141,8 @@ class UserSecrets:
 
 def text_of(secret: Object | None, key: str) -> str:
     """What the Secret has there; "" if nothing."""
-    return (
-        base64.b64decode(((secret or {}).get("data") or {}).get(key, "")).decode("utf-8-sig", "replace").strip("\r\n")
-    )
+    saved = base64.b64decode(((secret or {}).get("data") or {}).get(key, ""))
+    return utf8_of(saved).decode(errors="replace").strip("\r\n")
 
 
 def is_renewal_asked(resource: Object, secret: Object | None) -> bool:

@@ -1,8 +1,9 @@
 """The secrets and settings that `automq up` wrote at its start, and that people replace or clear away while it runs."""
 
-import codecs
 import re
 from contextlib import suppress
+
+from automq_broker.contract.text import utf8_of
 
 from automq_operator.platforms.local.layout import Layout, write_secret_once, write_whole
 
@@ -24,7 +25,7 @@ class OwnFiles:
         with suppress(OSError):
             if not path.exists():  # an empty one may be about to be written by a shell's `>`
                 write_secret_once(path)
-            found = path.read_bytes().removeprefix(codecs.BOM_UTF8).strip()
+            found = utf8_of(path.read_bytes()).strip()
             if _TOKEN.fullmatch(found):
                 return found.decode("latin-1")  # as headers are encoded, so that these bytes arrive
         return ""

@@ -123,7 +123,7 @@ class LocalPlatform:
         if self._untold:
             return f"{self._layout.memory_file} to be written ({self._untold}); until then only this process knows what it did"
         if not self._api.token:
-            return f"{self._layout.token_file} to hold one line of 16 characters or more in UTF-8; delete it for a new token"
+            return f"{self._layout.token_file} to hold one line of 16 characters or more; delete it for a new token"
         if outdated := self._fleet.outdated():
             return (
                 f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "
