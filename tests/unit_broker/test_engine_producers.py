@@ -113,7 +113,7 @@ def test_a_produce_is_answered_by_its_timeout_while_the_bucket_is_away_and_its_r
                 client.send(batch(3))
                 await asyncio.sleep(30)
             assert [told for _, told in client.answers] == ["REQUEST_TIMED_OUT"] * 200
-            assert [at for at, _ in client.answers[:4]] == [1, 1, 31, 31]
+            assert [at for at, _ in client.answers[:4]] == [1, 1, 30, 30]
             assert life.running.engine.producers.waiting_bytes == 0
             assert (await partition.append(batch(-1, producer=-1, epoch=-1))).base_offset == 3, "needs no state"
             life.bucket.faults.outage = False
@@ -158,7 +158,7 @@ def test_a_new_producers_batch_that_waited_too_long_is_not_passed_by_those_sent_
             client = Client(life, partition)
             client.send(batch(0, producer=8))
             client.send(batch(1, producer=8), timeout_s=1000)
-            await asyncio.sleep(100)
+            await asyncio.sleep(3)
             assert client.answers == [(1, "REQUEST_TIMED_OUT")] * 2
             client.answers.clear()
             client.send(batch(2, producer=8))

@@ -106,7 +106,8 @@ def test_a_partition_that_moves_before_its_producers_are_read_is_emptied_by_its_
     run_virtual(in_cluster(scenario))
 
 
-def test_a_retry_is_known_also_where_a_thousand_brokers_keep_producers() -> None:
+@pytest.mark.parametrize("is_asked", [True, False], ids=["on demand", "ahead"])
+def test_a_retry_is_known_also_where_a_thousand_brokers_keep_producers(is_asked: bool) -> None:
     async def scenario() -> None:
         world = World()
         async with world.life() as life:
@@ -118,8 +119,9 @@ def test_a_retry_is_known_also_where_a_thousand_brokers_keep_producers() -> None
         async with world.life() as life:
             (partition,) = await partitions(life)
             life.bucket.faults.latency_s = (0.1, 0.15)
-            async with asyncio.timeout(30):
-                assert (await partition.append(batch(0))).is_duplicate
+            await (life.running.engine.producers.load(partition, 30) if is_asked else asyncio.sleep(40))
+            life.bucket.faults.outage = True
+            assert (await partition.append(batch(0))).is_duplicate
 
     run_virtual(scenario())
 

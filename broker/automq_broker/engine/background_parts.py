@@ -18,6 +18,7 @@ from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.object_compaction.compactor import Compactor
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.parts import Parts
+from automq_broker.engine.producer_preload import ProducerPreloader
 from automq_broker.engine.retention import Retention
 from automq_broker.engine.sweep import Sweeper
 from automq_broker.objects.cleaning_plan import CleaningConfig, CleaningPolicy
@@ -143,6 +144,18 @@ class BackgroundParts(Parts):
             clock=self.outside.clock,
             rng=self.outside.rng,
             forget=self.cold.forget,
+        )
+
+    @cached_property
+    def producer_preloader(self) -> ProducerPreloader:
+        """The producer state of quiet partitions."""
+        return ProducerPreloader(
+            bucket=self.outside.bucket,
+            metadata=self.metadata,
+            partitions=self.open_partitions.by_stream,
+            budget=self.producer_budget,
+            reader=self.producer_reader,
+            is_loading=self.producers.is_loading,
         )
 
 

@@ -227,9 +227,9 @@ class Parts:
         )
 
     @cached_property
-    def producers(self) -> ProducerLoader:
-        """Idempotent producers' state, loaded before they continue."""
-        reader = ProducerStateReader(
+    def producer_reader(self) -> ProducerStateReader:
+        """What the bucket knows of idempotent producers."""
+        return ProducerStateReader(
             bucket=self.outside.bucket,
             metadata=self.metadata,
             find_archived=lambda partition: self.producer_archive.find(partition),  # noqa: PLW0108 - it needs what needs this
@@ -241,8 +241,12 @@ class Parts:
                 or self.uploader.is_draining
             ),
         )
+
+    @cached_property
+    def producers(self) -> ProducerLoader:
+        """Idempotent producers' state, loaded before they continue."""
         return ProducerLoader(
-            reader=reader,
+            reader=self.producer_reader,
             appender=self.appender,
             clock=self.outside.clock,
             waiting_bytes_max=self.config.producer_waiting_bytes_max,

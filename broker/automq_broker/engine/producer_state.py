@@ -150,7 +150,7 @@ class ProducerStateReader:
                 trouble = _Trouble(place, self._source(place), loop.time())
             data: Buffer | None = None
             try:
-                data = await self._read(partition, place, trouble.source)
+                data = await self.read(partition, place, trouble.source.reads)
                 if data is None:
                     break
                 producers.restore(data, partition.replay_from)
@@ -159,7 +159,7 @@ class ProducerStateReader:
             except (NotFound, Corrupt, *_NOT_NOW) as error:
                 is_lost = trouble.met(error, data)
                 patience_s = _BRISK_S if isinstance(error, TimeoutError) else _READ_S_MAX
-            is_there = await self._is_bucket_there(patience_s)
+            is_there = await self.is_bucket_there(patience_s)
             if not is_there:
                 trouble.outage(loop.time())
             elif is_lost or trouble.is_withheld(loop.time(), self._limit_s(partition)):
@@ -191,18 +191,18 @@ class ProducerStateReader:
         return last
 
     def _source(self, place: RangeRow | None) -> _Source:
-        source = _Source(self._bucket, _key(place), self._lane)
-        return source if place is None else self._sources.setdefault(_key(place), source)
+        source = _Source(self._bucket, key_of(place), self._lane)
+        return source if place is None else self._sources.setdefault(key_of(place), source)
 
-    async def _read(self, partition: Partition, place: RangeRow | None, source: _Source) -> Buffer | None:
-        """None if there is no older state."""
+    async def read(self, partition: Partition, place: RangeRow | None, reads: SharedReads) -> Buffer | None:
+        """One try at the checkpoint of its last range; None if there is no older state."""
         if place is None:
             return None if partition.is_internal else await self._find_archived(partition)
         if not place.checkpoint_length:
             return None
-        return await source.reads.read(place.checkpoint_position, place.checkpoint_position + place.checkpoint_length)
+        return await reads.read(place.checkpoint_position, place.checkpoint_position + place.checkpoint_length)
 
-    async def _is_bucket_there(self, within_s: float) -> bool:
+    async def is_bucket_there(self, within_s: float = _READ_S_MAX) -> bool:
         """Whether other objects can be read: every cluster has a head."""
         try:
             await self._head_within[within_s].read(0, 1)
@@ -224,14 +224,15 @@ class ProducerStateReader:
             "topic": partition.topic,
             "partition": partition.index,
             "offset": partition.replay_from,
-            "object": _key(trouble.place),
+            "object": key_of(trouble.place),
             "reason": trouble.reason,
         }
         log.log(level, event, extra=found)
 
 
-def _key(place: RangeRow | None) -> str:
+def key_of(place: RangeRow | None) -> str:
+    """Where the state lies of a partition with this last range."""
     return keys.PRODUCERS_PREFIX if place is None else keys.data_key(place.object_id)
 
 
-__all__ = ["LIMIT_S", "PRESSED_LIMIT_S", "ProducerStateReader"]
+__all__ = ["LIMIT_S", "PRESSED_LIMIT_S", "ProducerStateReader", "key_of"]

@@ -1,11 +1,11 @@
 """Producer state that lies in the bucket, loaded when the first idempotent batch or the next upload asks for it.
 
-Opening ten thousand partitions must not read ten thousand checkpoints. So a partition opens with the state of its
+Opening ten thousand partitions must not wait for ten thousand checkpoints. So a partition opens with the state of its
 un-uploaded batches only, and the checkpoint below them is merged in before the first idempotent batch is judged:
-otherwise a retry of an uploaded batch would be appended twice.
+otherwise a retry of an uploaded batch would be appended twice. `producer_preload` reads those that nobody asks for.
 
-What waits for it meanwhile is bounded in time, by each request's own timeout, and in bytes: a partition whose state takes
-long must not take the memory that the requests of all the others need.
+What waits for it meanwhile is bounded in time and in bytes: a partition whose state takes long must not take the connections
+and the memory that the requests of all the others need.
 """
 
 import asyncio
@@ -32,6 +32,8 @@ _log = logging.getLogger("automq.producers")
 
 _PATIENCE_S = 2.0
 """So long an upload waits for a state that is being loaded; then it goes on with the other partitions."""
+_HELD_S = 10.0
+"""Appends wait until a load is so old, and not at all afterwards: every later answer on their connections waits with them."""
 _EXPIRED_AT_ONCE = 100
 """Partitions looked at between two turns of the loop; each costs what its producers are."""
 _RETRIED_S = 300
@@ -91,6 +93,10 @@ class ProducerLoader:
         """See `ProducerStateReader.errors_total`."""
         return self._reader.errors_total
 
+    def is_loading(self, partition: Partition) -> bool:
+        """Whether its state is being read for somebody who asked."""
+        return partition in self._loads
+
     def append(self, partition: Partition, batch: Buffer, done: Done, timeout_s: float, sender: Sender | None) -> None:
         """Append now if the partition's producer state is whole, else as `append_when_loaded`."""
         if partition.log.producers.is_complete:
@@ -123,7 +129,7 @@ class ProducerLoader:
         log.producers.resends.take_up(header)
         loop = asyncio.get_running_loop()
         waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s, sender)
-        waiting.timer = loop.call_at(waiting.deadline, self._expire, partition, waiting)
+        waiting.timer = loop.call_at(min(waiting.deadline, load.since + _HELD_S), self._expire, partition, waiting)
         load.queue[waiting] = None
         load.lines.setdefault(header.producer_id, {})[waiting] = None
         self.waiting_bytes += len(batch)

@@ -91,6 +91,7 @@ def _start_work(engine: Engine, recovered_batches: int) -> Running:
         supervisor.start("compaction of internal topics", engine.internal_cleaner.run()),
         supervisor.start("deletion of objects", engine.sweeper.run()),
         supervisor.start("sweep", engine.sweeper.run_for_orphans()),
+        supervisor.start("producer preload", engine.producer_preloader.run()),
         supervisor.start("producer expiry", expiry),
         supervisor.start("fill of the write-ahead log", watch_ring(engine.admission)),
     ]

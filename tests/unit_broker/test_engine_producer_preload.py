@@ -1,0 +1,121 @@
+"""A partition that was quiet since its opening neither needs the bucket for its next record nor holds up others."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from automq_broker.engine.producer_preload import ROUNDS_APART_S, TRIES
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
+from twins.engine_world import ENGINE_CONFIG, World
+from twins.group_broker import story
+from twins.producing import batch, partitions
+from twins.virtual_time import run_virtual
+from unit_broker.test_engine_producers import Client, stored_once, withhold
+
+
+async def stored_in_all(count, *, is_emptied=False):
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, count)
+        await asyncio.gather(*(each.append(batch(0)) for each in every))
+        await life.running.engine.uploader.upload_all()
+        if is_emptied:
+            await asyncio.gather(*(each.trim(1) for each in every))
+    return world
+
+
+def note_gets(life):
+    """The keys of all GETs from now on, but for those of the metadata."""
+    noted, real = [], life.bucket.get
+
+    async def get(key, *span):
+        if not key.startswith("meta/"):
+            noted.append(key)
+        return await real(key, *span)
+
+    life.bucket.get = get
+    return noted
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_quiet_partitions_take_records_and_know_retries_during_an_outage(is_emptied):
+    async def scenario():
+        async with (await stored_in_all(40, is_emptied=is_emptied)).life() as life:
+            every, gets = await partitions(life, 40), note_gets(life)
+            life.bucket.faults.latency_s = (0.03, 0.03)
+            await asyncio.sleep(ROUNDS_APART_S + 1)
+            life.bucket.faults.outage = True
+            for each in every:
+                assert (await each.append(batch(0))).is_duplicate
+                assert (await each.append(batch(1))).base_offset == 1
+            assert len(gets) <= 2
+
+    run_virtual(scenario())
+
+
+@story
+async def test_an_outage_uses_up_no_tries():
+    async with (await stored_in_all(1)).life() as life:
+        (partition,) = await partitions(life)
+        for is_down, seconds in (True, 600), (False, 2 * ROUNDS_APART_S), (True, 0):
+            life.bucket.faults.outage = is_down
+            await asyncio.sleep(seconds)
+        assert (await partition.append(batch(0))).is_duplicate
+
+
+@pytest.mark.parametrize("error", [NotFound, BucketDenied, BucketUnavailable])
+def test_an_object_that_is_away_while_nobody_writes_is_neither_given_up_nor_asked_for_ever(error):
+    async def scenario():
+        key, _ = await stored_once(world := World())
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            switch, gets = withhold(life, key, error), note_gets(life)
+            await asyncio.sleep(900)
+            assert gets == [key] * TRIES
+            switch["is_away"] = False
+            assert (await partition.append(batch(0, count=3))).is_duplicate
+
+    run_virtual(scenario())
+
+
+@story
+async def test_no_batch_passes_one_that_came_while_the_state_was_read():
+    async with (await stored_in_all(1)).life() as life:
+        (partition,), gets = await partitions(life), note_gets(life)
+        life.bucket.faults.latency_s = (0.9, 0.9)
+        await asyncio.sleep(ROUNDS_APART_S + 0.5)
+        assert len(gets) == 1
+        client = Client(life, partition)
+        for sequence in range(1, 11):
+            client.send(batch(sequence), timeout_s=30)
+            await asyncio.sleep(0.2)
+        assert [told.base_offset for _, told in client.answers] == list(range(1, 11))
+        partition.log.producers.check_invariants()
+
+
+@story
+async def test_quiet_partitions_take_half_of_the_budget():
+    async with (await stored_in_all(40)).life(config=replace(ENGINE_CONFIG, producers_max=20)) as life:
+        await partitions(life, 40)
+        await asyncio.sleep(6 * ROUNDS_APART_S)
+        budget = life.running.engine.producer_budget
+        assert (budget.count, budget.forgotten_total) == (10, 0)
+
+
+@story
+async def test_a_state_that_does_not_come_holds_up_its_producers_connection_once():
+    key, _ = await stored_once(world := World())
+    async with world.life() as life:
+        (partition,) = await partitions(life)
+        switch, client = withhold(life, key, BucketUnavailable), Client(life, partition)
+        for _ in range(3):
+            client.send(batch(0, producer=8), timeout_s=30)
+            client.send(batch(1, producer=8), timeout_s=30)
+            await asyncio.sleep(20)
+        assert client.answers == [(at, "REQUEST_TIMED_OUT") for at in (10, 10, 20, 20, 40, 40)]
+        switch["is_away"] = False
+        await asyncio.sleep(5)
+        with pytest.raises(ClientFault, match="comes first"):
+            await partition.append(batch(1, producer=8))
+        assert [(await partition.append(batch(each, producer=8))).base_offset for each in (0, 1)] == [3, 4]
