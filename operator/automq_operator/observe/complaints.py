@@ -8,9 +8,9 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from automq_operator import names
+from automq_operator import names, quantity
 from automq_operator.kube import Object
-from automq_operator.observe.containers import container_status
+from automq_operator.observe.containers import container_status, memory_limit
 from automq_operator.observe.fields import seconds
 from automq_operator.observe.pods import node_id_of
 
@@ -22,6 +22,8 @@ _LACKS: Final = re.compile(
 )
 """What a kubelet says of a volume that comes by nothing but an administrator's doing; disks and caches come by themselves."""
 
+_TINY_LIMIT_BYTES: Final = 16 << 20
+"""Below it a pod may fail before its container exists: its sandbox and the tmpfs of its Secrets are held to the limit too."""
 
 _PROVISIONER: Final = "volume.kubernetes.io/storage-provisioner"
 
@@ -66,19 +68,36 @@ def explained(pod: Object, claims: Sequence[Object], told: Complaints) -> Object
     status = pod.get("status", {})
     if status.get("phase") != "Pending":
         return pod
-    changed = _unmounted(pod, told) if pod["spec"].get("nodeName") else _unplaced(pod, claims, told)
+    changed = _unstarted(pod, told) if pod["spec"].get("nodeName") else _unplaced(pod, claims, told)
     return pod | {"status": status | changed} if changed else pod
 
 
-def _unmounted(pod: Object, told: Complaints) -> Object:
+def _unstarted(pod: Object, told: Complaints) -> Object:
     """Only of a container that never ran in this pod: what was mounted once stays so."""
     own = container_status(pod) or {"name": names.CONTAINER}
     has_run = own.get("restartCount") or own.get("lastState") or "waiting" not in own.get("state", {"waiting": {}})
-    mount = told.get(("Pod", pod["metadata"]["name"], "FailedMount"))
-    if has_run or mount is None or mount.uid != pod["metadata"]["uid"] or not _LACKS.search(mount.note):
+    reason, message = _why_unstarted(pod, told)
+    if has_run or not reason:
         return {}
-    message = mount.note.rpartition(" : ")[2]
-    return {"containerStatuses": [own | {"state": {"waiting": {"reason": "FailedMount", "message": message}}}]}
+    return {"containerStatuses": [own | {"state": {"waiting": {"reason": reason, "message": message}}}]}
+
+
+def _why_unstarted(pod: Object, told: Complaints) -> tuple[str, str]:
+    mount = _note(pod, "FailedMount", told)
+    if _LACKS.search(mount):
+        return "FailedMount", mount.rpartition(" : ")[2]
+    limit = memory_limit(pod)
+    has_failed = "no space left" in mount or _note(pod, "FailedCreatePodSandBox", told)
+    if has_failed and 0 < quantity.size_bytes(limit or 0) < _TINY_LIMIT_BYTES:
+        advice = "check the unit in brokers.resources, as in 512Mi or 2Gi"
+        return "MemoryLimitTooLow", f"no broker starts with a memory limit of {limit}: {advice}"
+    return "", ""
+
+
+def _note(pod: Object, reason: str, told: Complaints) -> str:
+    """Not what was said of an earlier pod of its name."""
+    found = told.get(("Pod", pod["metadata"]["name"], reason))
+    return found.note if found is not None and found.uid == pod["metadata"]["uid"] else ""
 
 
 def _unplaced(pod: Object, claims: Sequence[Object], told: Complaints) -> Object:

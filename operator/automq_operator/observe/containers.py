@@ -19,9 +19,10 @@ _CANNOT_START: Final = frozenset(
         "CreateContainerError",
         "RunContainerError",
         "FailedMount",
+        "MemoryLimitTooLow",
     }
 )
-"""Why a container waits that did not begin to run, in the kubelet's own words (the last one: observe.complaints)."""
+"""Why a container waits that did not begin to run, in the kubelet's own words (the last two: observe.complaints)."""
 _NEVER_RAN: Final = _CANNOT_START | {"CrashLoopBackOff"}
 _QUICK_END_S: Final = 60.0
 _BACKOFF_RESET_S: Final = 600.0
@@ -43,7 +44,7 @@ def container_state(pod: Object) -> tuple[InstanceState, float, str, bool]:
     if "terminated" in state or state.get("waiting", {}).get("reason") in _NEVER_RAN:
         why = state.get("waiting", {}).get("reason") or last.get("reason", "")
         code = f", exit code {last['exitCode']}" if "exitCode" in last else ""
-        text = last_line(pod)
+        text = _out_of_memory(pod) if last.get("reason") == "OOMKilled" else last_line(pod)
         return (
             InstanceState.ENDED,
             seconds(last.get("finishedAt")) or created,
@@ -51,6 +52,18 @@ def container_state(pod: Object) -> tuple[InstanceState, float, str, bool]:
             True,
         )
     return InstanceState.RUNNING, created, "it is being started", False
+
+
+def _out_of_memory(pod: Object) -> str:
+    limit = memory_limit(pod)
+    given = f"with a limit of {limit}" if limit else "without a limit"
+    return f"it ran out of memory {given}, see brokers.resources"
+
+
+def memory_limit(pod: Object) -> str:
+    """That of the broker's container, as a quantity; "" if it has none."""
+    own: Object = next((each for each in pod["spec"]["containers"] if each["name"] == names.CONTAINER), {})
+    return str((own.get("resources", {}).get("limits") or {}).get("memory") or "")
 
 
 def cannot_start(pod: Object) -> str:
@@ -121,6 +134,7 @@ __all__ = [
     "ended_in_order",
     "is_restarted",
     "last_line",
+    "memory_limit",
     "quick_ends",
     "terminated",
     "was_ready_since_its_end",
