@@ -80,6 +80,7 @@ USER_ID: Final = 65532
 CONFIG_DIR: Final = "/etc/automq/config"
 SECRETS_DIR: Final = "/etc/automq/secrets"
 TLS_DIR: Final = "/etc/automq/tls"
+TLS_VOLUME: Final = "automq-tls"
 OAUTH_DIR: Final = "/etc/automq/oauth"
 AWS_DIR: Final = "/etc/automq/aws"
 DATA_DIR: Final = "/var/lib/automq"

@@ -135,6 +135,7 @@ def test_clients_keep_their_authority_while_the_certificate_is_issued_anew_and_l
     kafka, _ = with_two_users()
     kafka.put("mine", **{names.CA_KEY: "our own"})
     kafka.world.change(security=CLOSED["security"] | {"tls": {"certificateSecret": "mine"}})
+    kafka.world.settle(kafka.world.operator())
     kafka.reconcile()
     del kafka.world.api.objects["Secret", "shop", "mine"]
     kafka.world.api.now += 300

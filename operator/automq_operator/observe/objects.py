@@ -11,7 +11,7 @@ from automq_operator.observe.fields import node_name
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
-from automq_operator.observe.pods import node_id_of
+from automq_operator.observe.pods import certificate_secrets, node_id_of
 from automq_operator.observe.ports import listening_as, with_former_ports
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
@@ -96,7 +96,7 @@ def stale_objects(look: Look, cluster: Cluster, wanted: list[Manifest], now: flo
         if where and not (key in live and look.admitted.get(key) == outcome(manifest, live[key])):
             why = where if key not in live else f"{where} differs"
             found.append(StaleObject(kind=key[0], name=key[1], why=why))
-    return (*found, *abandoned_pods(look), *_superfluous(look, wanted), *_volumes(look, cluster))
+    return (*found, *abandoned_pods(look), *_superfluous(look, cluster, wanted), *_volumes(look, cluster))
 
 
 def _why_internal_secret(look: Look) -> str:
@@ -116,9 +116,12 @@ def _unclaimed(look: Look, cluster: Cluster) -> str:
     return f"zone {new[0] or 'of all nodes'} is new" if new else ""
 
 
-def _superfluous(look: Look, wanted: list[Manifest]) -> list[StaleObject]:
+def _superfluous(look: Look, cluster: Cluster, wanted: list[Manifest]) -> list[StaleObject]:
     kept = {(each["kind"], each["metadata"]["name"]) for each in wanted}
     used = _used(look)
+    if names.certificate_secret(cluster.name) in certificate_secrets(look.pods):
+        # Clients mount it, and need it until the last broker has a certificate from elsewhere.
+        used.add(names.authorities(cluster.name))
     found = []
     for each in look.objects:
         key = each["kind"], each["metadata"]["name"]

@@ -108,4 +108,10 @@ def revision_of(pod: Object) -> str:
     return str(pod["metadata"].get("annotations", {}).get(names.REVISION, ""))
 
 
-__all__ = ["instance", "is_outdated", "is_up_for_update", "node_id_of", "revision_of"]
+def certificate_secrets(pods: Sequence[Object]) -> set[str]:
+    """Names of the Secrets whose certificates these brokers show to clients."""
+    volumes = [each for pod in pods if node_id_of(pod) is not None for each in pod["spec"].get("volumes") or ()]
+    return {each["secret"]["secretName"] for each in volumes if each["name"] == names.TLS_VOLUME and "secret" in each}
+
+
+__all__ = ["certificate_secrets", "instance", "is_outdated", "is_up_for_update", "node_id_of", "revision_of"]

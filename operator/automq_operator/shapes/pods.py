@@ -125,7 +125,7 @@ def mounts(cluster: Cluster) -> Manifest:
         {"name": "automq-tmp", "mountPath": "/tmp"},
     ]
     if cluster.tls_secret is not None:
-        files.append({"name": "automq-tls", "mountPath": names.TLS_DIR, "readOnly": True})
+        files.append({"name": names.TLS_VOLUME, "mountPath": names.TLS_DIR, "readOnly": True})
     if cluster.spec.storage.s3.credentials_secret is not None:
         files.append({"name": "automq-aws", "mountPath": names.AWS_DIR, "readOnly": True})
     if not cluster.has_volumes:
@@ -144,7 +144,7 @@ def volumes(cluster: Cluster) -> list[Manifest]:
         {"name": "automq-tmp", "emptyDir": {"sizeLimit": "256Mi"}},
     ]
     if cluster.tls_secret is not None:
-        found.append({"name": "automq-tls", "secret": {"secretName": cluster.tls_secret, "defaultMode": 0o440}})
+        found.append({"name": names.TLS_VOLUME, "secret": {"secretName": cluster.tls_secret, "defaultMode": 0o440}})
     credentials = cluster.spec.storage.s3.credentials_secret
     if credentials is not None:
         items = [{"key": credentials.key, "path": "credentials"}]

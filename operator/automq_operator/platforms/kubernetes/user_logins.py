@@ -15,6 +15,7 @@ from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, No
 from automq_operator.observe.certificates import BadSecretError, read_authority, value
 from automq_operator.observe.frame import UnreadableError
 from automq_operator.observe.look import Views
+from automq_operator.observe.pods import certificate_secrets
 from automq_operator.platforms.kubernetes.claims import Claims
 from automq_operator.platforms.kubernetes.user_credentials import kept_certificate, passwords_after
 from automq_operator.platforms.kubernetes.user_resources import User, secret_in_use
@@ -57,11 +58,14 @@ class Logins:
         self._now = now
         self._proofs: dict[str, tuple[bytes, list[admin.Credential]]] = {}
         """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
+        self._mounted: set[str] = set()
+        """The Secrets that brokers have their certificates from, as of this round."""
 
     async def begin_round(self, users: Sequence[User]) -> None:
         """These are about to be prepared; what is kept of others goes. Raises KubeError."""
         self._proofs = {each.uid: self._proofs[each.uid] for each in users if each.uid in self._proofs}
         self._secrets.forget_old()
+        self._mounted = certificate_secrets(await self._views.of(kube.POD, self._namespace, self._cluster))
         if any(each.spec.authentication.type == "Tls" for each in users):
             # Once for all of them: another authority may sign by now.
             await self._secrets.read(names.authority_secret(self._cluster), is_fresh=True)
@@ -204,10 +208,26 @@ class Logins:
             maps = await self._views.of(kube.CONFIG_MAP, self._namespace, self._cluster)
             name = names.authorities(self._cluster)
             data: Object = next((each.get("data") or {} for each in maps if each["metadata"]["name"] == name), {})
-            return data.get(names.CA_KEY) or None
-        name = (tls.certificate_secret if tls is not None else None) or names.tls_secret(self._cluster)
-        source = await self._secrets.read(name)
-        return None if source is None else text_of(source, names.CA_KEY)
+            source, wanted = names.certificate_secret(self._cluster), data.get(names.CA_KEY) or None
+        else:
+            source = (tls.certificate_secret if tls is not None else None) or names.tls_secret(self._cluster)
+            wanted = await self._authorities_in(source)
+        return None if wanted is None else await self._with_former(wanted, source)
+
+    async def _with_former(self, wanted: str, source: str) -> str:
+        """Brokers show their former certificate until they are restarted, which may be days away."""
+        found = [await self._authorities_in(each) for each in sorted(self._mounted - {source})]
+        former = [each for each in found if each is not None and each != wanted]
+        if not former:
+            return wanted
+        if wanted and all(former):
+            return "\n".join([*former, wanted])
+        # Public authorities are trusted by naming none, so no list has both kinds.
+        return wanted if source in self._mounted else former[0]
+
+    async def _authorities_in(self, name: str) -> str | None:
+        secret = await self._secrets.read(name)
+        return None if secret is None else text_of(secret, names.CA_KEY)
 
 
 def _refused(error: Exception) -> Verdict:
