@@ -270,3 +270,17 @@ def test_a_user_that_names_the_wrong_listener_is_told_so(kind: str, listener: st
     kafka.reconcile()
     assert kafka.told("app")[1] == "NoListener"
     assert told in kafka.told("app")[2]
+
+
+def test_users_are_not_sent_to_a_new_first_listener_before_brokers_have_it() -> None:
+    kafka = Users()
+    kafka.apply("app")
+    kafka.reconcile()
+    before = kafka.secret("app")
+    first = {"name": "apps", "port": 9094, "tls": True, "authentication": ["ScramSha512"]}
+    kafka.world.change(listeners=[first, *CLOSED["listeners"]])
+    kafka.reconcile()
+    assert kafka.secret("app") == before
+    kafka.world.settle(kafka.world.operator())
+    kafka.reconcile()
+    assert kafka.secret("app")["bootstrap.servers"] == "orders-bootstrap.shop.svc:9094"

@@ -114,4 +114,20 @@ def certificate_secrets(pods: Sequence[Object]) -> set[str]:
     return {each["secret"]["secretName"] for each in volumes if each["name"] == names.TLS_VOLUME and "secret" in each}
 
 
-__all__ = ["certificate_secrets", "instance", "is_outdated", "is_up_for_update", "node_id_of", "revision_of"]
+def common_ports(pods: Sequence[Object]) -> set[str]:
+    """Names of the ports that all of these brokers have; a listener's port is named like it."""
+    containers = [each for pod in pods if node_id_of(pod) is not None for each in pod["spec"]["containers"]]
+    brokers = [each for each in containers if each["name"] == names.CONTAINER]
+    ports = [{port.get("name", "") for port in each.get("ports") or ()} for each in brokers]
+    return set.intersection(*ports) if ports else set()
+
+
+__all__ = [
+    "certificate_secrets",
+    "common_ports",
+    "instance",
+    "is_outdated",
+    "is_up_for_update",
+    "node_id_of",
+    "revision_of",
+]

@@ -1,7 +1,7 @@
 """The login of each AutoMQUser: its listener, its password or certificate, and the Secret that gives them to clients."""
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -15,7 +15,7 @@ from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, No
 from automq_operator.observe.certificates import BadSecretError, read_authority, value
 from automq_operator.observe.frame import UnreadableError
 from automq_operator.observe.look import Views
-from automq_operator.observe.pods import certificate_secrets
+from automq_operator.observe.pods import certificate_secrets, common_ports
 from automq_operator.platforms.kubernetes.claims import Claims
 from automq_operator.platforms.kubernetes.user_credentials import kept_certificate, passwords_after
 from automq_operator.platforms.kubernetes.user_resources import User, secret_in_use
@@ -60,12 +60,15 @@ class Logins:
         """What is kept of each password, which takes long to compute, by uid; and for which password that is."""
         self._mounted: set[str] = set()
         """The Secrets that brokers have their certificates from, as of this round."""
+        self._served: set[str] = set()
+        """The listeners that all brokers have, as of this round."""
 
     async def begin_round(self, users: Sequence[User]) -> None:
         """These are about to be prepared; what is kept of others goes. Raises KubeError."""
         self._proofs = {each.uid: self._proofs[each.uid] for each in users if each.uid in self._proofs}
         self._secrets.forget_old()
-        self._mounted = certificate_secrets(await self._views.of(kube.POD, self._namespace, self._cluster))
+        pods = await self._views.of(kube.POD, self._namespace, self._cluster)
+        self._mounted, self._served = certificate_secrets(pods), common_ports(pods)
         if any(each.spec.authentication.type == "Tls" for each in users):
             # Once for all of them: another authority may sign by now.
             await self._secrets.read(names.authority_secret(self._cluster), is_fresh=True)
@@ -97,7 +100,7 @@ class Logins:
         kind, rights = user.spec.authentication.type, acts.wanted(user.uid, user.about, user.spec)
         if kind in ("Certificate", "OAuth"):
             how = "logs in by a token" if kind == "OAuth" else "logs in by a certificate"
-            is_taken = _listener(cluster, user.spec) is not None
+            is_taken = _listener(cluster, user.spec, self._served) is not None
             return (_well(cluster, how) if is_taken else _no_listener(cluster, user.spec)), rights
         user, not_moved = await self._moved(user, resource)
         secret = await self._secrets.own(resource, user.secret, user.about, is_fresh=not self._claims.is_told(resource))
@@ -132,7 +135,7 @@ class Logins:
         self, user: User, resource: Object, secret: Object | None, cluster: AutoMQClusterSpec
     ) -> tuple[Verdict | Postponed, Passwords]:
         """Where the Secret cannot be written, the password in it goes on counting: rights must follow the resource still."""
-        how, listener = user.spec.authentication, _listener(cluster, user.spec)
+        how, listener = user.spec.authentication, _listener(cluster, user.spec, self._served)
         kept = passwords_after(secret, text_of(secret, PASSWORD), self._now(), how.previous_password_seconds)
         if (given := how.password_secret) is None:
             password = self._secrets.made(resource, secret)
@@ -160,7 +163,7 @@ class Logins:
     async def _with_certificate(
         self, user: User, resource: Object, secret: Object | None, cluster: AutoMQClusterSpec
     ) -> Verdict:
-        listener, tls = _listener(cluster, user.spec), cluster.security.tls
+        listener, tls = _listener(cluster, user.spec, self._served), cluster.security.tls
         if listener is None:
             return _no_listener(cluster, user.spec)
         signer = await self._secrets.read(names.authority_secret(self._cluster))
@@ -239,14 +242,14 @@ def _well(cluster: AutoMQClusterSpec, how: str) -> Verdict:
     return Verdict(True, "AsWanted", f"{how}{open_to_all}")
 
 
-def _listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Listener | None:
-    """The one that was asked for, or the first one: inside Kubernetes if there is one."""
+def _listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec, served: Container[str]) -> Listener | None:
+    """The one that was asked for, or the first one: if possible one that waits for no rollout, and inside Kubernetes."""
     found = [
         each
         for each in cluster.listeners
         if _takes(each, user.authentication.type) and user.listener in (None, each.name)
     ]
-    return next((each for each in found if each.type == "Internal"), found[0] if found else None)
+    return min(found, key=lambda each: (each.name not in served, each.type != "Internal"), default=None)
 
 
 def _no_listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Verdict:
