@@ -10,6 +10,7 @@ from twins.group_broker import Broker
 from twins.group_log import Bench
 from twins.group_partition import GroupStream
 from twins.virtual_time import run_virtual
+from unit_broker.test_consumer_groups import Coordinator
 from unit_broker.test_groups_forgotten import consumer_beat, share_beat
 from unit_broker.test_streams_groups import beat as streams_beat
 from unit_broker.test_streams_groups import bench_of
@@ -69,3 +70,19 @@ def test_a_member_stays_whose_heartbeat_waited_for_a_slow_log(speak):
     bench.advance(10_000)
     bench.let_go()
     assert not told(bench)
+
+
+@pytest.mark.parametrize("is_revoked", [True, False])
+def test_a_revocation_counts_that_came_in_time_and_waited_for_a_slow_log(is_revoked):
+    bench = Coordinator()
+    first = bench.join("a")
+    bench.join("b")
+    kept = bench.beat("a", first.epoch).assignment
+    bench.advance(19_000)
+    bench.holds = True
+    bench.beat("b", -1)
+    bench.beat("a", first.epoch, owned=kept if is_revoked else first.assignment)
+    bench.advance(2000)
+    bench.holds = False
+    bench.let_go()
+    assert told(bench) == ([] if is_revoked else [("a", "revocation")])

@@ -417,3 +417,14 @@ async def test_wild_values_in_every_field_are_answered_and_leave_the_queue_worki
             await q.ask(ShareRequests("wild", "t", TOPIC_ID).fetch(max_wait_ms=0))
             await q.ask(decode_request(header, frame, position))
         assert (await q.got(q.one.fetch()))[-1] == (1, 2, 1)
+
+
+@story
+async def test_a_shortened_lock_expires_before_a_long_one_that_was_taken_earlier() -> None:
+    async with queue(record_lock_duration_ms=60_000) as q:
+        await q.put(1)
+        assert await q.got(q.one.fetch()) == [(0, 0, 1)]
+        assert await q.code(configure("g", record_lock_duration_ms=15_000)) == E.NONE
+        await q.put(1)
+        assert await q.got(q.one.fetch()) == [(1, 1, 1)]
+        assert await q.got(q.other.fetch(max_wait_ms=20_000)) == [(1, 1, 2)]
