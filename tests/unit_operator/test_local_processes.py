@@ -18,7 +18,7 @@ from automq_operator.memory import Memory
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
-from automq_operator.platforms.local.layout import Layout, PortTakenError, lay_out
+from automq_operator.platforms.local.layout import Layout, PortsUnknownError, PortTakenError, lay_out
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import LockedProcess, find, spawn
 from automq_operator.report.screen import PlainReport
@@ -300,6 +300,15 @@ def test_ports_for_scrapers_and_brokers_can_be_chosen_and_are_no_others_then(tmp
         pytest.raises(PortTakenError, match="port 11292 of broker 1 is in use"),
     ):
         lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=(), admin_port=11292)
+
+
+@pytest.mark.parametrize("saved", ["", "[]", '{"1": {"kafka": 9092}}'])
+def test_a_damaged_file_of_ports_is_named_and_left_alone(tmp_path: Path, saved: str) -> None:
+    (tmp_path / "up").mkdir()
+    (path := tmp_path / "up" / "ports.json").write_text(saved)
+    with pytest.raises(PortsUnknownError, match=r"ports\.json is damaged"):
+        lay_out(tmp_path, brokers=1, bucket=None, port=None, settings=())
+    assert path.read_text() == saved
 
 
 def test_a_port_that_is_another_process_s_by_now_is_replaced_or_named_where_clients_know_it(tmp_path: Path) -> None:

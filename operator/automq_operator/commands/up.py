@@ -24,7 +24,14 @@ from automq_operator.decide.values import FailoverPolicy, Policy
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
-from automq_operator.platforms.local.layout import DEFAULT_PORT, Layout, PortTakenError, RunsElsewhereError, lay_out
+from automq_operator.platforms.local.layout import (
+    DEFAULT_PORT,
+    Layout,
+    PortsUnknownError,
+    PortTakenError,
+    RunsElsewhereError,
+    lay_out,
+)
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
 from automq_operator.platforms.local.stop import Stop
@@ -119,7 +126,7 @@ def command(
                 admin_port=admin_port,
                 named=named,
             )
-        except (PortTakenError, RunsElsewhereError) as error:
+        except (PortTakenError, PortsUnknownError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
         _tell_variables(layout)
         if settings or bucket:

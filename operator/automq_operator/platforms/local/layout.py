@@ -19,6 +19,8 @@ from typing import Final, NamedTuple
 
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
+from automq_broker.contract.text import utf8_of
+from pydantic import TypeAdapter, ValidationError
 
 from automq_operator import stop_limit
 from automq_operator.platforms.local import properties
@@ -33,6 +35,10 @@ _PORTS_ELSEWHERE: Final = (12_000, 32_000)
 
 class PortTakenError(Exception):
     """Clients know a broker by its port, and another process has it."""
+
+
+class PortsUnknownError(Exception):
+    """The file that names the brokers of earlier runs cannot be read."""
 
 
 class RunsElsewhereError(Exception):
@@ -253,7 +259,7 @@ class _First(NamedTuple):
 def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
     """Those of all brokers that there ever were."""
     path = data / "up" / "ports.json"
-    known = {int(node): Ports(**ports) for node, ports in _read_json(path).items()}
+    known = _read_ports(path)
     first = known[1].kafka if 1 in known else DEFAULT_PORT
     running = {node_id for node_id in known if _running(data, node_id)}
     for node_id in known.keys() - running:
@@ -353,12 +359,14 @@ def write_secret_once(path: Path) -> None:
         write_whole(path, secrets.token_urlsafe(32) + "\n", mode=0o600)
 
 
-def _read_json(path: Path) -> dict[str, dict[str, int]]:
+def _read_ports(path: Path) -> dict[int, Ports]:
     try:
-        found: dict[str, dict[str, int]] = json.loads(path.read_text())
+        return TypeAdapter(dict[int, Ports]).validate_json(utf8_of(path.read_bytes()))
     except FileNotFoundError:
         return {}
-    return found
+    except ValidationError as error:
+        advice = "correct it, or stop all brokers, delete it and give --brokers and --port as before"
+        raise PortsUnknownError(f"{path} is damaged ({error.errors()[0]['msg']}): {advice}") from None
 
 
 def write_whole(path: Path, text: str, *, mode: int = 0o666) -> None:
@@ -376,6 +384,7 @@ __all__ = [
     "Layout",
     "PortTakenError",
     "Ports",
+    "PortsUnknownError",
     "RunsElsewhereError",
     "lay_out",
     "write_secret_once",
