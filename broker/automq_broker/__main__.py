@@ -4,6 +4,8 @@ import io
 import os
 import sys
 
+from automq_broker.contract.stop_signals import end_on_sigterm_as_init
+
 _INTERRUPTED = 130
 """As cli.INTERRUPTED, which is not there before its import has ended."""
 
@@ -11,6 +13,7 @@ _INTERRUPTED = 130
 def main() -> None:
     """Exit codes: 0 done, 1 refused (one line says why), 2 wrong usage, 70 a bug of ours, 130 interrupted,
     141 when the process that read the output has gone."""
+    end_on_sigterm_as_init()
     try:
         from automq_broker.cli import leave, run  # noqa: PLC0415 - Ctrl-C may come during the imports
     except KeyboardInterrupt:

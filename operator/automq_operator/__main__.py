@@ -2,11 +2,14 @@
 
 import sys
 
+from automq_broker.contract.stop_signals import end_on_sigterm_as_init
+
 _INTERRUPTED = 130
 
 
 def main() -> None:
     """Ends the process."""
+    end_on_sigterm_as_init()
     try:
         from automq_operator import cli  # noqa: PLC0415 - Ctrl-C may come during the imports
     except KeyboardInterrupt:
