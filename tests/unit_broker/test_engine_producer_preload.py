@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.engine.producer_preload import ROUNDS_APART_S, TRIES
-from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.errors import ClientFault, Corrupt, Refused
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
 from twins.engine_world import ENGINE_CONFIG, World
 from twins.group_broker import story
@@ -64,7 +64,7 @@ async def test_an_outage_uses_up_no_tries():
         assert (await partition.append(batch(0))).is_duplicate
 
 
-@pytest.mark.parametrize("error", [NotFound, BucketDenied, BucketUnavailable])
+@pytest.mark.parametrize("error", [NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused])
 def test_an_object_that_is_away_while_nobody_writes_is_neither_given_up_nor_asked_for_ever(error):
     async def scenario():
         key, _ = await stored_once(world := World())
@@ -119,3 +119,60 @@ async def test_a_state_that_does_not_come_holds_up_its_producers_connection_once
         with pytest.raises(ClientFault, match="comes first"):
             await partition.append(batch(1, producer=8))
         assert [(await partition.append(batch(each, producer=8))).base_offset for each in (0, 1)] == [3, 4]
+
+
+@pytest.mark.parametrize("producers", [(-1, 7), (8, 7)])
+def test_the_state_is_that_of_the_last_upload(producers):
+    async def scenario():
+        async with (world := World()).life() as life:
+            (partition,) = await partitions(life)
+            for each in producers:
+                await partition.append(batch(0, producer=each))
+                await life.running.engine.uploader.upload_all()
+        async with world.life() as life:
+            (partition,) = await partitions(life)
+            await asyncio.sleep(ROUNDS_APART_S + 1)
+            life.bucket.faults.outage = True
+            assert (await partition.append(batch(0))).is_duplicate
+
+    run_virtual(scenario())
+
+
+@story
+async def test_an_emptied_partition_that_knew_no_producer_takes_its_first_during_an_outage():
+    async with (world := World()).life() as life:
+        (partition,) = await partitions(life)
+        await partition.append(batch(-1, producer=-1, epoch=-1))
+        await life.running.engine.uploader.upload_all()
+        await partition.trim(1)
+    async with world.life() as life:
+        (partition,) = await partitions(life)
+        await asyncio.sleep(ROUNDS_APART_S + 1)
+        life.bucket.faults.outage = True
+        assert (await partition.append(batch(0))).base_offset == 1
+
+
+@story
+async def test_at_most_fifty_objects_are_read_in_a_second():
+    async with (world := World()).life() as life:
+        for each in await partitions(life, 20):
+            await each.append(batch(0))
+            await life.running.engine.uploader.upload_all()
+    async with world.life() as life:
+        await partitions(life, 20)
+        gets = note_gets(life)
+        await asyncio.sleep(ROUNDS_APART_S + 0.19)
+        assert 0 < len(gets) <= 10
+
+
+@story
+async def test_a_get_that_hangs_is_followed_by_a_long_rest():
+    key, _ = await stored_once(world := World())
+    async with world.life() as life:
+        await partitions(life)
+        real = life.bucket.get
+        life.bucket.get = lambda wanted, *span: asyncio.Event().wait() if wanted == key else real(wanted, *span)
+        gets = note_gets(life)
+        for tries in 1, 2:
+            await asyncio.sleep(60)
+            assert gets == [key] * tries

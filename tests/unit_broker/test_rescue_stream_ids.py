@@ -97,3 +97,14 @@ def test_of_two_partitions_that_uploaded_under_one_id_the_later_is_kept_and_the_
     topic, partition = plan.places()[1]
     assert (topic.name, partition, spans(plan.streams[1])) == (later.topic, later.partition, [(0, 5, 2)])
     assert (plan.losses, plan.left_out) == ((f"{earlier.topic}-{earlier.partition} offsets 0..19",), ())
+
+
+@story
+async def test_of_two_logs_under_one_id_the_longer_is_not_replayed_either():
+    cluster = await forgotten("salaries", uploaded=2, logged=1, owner=2)
+    shorter = cluster.node(2).device
+    await history(cluster, "news", logged=5)
+    await rescued(cluster.store, [cluster.node(1).device, shorter])
+    async with cluster.running():
+        node = await cluster.start(1)
+        assert await node.read_back("salaries", 0) == [b"salaries-0"] * 2

@@ -281,6 +281,10 @@ def test_users_are_not_sent_to_a_new_first_listener_before_brokers_have_it() -> 
     kafka.world.change(listeners=[first, *CLOSED["listeners"]])
     kafka.reconcile()
     assert kafka.secret("app") == before
-    kafka.world.settle(kafka.world.operator())
-    kafka.reconcile()
+    old, reconciler = {each["metadata"]["uid"] for each in kafka.world.api.of("Pod")}, kafka.world.operator()
+    for _ in range(60):
+        kafka.world.run(reconciler, 1)
+        kafka.reconcile()
+        if any(each["metadata"]["uid"] in old for each in kafka.world.api.of("Pod")):
+            assert kafka.secret("app") == before
     assert kafka.secret("app")["bootstrap.servers"] == "orders-bootstrap.shop.svc:9094"

@@ -67,3 +67,25 @@ def test_the_config_map_of_the_authority_stays_while_a_broker_shows_its_certific
     assert trusted(kafka.world) == before
     kafka.world.run(reconciler, 60)
     assert ("ConfigMap", "shop", "orders-ca") not in kafka.world.api.objects
+
+
+def test_a_former_secret_that_is_gone_is_not_taken_for_a_public_authority() -> None:
+    kafka = Users(**CLOSED | {"security": {"tls": OWN}})
+    kafka.put("next", **{names.CA_KEY: "company"})
+    kafka.apply("app")
+    name_source(kafka, {"certificateSecret": "next"})
+    assert trust(kafka) == "company"
+
+
+def test_a_public_authority_is_trusted_from_the_first_broker_that_shows_it() -> None:
+    kafka = Users()
+    kafka.put("mine", **{names.CA_KEY: ""})
+    kafka.apply("app")
+    old = {each["metadata"]["uid"] for each in kafka.world.api.of("Pod")}
+    name_source(kafka, OWN)
+    reconciler = kafka.world.operator()
+    for _ in range(60):
+        kafka.world.run(reconciler, 1)
+        is_shown = any(each["metadata"]["uid"] not in old for each in kafka.world.api.of("Pod"))
+        assert (trust(kafka) == "") == is_shown
+    assert trust(kafka) == ""
