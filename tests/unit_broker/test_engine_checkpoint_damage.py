@@ -88,10 +88,11 @@ def test_a_withheld_archive_that_may_hold_the_state_is_waited_for() -> None:
         async with world.life() as life:
             life.bucket.faults.withheld = frozenset({key})
             (partition,) = await partitions(life)
-            retry = partition.append(batch(0))
-            await asyncio.sleep(10)
+            with pytest.raises(ClientFault, match="cannot be read now"):
+                await partition.append(batch(0))
             life.bucket.faults.withheld = frozenset()
-            assert (await retry).is_duplicate
+            await asyncio.sleep(5)
+            assert (await partition.append(batch(0))).is_duplicate
 
     run_virtual(scenario())
 

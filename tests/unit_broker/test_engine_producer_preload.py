@@ -65,7 +65,7 @@ async def test_an_outage_uses_up_no_tries():
 
 
 @pytest.mark.parametrize("error", [NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused])
-def test_an_object_that_is_away_while_nobody_writes_is_neither_given_up_nor_asked_for_ever(error):
+def test_an_object_that_is_away_while_nobody_writes_is_neither_given_up_nor_asked_in_every_round(error):
     async def scenario():
         key, _ = await stored_once(world := World())
         async with world.life() as life:
@@ -104,7 +104,7 @@ async def test_quiet_partitions_take_half_of_the_budget():
 
 
 @story
-async def test_a_state_that_does_not_come_holds_up_its_producers_connection_once():
+async def test_a_state_that_does_not_come_holds_up_its_producers_connection_for_long_only_once():
     key, _ = await stored_once(world := World())
     async with world.life() as life:
         (partition,) = await partitions(life)
@@ -113,7 +113,7 @@ async def test_a_state_that_does_not_come_holds_up_its_producers_connection_once
             client.send(batch(0, producer=8), timeout_s=30)
             client.send(batch(1, producer=8), timeout_s=30)
             await asyncio.sleep(20)
-        assert client.answers == [(at, "REQUEST_TIMED_OUT") for at in (10, 10, 20, 20, 40, 40)]
+        assert client.answers == [(at, "REQUEST_TIMED_OUT") for at in (10, 10, 21, 21, 41, 41)]
         switch["is_away"] = False
         await asyncio.sleep(5)
         with pytest.raises(ClientFault, match="comes first"):
@@ -176,3 +176,16 @@ async def test_a_get_that_hangs_is_followed_by_a_long_rest():
         for tries in 1, 2:
             await asyncio.sleep(60)
             assert gets == [key] * tries
+
+
+@story
+async def test_an_object_that_used_up_its_tries_is_read_an_hour_later():
+    key, _ = await stored_once(world := World())
+    async with world.life() as life:
+        (partition,) = await partitions(life)
+        switch = withhold(life, key, BucketUnavailable)
+        await asyncio.sleep(100)
+        switch["is_away"] = False
+        await asyncio.sleep(3600)
+        life.bucket.faults.outage = True
+        assert (await partition.append(batch(0, count=3))).is_duplicate

@@ -1,7 +1,7 @@
 """Reads the producer state of quiet partitions before anybody asks, so that they take records while the bucket is down.
 
-Nothing waits for it, and it gives nothing up: what it cannot read is left to `producer_state`, which may find the object back
-by the time a producer comes. COST: one object at a time, whose partitions share their GETs.
+It gives up no data object: what it cannot read is left to `producer_state`, which may find it back when a producer comes.
+Archives are read as on demand, in the same turns. COST: one object at a time, whose partitions share their GETs.
 """
 
 import asyncio
@@ -22,7 +22,8 @@ from automq_broker.store.shared_reads import SharedReads
 
 ROUNDS_APART_S: Final = 10.0
 TRIES: Final = 3
-"""For a partition, while other objects can be read."""
+"""For a partition, while other objects can be read; it gets them anew about once an hour."""
+_ROUNDS_AN_HOUR: Final = 360
 _PARTITIONS_AT_ONCE: Final = 500
 _READS_APART_S: Final = 0.02
 _READ_S_MAX: Final = 10.0
@@ -59,9 +60,11 @@ class ProducerPreloader:
     async def run(self) -> None:
         """For ever."""
         while True:
-            await asyncio.sleep(ROUNDS_APART_S)
-            self._failures = {each: count for each, count in self._failures.items() if each.is_open}
-            await self._round()
+            for _ in range(_ROUNDS_AN_HOUR):
+                await asyncio.sleep(ROUNDS_APART_S)
+                self._failures = {each: count for each, count in self._failures.items() if each.is_open}
+                await self._round()
+            self._failures.clear()
 
     async def _round(self) -> None:
         """An outage ends it."""

@@ -33,7 +33,9 @@ _log = logging.getLogger("automq.producers")
 _PATIENCE_S = 2.0
 """So long an upload waits for a state that is being loaded; then it goes on with the other partitions."""
 _HELD_S = 10.0
-"""Appends wait until a load is so old, and not at all afterwards: every later answer on their connections waits with them."""
+"""Appends wait until a load is so old: every later answer on their connections waits with them."""
+_HELD_S_MIN = 1.0
+"""Afterwards only so long that a client which retries without a pause does not spin."""
 _EXPIRED_AT_ONCE = 100
 """Partitions looked at between two turns of the loop; each costs what its producers are."""
 _RETRIED_S = 300
@@ -129,7 +131,8 @@ class ProducerLoader:
         log.producers.resends.take_up(header)
         loop = asyncio.get_running_loop()
         waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s, sender)
-        waiting.timer = loop.call_at(min(waiting.deadline, load.since + _HELD_S), self._expire, partition, waiting)
+        held_until = max(load.since + _HELD_S, loop.time() + _HELD_S_MIN)
+        waiting.timer = loop.call_at(min(waiting.deadline, held_until), self._expire, partition, waiting)
         load.queue[waiting] = None
         load.lines.setdefault(header.producer_id, {})[waiting] = None
         self.waiting_bytes += len(batch)
