@@ -5,26 +5,31 @@ import uuid
 from dataclasses import replace
 
 import pytest
+from automq_broker.kernel.errors import Corrupt
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.objects.keys import DATA_PREFIX, HEAD_KEY
 from automq_broker.offline.rebuild_planner import plan_rescue
 from automq_broker.offline.survey import Survey
 from twins.group_broker import story
 from twins.moves_world import Cluster, one_batch
-from twins.virtual_time import run_virtual
+from twins.virtual_time import LoopClock, run_virtual
 from unit_broker.test_objects_rebuild import run, spans, stored
 from unit_broker.test_rescue_holes import rescued
 
 
-async def history(cluster, topic, *, partitions=1, uploaded=0, logged=0, owner=1):
+async def history(cluster, topic, *, partitions=1, uploaded=0, logged=0, owner=1, after=()):
     """A broker on a new log makes a topic, whose records hold their partition's name, and dies."""
     cluster.disks.clear()
     async with cluster.running():
         node = await cluster.start(owner)
-        made = await cluster.control.submit(CreateTopic(name=topic, topic_id=uuid.uuid4(), partitions=partitions))
+        await asyncio.sleep(60)
+        for name in after:
+            await cluster.make_topic(name, 1, owner=owner)
+        made = await cluster.control.submit(
+            CreateTopic(name=topic, topic_id=uuid.uuid4(), partitions=partitions, created_ms=LoopClock().now_ms())
+        )
         await cluster.assign(streams := [each.stream_id for each in made.topic.partitions], owner)
         await node.serves(streams)
-        await asyncio.sleep(60)
         engine = node.running.engine
         for count in range(1, uploaded + logged + 1):
             for index in range(partitions):
@@ -108,3 +113,29 @@ async def test_of_two_logs_under_one_id_the_longer_is_not_replayed_either():
     async with cluster.running():
         node = await cluster.start(1)
         assert await node.read_back("salaries", 0) == [b"salaries-0"] * 2
+
+
+@story
+async def test_a_topic_that_was_made_again_with_other_ids_keeps_its_partitions_and_records():
+    cluster = await forgotten("t", uploaded=2)
+    await history(cluster, "t", partitions=2, logged=1, after=["other"])
+    losses, records = await served(cluster, ("other", 0), ("t", 0), ("t", 1))
+    assert (losses, records) == (("t-0 offsets 0..1",), [[b"new"], [b"t-0", b"new"], [b"t-1", b"new"]])
+
+
+@story
+async def test_the_log_of_a_displaced_partition_does_not_follow_the_uploads_of_the_other():
+    cluster = await forgotten("salaries", uploaded=2, logged=3, owner=2)
+    displaced = cluster.node(2).device
+    with pytest.raises(Corrupt, match="exists with other bytes"):
+        await history(cluster, "news", uploaded=2)
+    await cluster.control.stop()
+    async with cluster.running():
+        node = await cluster.start(1)
+        await node.running.engine.uploader.upload_all()
+        await node.die()
+    await cluster.control.stop()
+    plan = await rescued(cluster.store, [cluster.node(1).device, displaced])
+    assert "..4 in the WAL of node 2: another partition has its stream id" in plan.losses[0]
+    async with cluster.running():
+        assert await (await cluster.start(1)).read_back("news", 0) == [b"news-0"] * 2

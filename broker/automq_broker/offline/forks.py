@@ -22,11 +22,15 @@ def choose_tails(
 ) -> tuple[dict[StreamId, WalTail], list[str]]:
     """One tail for each stream, cut to what a start can replay; and the records that give way, by name."""
     by_stream: dict[StreamId, list[WalTail]] = defaultdict(list)
+    chosen, losses, strangers = {}, [], _strangers(rescued, older)
     for tail in tails:
-        by_stream[tail.stream_id].append(tail)
+        if name := strangers.get((tail.stream_id, tail.node_id)):
+            offsets = range(tail.first_offset, tail.end_offset)
+            losses.append(_loss(name, offsets, tail.node_id, "another partition has its stream id"))
+        else:
+            by_stream[tail.stream_id].append(tail)
     found = {stream.stream_id: stream for stream in rescued.streams}
     writers = {index.header.object_id: index.header.node_id for index in rescued.objects}
-    chosen, losses = {}, []
     for stream_id, rivals in by_stream.items():
         ranges = found[stream_id].ranges if stream_id in found else ()
         names = _names(stream_id, found.get(stream_id), older)
@@ -36,12 +40,22 @@ def choose_tails(
         else:
             chosen[stream_id], lost = _choose(rivals, older.streams.get(stream_id) if older else None, ranges, writers)
             reason = "other records were given such offsets too"
-        losses += [
-            f"{' or '.join(names)} offsets {offsets[0]}..{offsets[-1]} in the WAL of node {node_id}: {reason}"
-            for node_id, offsets in lost
-            if offsets
-        ]
+        losses += [_loss(" or ".join(names), offsets, node_id, reason) for node_id, offsets in lost if offsets]
     return chosen, losses
+
+
+def _loss(name: str, offsets: range, node_id: NodeId, reason: str) -> str:
+    return f"{name} offsets {offsets[0]}..{offsets[-1]} in the WAL of node {node_id}: {reason}"
+
+
+def _strangers(rescued: Rescued, older: State | None) -> dict[tuple[int, int], str]:
+    """By stream and node: the displaced partition that the node wrote under that id, unless it has had the other one too."""
+    names: dict[tuple[int, int], str] = {(each.stream_id, each.node_id): each.name for each in rescued.displaced}
+    for found in rescued.streams:
+        names.pop((found.stream_id, found.node_id), None)
+    for known in older.streams.values() if older else ():
+        names.pop((known.stream_id, known.owner if known.is_open else known.assigned), None)
+    return names
 
 
 def _choose(
@@ -68,6 +82,29 @@ def _pass_over(tails: Sequence[WalTail]) -> tuple[WalTail, list[tuple[NodeId, ra
 def contested_ids(rescued: Rescued, older: State | None) -> set[StreamId]:
     """Stream ids that the metadata give to another partition than the objects do."""
     return {each.stream_id for each in rescued.streams if len(_names(each.stream_id, each, older)) > 1}
+
+
+def without_namesakes(rescued: Rescued, older: State | None) -> Rescued:
+    """A topic that was made again, with other stream ids, displaces the earlier one of its name."""
+    if older is None:
+        return rescued
+    contested = contested_ids(rescued, older)
+    earlier, in_place = set(), set()
+    for stream in rescued.streams:
+        known = older.topic_ids.get(stream.topic)
+        if stream.stream_id not in contested:
+            if stream.stream_id in older.streams:
+                in_place.add(stream.topic_id)
+        elif (
+            known is not None and known != stream.topic_id and older.topics_by_id[known].created_ms >= stream.created_ms
+        ):
+            earlier.add(stream.topic_id)
+    earlier -= in_place
+    return replace(
+        rescued,
+        streams=tuple(each for each in rescued.streams if each.topic_id not in earlier),
+        displaced=(*rescued.displaced, *(each for each in rescued.streams if each.topic_id in earlier)),
+    )
 
 
 def _names(stream_id: StreamId, found: RescuedStream | None, older: State | None) -> list[str]:
@@ -110,4 +147,4 @@ def _is_foreign(piece: RescuedRange, writer: NodeId, tail: WalTail, stream: Stre
     return is_superseded and judge_tail(stream, writer, piece.stream_epoch, piece.end) is Tail.UNKNOWN
 
 
-__all__ = ["choose_tails", "contested_ids", "displaced"]
+__all__ = ["choose_tails", "contested_ids", "displaced", "without_namesakes"]

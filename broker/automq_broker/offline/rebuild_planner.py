@@ -17,7 +17,7 @@ from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_
 from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
-from automq_broker.offline.forks import choose_tails, contested_ids
+from automq_broker.offline.forks import choose_tails, contested_ids, without_namesakes
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
 from automq_broker.offline.survey import Survey
 
@@ -75,7 +75,7 @@ class _Planner:
         self._new_ids = iter(new_ids)
         self._now_ms = now_ms
         named = cluster_id or (survey.head.head.cluster_id if survey.head and survey.head.head else None)
-        self._rescued = rebuild(survey.objects, cluster_id=named)
+        self._rescued = without_namesakes(rebuild(survey.objects, cluster_id=named), self._older)
         self._cluster_id = named or self._rescued.cluster_id
         self._found = {stream.stream_id: stream for stream in self._rescued.streams}
         self._seen = {piece.stream_id for _, index, _ in survey.objects for piece in index.slices}
