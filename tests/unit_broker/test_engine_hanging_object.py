@@ -70,6 +70,7 @@ async def keep_producing(w: Wide, partition: int) -> None:
         with contextlib.suppress(ClientFault):
             await w.life.running.engine.partition("wide", partition).append(one_batch(b"v", sequence=0, producer=7))
             return
+        await asyncio.sleep(1)  # as clients back off
 
 
 @pytest.mark.parametrize(("objects", "readers"), [(1, 2), (1, 40), (2, 40), (8, 120)])

@@ -19,6 +19,7 @@ from twins.group_broker import story
 from twins.handler_context import context_of
 from twins.producing import batch
 from unit_broker.test_engine_cleaner import opened, upload
+from unit_broker.test_engine_transactions import started
 
 NAMES = [f"t{number}" for number in range(40)]
 LARGEST = -3
@@ -111,3 +112,19 @@ async def test_a_lookup_does_not_jump_over_what_lies_between_two_ranges_of_one_o
         await engine.trimmer.advance_start(partition, 1)
         found = [await engine.timestamps.first_at_or_after(partition, each) for each in (100, 300, 450)]
         assert [each.offset for each in found] == [1, 2, 3]
+
+
+@story
+async def test_a_reader_of_committed_records_that_asks_again_for_an_unknown_end_is_not_held_again() -> None:
+    async with (world := World()).life() as life:
+        await started(life)
+        await life.running.engine.partition("t", 0).append(batch(0))
+        await life.running.engine.uploader.upload_all()
+    async with world.life() as life:
+        await life.start()
+        life.bucket.faults.outage = True
+        topics = [ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=list_offsets.LATEST)])]
+        request = ListOffsetsRequest(isolation_level=1, topics=topics)
+        for within_s in 10.1, 0.2, 0.2:
+            answer = await asyncio.wait_for(list_offsets.handle(request, context_of(life)), within_s)
+            assert answer.topics[0].partitions[0].error_code == E.REQUEST_TIMED_OUT

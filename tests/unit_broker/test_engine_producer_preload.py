@@ -113,7 +113,7 @@ async def test_a_state_that_does_not_come_holds_up_its_producers_connection_for_
             client.send(batch(0, producer=8), timeout_s=30)
             client.send(batch(1, producer=8), timeout_s=30)
             await asyncio.sleep(20)
-        assert client.answers == [(at, "REQUEST_TIMED_OUT") for at in (10, 10, 21, 21, 41, 41)]
+        assert client.answers == [(at, "REQUEST_TIMED_OUT") for at in (10, 10, 20.1, 20.1, 40.1, 40.1)]
         switch["is_away"] = False
         await asyncio.sleep(5)
         with pytest.raises(ClientFault, match="comes first"):
@@ -189,3 +189,15 @@ async def test_an_object_that_used_up_its_tries_is_read_an_hour_later():
         await asyncio.sleep(3600)
         life.bucket.faults.outage = True
         assert (await partition.append(batch(0, count=3))).is_duplicate
+
+
+@story
+async def test_the_long_waits_of_many_partitions_do_not_add_up():
+    async with (await stored_in_all(3)).life() as life:
+        waits, every = [], await partitions(life, 3)
+        life.bucket.faults.outage = True
+        for each in every:
+            (client := Client(life, each)).send(batch(1), timeout_s=30)
+            await asyncio.sleep(11)
+            waits += [at for at, _ in client.answers]
+        assert waits == [10, 1, 1]

@@ -113,7 +113,7 @@ def test_a_produce_is_answered_by_its_timeout_while_the_bucket_is_away_and_its_r
                 client.send(batch(3))
                 await asyncio.sleep(30)
             assert [told for _, told in client.answers] == ["REQUEST_TIMED_OUT"] * 200
-            assert [at for at, _ in client.answers[:4]] == [1, 1, 31, 31]
+            assert [at for at, _ in client.answers[:4]] == [1, 1, 30.1, 30.1]
             assert life.running.engine.producers.waiting_bytes == 0
             assert (await partition.append(batch(-1, producer=-1, epoch=-1))).base_offset == 3, "needs no state"
             life.bucket.faults.outage = False

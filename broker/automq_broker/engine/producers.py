@@ -33,9 +33,11 @@ _log = logging.getLogger("automq.producers")
 _PATIENCE_S = 2.0
 """So long an upload waits for a state that is being loaded; then it goes on with the other partitions."""
 _HELD_S = 10.0
-"""Appends wait until a load is so old: every later answer on their connections waits with them."""
-_HELD_S_MIN = 1.0
-"""Afterwards only so long that a client which retries without a pause does not spin."""
+"""Requests wait until the oldest load is so old: counted for each partition, their waits would add up."""
+_HELD_EACH_S = 1.0
+"""Or until their own is so old: its object may be well."""
+_HELD_S_MIN = 0.1
+"""So that a client which retries without a pause does not spin. librdkafka spends one of its five requests on each."""
 _EXPIRED_AT_ONCE = 100
 """Partitions looked at between two turns of the loop; each costs what its producers are."""
 _RETRIED_S = 300
@@ -95,6 +97,13 @@ class ProducerLoader:
         """See `ProducerStateReader.errors_total`."""
         return self._reader.errors_total
 
+    def hold_s(self, partition: Partition) -> float:
+        """How long a request may wait for its state now: every later answer on the connection waits with it."""
+        now = asyncio.get_running_loop().time()
+        oldest, own = next(iter(self._loads.values()), None), self._loads.get(partition)
+        oldest_s, own_s = (0.0 if each is None else now - each.since for each in (oldest, own))
+        return max(_HELD_S - oldest_s, _HELD_EACH_S - own_s, _HELD_S_MIN)
+
     def is_loading(self, partition: Partition) -> bool:
         """Whether its state is being read for somebody who asked."""
         return partition in self._loads
@@ -131,8 +140,7 @@ class ProducerLoader:
         log.producers.resends.take_up(header)
         loop = asyncio.get_running_loop()
         waiting = _Waiting(bytes(batch), header, done, loop.time() + timeout_s, sender)
-        held_until = max(load.since + _HELD_S, loop.time() + _HELD_S_MIN)
-        waiting.timer = loop.call_at(min(waiting.deadline, held_until), self._expire, partition, waiting)
+        waiting.timer = loop.call_later(min(timeout_s, self.hold_s(partition)), self._expire, partition, waiting)
         load.queue[waiting] = None
         load.lines.setdefault(header.producer_id, {})[waiting] = None
         self.waiting_bytes += len(batch)

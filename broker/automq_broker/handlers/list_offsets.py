@@ -91,7 +91,7 @@ async def _find(
     log, engine = partition.log, context.services.engine
     lookup = engine.timestamps
     if timestamp == LATEST:
-        return -1, await engine.reader.readable_end(partition, isolation), log.leader_epoch
+        return -1, await _readable_end(partition, isolation, context), log.leader_epoch
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
         return -1, log.start_offset, engine.epoch_of_offset(partition, log.start_offset)
     if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
@@ -101,9 +101,16 @@ async def _find(
         found = await lookup.newest(partition)
     else:
         found = await lookup.first_at_or_after(partition, timestamp)
-    if found is None or found.offset >= await engine.reader.readable_end(partition, isolation):
+    if found is None or found.offset >= await _readable_end(partition, isolation, context):
         return None
     return found.timestamp, found.offset, found.leader_epoch
+
+
+async def _readable_end(partition: Partition, isolation: Isolation, context: RequestContext) -> int:
+    """A consumer asks again and again for a partition whose state is missing, and fetches its others in between."""
+    engine = context.services.engine
+    async with asyncio.timeout(engine.producers.hold_s(partition)):
+        return await engine.reader.readable_end(partition, isolation)
 
 
 __all__ = ["handle"]
