@@ -17,8 +17,8 @@ from automq_broker.assembly.config import engine_config
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.engine.append import Appended
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.given import Budgets
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import Budgets
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.settings.model import load_settings

@@ -23,9 +23,9 @@ from automq_broker.controller.values import ClusterConfig
 from automq_broker.controller.values import Identity as ControlIdentity
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.adopt import Adopter, adopt
+from automq_broker.engine.given import Identity
 from automq_broker.engine.hand_over import hand_over
 from automq_broker.engine.load_report import LoadReport
-from automq_broker.engine.parts import Identity
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.kernel.ids import BrokerEpoch, NodeId

@@ -16,7 +16,7 @@ from automq_broker.controller.values import ClusterConfig, ControllerConfig
 from automq_broker.controller.values import Identity as ControlIdentity
 from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoordinators
 from automq_broker.engine import start as engine_start
-from automq_broker.engine.parts import Identity, Outside
+from automq_broker.engine.given import Identity, Outside
 from automq_broker.engine.recover import read_superblock
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor

@@ -17,7 +17,7 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import Identity as ControlIdentity
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
+from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.recover import read_superblock
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor

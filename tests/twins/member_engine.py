@@ -7,7 +7,7 @@ from automq_broker.cluster.sessions import Load
 from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.parts import Identity, Outside, TopicSettings
+from automq_broker.engine.given import Identity, Outside, TopicSettings
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor
 from twins.cluster_world import ClusterWorld, Member

@@ -22,8 +22,8 @@ from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoord
 from automq_broker.engine import start as engine_start
 from automq_broker.engine.adopt import Adopter, adopt
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.recover import read_superblock
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor

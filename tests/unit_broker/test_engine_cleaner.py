@@ -7,8 +7,8 @@ import uuid
 from collections.abc import Mapping
 
 import pytest
+from automq_broker.engine.given import TopicSettings
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import TopicSettings
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.admission import LogSettings
 from automq_broker.metadata.commands import CreateTopic

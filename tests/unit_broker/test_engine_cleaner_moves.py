@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.engine import start as engine_start
-from automq_broker.engine.parts import TopicSettings
+from automq_broker.engine.given import TopicSettings
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.admission import LogSettings
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC

@@ -35,7 +35,7 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.values import Identity
 from automq_broker.engine.adopt import Adopter, NotAdoptable, adopt
 from automq_broker.engine.config import EngineConfig
-from automq_broker.engine.parts import Budgets, Outside
+from automq_broker.engine.given import Budgets, Outside
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.kernel.errors import Fenced, Refused
 from automq_broker.kernel.ids import BrokerEpoch, NodeId

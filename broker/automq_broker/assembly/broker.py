@@ -42,9 +42,9 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.preflight import preflight
 from automq_broker.controller.values import Identity as ControlIdentity
 from automq_broker.engine import start as engine_start
+from automq_broker.engine.given import Identity, Outside
 from automq_broker.engine.hand_over import hand_over
 from automq_broker.engine.last_upload import upload_acknowledged
-from automq_broker.engine.parts import Identity, Outside
 from automq_broker.engine.recover import read_superblock
 from automq_broker.engine.running import Running
 from automq_broker.engine.supervise import Supervisor

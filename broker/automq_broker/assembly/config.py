@@ -8,7 +8,7 @@ from automq_broker.cluster.moves import Pacing
 from automq_broker.controller.balancer import BalancerConfig
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.engine.config import MIB, EngineConfig
-from automq_broker.engine.parts import Budgets
+from automq_broker.engine.given import Budgets
 from automq_broker.groups.config import ConsumerGroupConfig, MigrationPolicy, ShareGroupConfig, StreamsGroupConfig
 from automq_broker.handlers.context import HandlerSettings
 from automq_broker.log.producer_budget import PRODUCER_BYTES

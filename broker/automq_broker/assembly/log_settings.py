@@ -1,7 +1,7 @@
 """How a topic's own configs, over the broker's, become a log's settings."""
 
 from automq_broker.assembly.broker_configs import LiveConfigs
-from automq_broker.engine.parts import TopicSettings
+from automq_broker.engine.given import TopicSettings
 from automq_broker.handlers.config_rows import effective
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.admission import LogSettings

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from automq_broker.contract.adopt import AdoptedStream, AdoptOutcome, AdoptReport
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.recover import WalContents, claim_wal, read_superblock, read_wal, replay
 from automq_broker.engine.start import committed_ends, flush
 from automq_broker.engine.supervise import Supervisor

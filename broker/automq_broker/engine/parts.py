@@ -1,8 +1,5 @@
 """The parts of one engine's data path and how they are joined: each is made when it is first asked for, from others by name."""
 
-import random
-import uuid
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, partial
 
@@ -15,9 +12,10 @@ from automq_broker.engine.append import Appender
 from automq_broker.engine.closing import Closer
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.marker_orders import MarkerOrders
 from automq_broker.engine.object_ids import ObjectIds
-from automq_broker.engine.open_close import LogSettingsOf, OpenPartitions
+from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.producer_ids import ProducerIds
@@ -39,56 +37,10 @@ from automq_broker.engine.validation import Validator
 from automq_broker.engine.waiting import Waiters
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.log.producer_budget import ProducerBudget
-from automq_broker.metadata.rows import Endpoint, TopicRow
-from automq_broker.ports import Bucket, Clock, Helpers, Metadata, WalDevice, Workers
+from automq_broker.ports import Metadata
 from automq_broker.wal import superblock as superblocks
 from automq_broker.wal.format import BLOCK_HEADER_BYTES, RECORD_HEADER_BYTES
 from automq_broker.wal.writer import WalWriter
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
-    """Who this process is: the node, this run of it, and the volume that its WAL lies on."""
-
-    node_id: NodeId
-    incarnation: uuid.UUID
-    volume_uuid: uuid.UUID
-    rack: str = ""
-    endpoints: tuple[Endpoint, ...] = ()
-    accept_wal_loss: bool = False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Outside:
-    """The ports and sources of chance that the engine gets."""
-
-    bucket: Bucket
-    device: WalDevice
-    clock: Clock
-    workers: Workers
-    rng: random.Random
-    allocate: Callable[[int], memoryview]
-    helpers: Helpers
-    make_room: Callable[[int], None]
-    """So many bytes are about to be read into memory that does not come from `allocate`."""
-    send_answers: Callable[[], None] = lambda: None
-    """Acks were just given; where there are clients, their answers need not wait for the next turn of the loop."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TopicSettings:
-    """How a topic's configs become a log's settings and single values."""
-
-    settings_of: LogSettingsOf
-    config_of: Callable[[TopicRow, str], str]
-
-
-@dataclass(slots=True, kw_only=True)
-class Budgets:
-    """Memory of the caches, in bytes."""
-
-    tail_cache_bytes: int
-    block_cache_bytes: int
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -400,4 +352,4 @@ class Parts:
         )
 
 
-__all__ = ["Budgets", "Identity", "Outside", "Parts", "TopicSettings"]
+__all__ = ["Parts"]

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.epoch_fenced import EpochFencedMetadata
-from automq_broker.engine.parts import Budgets, Identity, Outside, TopicSettings
+from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.producers import expire_producers
 from automq_broker.engine.recover import claim_wal, read_wal, replay, write_superblock
 from automq_broker.engine.ring_watch import watch_ring
