@@ -191,8 +191,8 @@ class GroupCoordinators:
         if topic != GROUPS_TOPIC:
             return
         for shard in self._runtime.shards():
-            if shard.handle.index == index and shard.state is ShardState.ACTIVE:
-                shard.feed(shard.machine.on_transaction_ended, producer_id, is_commit)
+            if shard.handle.index == index:
+                shard.feed_from_log(shard.machine.on_transaction_ended, producer_id, is_commit)
 
     def fetch(self, request: FetchRequest, respond: Callable[[FetchAnswer], R]) -> "R | asyncio.Future[R]":
         """OffsetFetch for one group; waits for commits that were asked for before it."""

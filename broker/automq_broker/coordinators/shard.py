@@ -105,6 +105,12 @@ class Shard(Generic[M]):
         except Exception as error:  # noqa: BLE001 - see the class: it must neither vanish nor take the other partitions along
             self._give_up(error)
 
+    def feed_from_log(self, event: Callable[..., Effects], *arguments: Any) -> None:
+        """Feed what another writer has just made durable. ORDER: the machine hears of its own appends before it first."""
+        self._writer.report()
+        if self.state is ShardState.ACTIVE:
+            self.feed(event, *arguments)
+
     def _answer(self, reply: Reply) -> None:
         token = reply.token
         assert isinstance(token, Waiting)

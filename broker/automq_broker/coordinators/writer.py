@@ -44,10 +44,23 @@ Producer = tuple[int, int] | None
 
 @dataclass(slots=True)
 class _Flight:
-    """One batch on its way, or refused: whose appends it carries and how it ended (None = not yet)."""
+    """One batch on its way, or refused, and whose appends it carries."""
 
     tickets: tuple[int, ...]
-    outcome: ErrorCode | None = None
+    landing: "asyncio.Future[Any] | ErrorCode"
+
+    @property
+    def outcome(self) -> ErrorCode | None:
+        """None = not yet; or never, where the log is broken and the process is ending: no client is told anything."""
+        if isinstance(self.landing, ErrorCode):
+            return self.landing
+        if not self.landing.done():
+            return None
+        if self.landing.cancelled():
+            return ErrorCode.NOT_COORDINATOR
+        if (error := self.landing.exception()) is None:
+            return ErrorCode.NONE
+        return _told(error) if isinstance(error, ClientFault) else None
 
 
 class PartitionWriter:
@@ -77,7 +90,13 @@ class PartitionWriter:
         queue, self._queue = self._queue, []
         if queue:
             self._flights.append(_Flight(tuple(append.ticket for append in queue), fault))
-            self._report()
+            self.report()
+
+    def report(self) -> None:
+        """Tell of all appends that have ended by now, without waiting for their futures' callbacks."""
+        while self._flights and (outcome := self._flights[0].outcome) is not None:
+            for ticket in self._flights.popleft().tickets:
+                self._ended(ticket, outcome)
 
     def _rows(self, records: tuple[Any, ...]) -> tuple[list[Row], int]:
         """Records as the log keeps them, and their size. Raises WireError for what no record can hold."""
@@ -95,11 +114,9 @@ class PartitionWriter:
         self._is_flush_scheduled = False
         queue, self._queue = self._queue, []
         for tickets, rows, producer in self._batches(queue):
-            if rows:
-                self._hand_over(_Flight(tickets), rows, producer)
-            else:
-                self._flights.append(_Flight(tickets, ErrorCode.UNKNOWN_SERVER_ERROR))
-        self._report()
+            landing = self._hand_over(rows, producer) if rows else ErrorCode.UNKNOWN_SERVER_ERROR
+            self._flights.append(_Flight(tickets, landing))
+        self.report()
 
     def _batches(self, queue: list[Append[Any]]) -> Iterator[tuple[tuple[int, ...], list[Row], Producer]]:
         """Neighbouring appends together, none ever split: each is all or nothing. Without rows: one that cannot be written.
@@ -128,17 +145,16 @@ class PartitionWriter:
         if rows:
             yield tuple(tickets), rows, producer
 
-    def _hand_over(self, flight: _Flight, rows: list[Row], producer: Producer) -> None:
-        self._flights.append(flight)
+    def _hand_over(self, rows: list[Row], producer: Producer) -> "asyncio.Future[Any] | ErrorCode":
         try:
             if producer is None:
                 future = self._handle.append(wire_records.encode_batch(rows))
             else:
                 future = self._append_in_transaction(rows, producer)
         except ClientFault as fault:
-            flight.outcome = _told(fault)
-            return
-        future.add_done_callback(lambda done: self._landed(flight, done))
+            return _told(fault)
+        future.add_done_callback(self._landed)
+        return future
 
     def _append_in_transaction(self, rows: list[Row], producer: tuple[int, int]) -> "asyncio.Future[Any]":
         """Raises ClientFault also if the transaction has ended.
@@ -163,21 +179,10 @@ class PartitionWriter:
         future.add_done_callback(known)
         return future
 
-    def _landed(self, flight: _Flight, done: "asyncio.Future[Any]") -> None:
-        if done.cancelled():
-            flight.outcome = ErrorCode.NOT_COORDINATOR
-        else:
-            error = done.exception()
-            if error is not None and not isinstance(error, ClientFault):
-                return  # the log is broken and the process is ending: no client is told anything
-            flight.outcome = ErrorCode.NONE if error is None else _told(error)
-        self._report()
-
-    def _report(self) -> None:
-        while self._flights and self._flights[0].outcome is not None:
-            flight = self._flights.popleft()
-            for ticket in flight.tickets:
-                self._ended(ticket, flight.outcome or ErrorCode.NONE)
+    def _landed(self, done: "asyncio.Future[Any]") -> None:
+        if not done.cancelled():
+            done.exception()  # behind a flight that broke the log, nothing else looks at it
+        self.report()
 
 
 def _told(fault: ClientFault) -> ErrorCode:

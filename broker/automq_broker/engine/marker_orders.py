@@ -5,7 +5,6 @@ next transaction of a producer that keeps its epoch (see ARCHITECTURE, Transacti
 when a transaction begins, its coordinator tells which orders are over, and that is kept for as long as it lasts.
 """
 
-import asyncio
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
@@ -40,7 +39,7 @@ class Keeper(Protocol):
         """Whether a partition has been loaded, or has no coordinator that would load it."""
 
     def transaction_ended(self, topic: str, index: int, producer_id: int, is_commit: bool) -> None:
-        """A marker is durable in the partition, and everything before it has been told."""
+        """A marker is durable in the partition, the futures of all appends before it are done, and none behind it."""
 
 
 class _Taken:
@@ -155,20 +154,10 @@ class MarkerOrders:
 
     def _write(self, partition: Partition, order: MarkerOrder, taken: _Taken) -> None:
         def done(outcome: Appended | BaseException) -> None:
-            if partition.is_internal and isinstance(outcome, Appended):
-                # ORDER: behind the appends that the same write made durable, whose futures are told in the next turn.
-                asyncio.get_running_loop().call_soon(in_force, outcome)
-            else:
-                finish(outcome)
-
-        def in_force(outcome: Appended) -> None:
-            if self.keeper is not None:
+            if partition.is_internal and isinstance(outcome, Appended) and self.keeper is not None:
                 self.keeper.transaction_ended(
                     partition.topic, partition.index, order.producer_id, order.marker.is_commit
                 )
-            finish(outcome)
-
-        def finish(outcome: Appended | BaseException) -> None:
             partition.ending[order.producer_id] -= 1
             if not partition.ending[order.producer_id]:
                 del partition.ending[order.producer_id]
