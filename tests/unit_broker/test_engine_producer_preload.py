@@ -6,9 +6,11 @@ from dataclasses import replace
 import pytest
 from automq_broker.engine.producer_preload import ROUNDS_APART_S, TRIES
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused
+from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
 from twins.engine_world import ENGINE_CONFIG, World
 from twins.group_broker import story
+from twins.moves_world import Cluster
 from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_producers import Client, stored_once, withhold
@@ -201,3 +203,54 @@ async def test_the_long_waits_of_many_partitions_do_not_add_up():
             await asyncio.sleep(11)
             waits += [at for at, _ in client.answers]
         assert waits == [10, 1, 1]
+
+
+@story
+async def test_an_outage_costs_one_objects_get_in_a_round():
+    async with (world := World()).life() as life:
+        for each in await partitions(life, 5):
+            await each.append(batch(0))
+            await life.running.engine.uploader.upload_all()
+    async with world.life() as life:
+        await partitions(life, 5)
+        gets = note_gets(life)
+        life.bucket.faults.outage = True
+        await asyncio.sleep(2.5 * ROUNDS_APART_S)
+        assert len(gets) == 2
+
+
+async def restarted_and_deaf(cluster):
+    """Node 1 has not read the state of t-0 yet, and its engine is told of no change of the metadata."""
+    node = await cluster.start(1)
+    await node.serves(await cluster.make_topic("t", 1, owner=1))
+    await node.running.engine.partition("t", 0).append(batch(0))
+    await node.running.engine.uploader.upload_all()
+    await node.die()
+    node = await cluster.start(1)
+    node.link.freeze()
+    return node, node.running.engine.partition("t", 0)
+
+
+@story
+async def test_a_replaced_process_judges_no_batch_by_a_state_that_its_successor_has_left_behind():
+    async with Cluster().running() as cluster:
+        replaced, partition = await restarted_and_deaf(cluster)
+        cluster.disks[1] = bytearray(cluster.disks[1])
+        engine = (await cluster.start(1)).running.engine
+        await engine.partition("t", 0).append(batch(1))
+        await engine.uploader.upload_all()
+        await asyncio.sleep(ROUNDS_APART_S + 1)
+        (client := Client(replaced, partition)).send(batch(1), timeout_s=30)
+        await asyncio.sleep(1)
+        assert client.answers == []
+        assert "continued by another process" in str(await asyncio.wait_for(replaced.supervisor.wait_failed(), 1))
+
+
+@story
+async def test_a_topic_that_is_deleted_before_its_partition_is_closed_is_passed_over():
+    async with Cluster().running() as cluster:
+        node, partition = await restarted_and_deaf(cluster)
+        await cluster.control.submit(DeleteTopic(topic_id=partition.topic_id, now_ms=1))
+        await asyncio.sleep(ROUNDS_APART_S + 1)
+        assert partition.is_open
+        assert not node.supervisor.has_failed

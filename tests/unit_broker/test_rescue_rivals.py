@@ -1,0 +1,64 @@
+"""Objects, logs and metadata disagree on whose a stream id or a name is: what the plan of a rescue keeps."""
+
+from dataclasses import replace
+
+import pytest
+from automq_broker.metadata.commands import DeleteTopic
+from automq_broker.offline.survey import Older
+from twins.meta_world import CLUSTER_ID, MetaWorld
+from unit_broker.test_objects_rebuild import run, spans, stored
+from unit_broker.test_offline_rebuild_plan import planned, tail
+
+
+def upload(object_id, stream_id, topic, partition=0, *, node_id=1, **fields):
+    """Offsets 0..4 of a partition; the object's id is also its date."""
+    piece = replace(run(stream_id, 0, 1), topic=topic, partition=partition, **fields)
+    key, index, size = stored(object_id, piece, cluster=CLUSTER_ID, created_ms=object_id)
+    return key, replace(index, header=replace(index.header, node_id=node_id)), size
+
+
+def older(world):
+    return Older(state=world.state, seq=1, source="a snapshot")
+
+
+def stream_of(plan, name, partition=0):
+    (topic,) = (each for each in plan.topics if each.name == name)
+    return plan.streams[topic.streams[partition]]
+
+
+def test_an_empty_partition_does_not_inherit_the_log_of_a_deleted_topic():
+    world = MetaWorld(nodes=1)
+    world.do(DeleteTopic(topic_id=world.topic("deleted").topic_id, now_ms=1))
+    plan = planned(replace(tail(0, 3), stream_id=1), older=older(world), objects=(upload(7, 2, "t", 1),))
+    assert 1 not in plan.streams
+    assert [each.subject for each in plan.left_out] == ["records 0..2 of stream 1 in the WAL"]
+
+
+def test_a_topic_that_was_made_again_in_place_keeps_the_partition_whose_id_went_to_another():
+    world = MetaWorld(nodes=1)
+    world.topic("t", created_ms=100)
+    world.topic("other")
+    plan = planned(older=older(world), objects=(upload(7, 1, "t"), upload(8, 2, "t", 1)))
+    assert plan.losses == ()
+    assert [spans(stream_of(plan, "t", each)) for each in (0, 1)] == [[(0, 5, 7)], [(0, 5, 8)]]
+
+
+@pytest.mark.parametrize(("created_ms", "kept"), [(1, [(0, 5, 7)]), (100, [])])
+def test_uploads_give_way_only_to_a_namesake_that_was_made_after_them(created_ms, kept):
+    world = MetaWorld(nodes=1)
+    world.topic("other")
+    world.topic("t", created_ms=created_ms)
+    assert spans(stream_of(planned(older=older(world), objects=(upload(7, 1, "t"),)), "t")) == kept
+
+
+def test_a_node_that_uploaded_both_partitions_of_an_id_keeps_its_log():
+    objects = upload(7, 3, "salaries", node_id=0), upload(8, 3, "news", node_id=0)
+    assert planned(tail(5, 9), objects=objects).losses == ("salaries-0 offsets 0..4",)
+
+
+def test_a_node_that_the_metadata_name_as_the_owner_keeps_its_log():
+    world = MetaWorld(nodes=1)
+    topic_id = world.topic("news").topic_id
+    objects = upload(7, 1, "salaries", node_id=0), upload(8, 1, "news", topic_id=topic_id)
+    plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=objects)
+    assert (plan.losses, stream_of(plan, "news").owner) == (("salaries-0 offsets 0..4",), 0)
