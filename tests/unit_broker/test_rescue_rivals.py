@@ -62,3 +62,26 @@ def test_a_node_that_the_metadata_name_as_the_owner_keeps_its_log():
     objects = upload(7, 1, "salaries", node_id=0), upload(8, 1, "news", topic_id=topic_id)
     plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=objects)
     assert (plan.losses, stream_of(plan, "news").owner) == (("salaries-0 offsets 0..4",), 0)
+
+
+def test_a_quiet_partition_keeps_the_uploads_that_bear_the_former_id_of_its_topic():
+    world = MetaWorld(nodes=1)
+    topic_id = world.topic("t", partitions=2).topic_id
+    plan = planned(older=older(world), objects=(upload(7, 2, "t", 1), upload(8, 1, "t", topic_id=topic_id)))
+    assert [spans(stream_of(plan, "t", each)) for each in (0, 1)] == [[(0, 5, 8)], [(0, 5, 7)]]
+
+
+def test_a_topic_that_was_made_anew_after_the_snapshot_inherits_no_partition():
+    world = MetaWorld(nodes=1)
+    topic_id = world.topic("t", partitions=2).topic_id
+    plan = planned(older=older(world), objects=(upload(7, 2, "t", 1, topic_id=topic_id), upload(8, 3, "t")))
+    assert list(plan.streams) == [3]
+    assert "stream 2" in [each.subject for each in plan.left_out]
+
+
+def test_a_deleted_topic_does_not_displace_its_successor_by_a_clock_that_was_ahead():
+    world = MetaWorld(nodes=1)
+    world.do(DeleteTopic(topic_id=world.topic("t").topic_id, now_ms=1))
+    topic_id = world.topic("t").topic_id
+    plan = planned(older=older(world), objects=(upload(9, 1, "t"), upload(8, 2, "t", topic_id=topic_id)))
+    assert spans(stream_of(plan, "t")) == [(0, 5, 8)]

@@ -139,3 +139,11 @@ async def test_the_log_of_a_displaced_partition_does_not_follow_the_uploads_of_t
     assert "..4 in the WAL of node 2: another partition has its stream id" in plan.losses[0]
     async with cluster.running():
         assert await (await cluster.start(1)).read_back("news", 0) == [b"news-0"] * 2
+
+
+@story
+async def test_the_log_of_a_topic_that_gives_way_to_its_forgotten_namesake_is_kept():
+    cluster = await forgotten("t", uploaded=1, after=["a", "b"])
+    await history(cluster, "t", partitions=2, logged=2)
+    losses, records = await served(cluster, ("t", 0), ("rescued-stream-2", 0), ("rescued-stream-3", 0))
+    assert (losses, records) == ((), [[b"t-0", b"new"], [b"t-0", b"t-0", b"new"], [b"t-1", b"t-1", b"new"]])

@@ -11,7 +11,7 @@ Objects cannot tell what only the metadata knew: configs, ACLs and credentials, 
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 from uuid import UUID
@@ -88,7 +88,28 @@ class Rescued:
     next_epoch: int
 
 
-def rebuild(found: Iterable[tuple[str, ObjectIndex, int]], *, cluster_id: str | None = None) -> Rescued:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KnownStreams:
+    """What surviving metadata say of stream ids; `names` as `RescuedStream.name`."""
+
+    names: Mapping[int, str]
+    next_stream_id: int
+
+    def confirms(self, stream: RescuedStream) -> bool:
+        """Whatever its topic id: objects keep the former one of a topic that was made again in place."""
+        return self.names.get(stream.stream_id) == stream.name
+
+    def is_deleted(self, stream: RescuedStream) -> bool:
+        """Whether its id was given, and is no partition's now."""
+        return stream.stream_id < self.next_stream_id and stream.stream_id not in self.names
+
+
+NONE_KNOWN = KnownStreams(names={}, next_stream_id=0)
+
+
+def rebuild(
+    found: Iterable[tuple[str, ObjectIndex, int]], *, cluster_id: str | None = None, known: KnownStreams = NONE_KNOWN
+) -> Rescued:
     """Rebuild streams from (key, index, size in the bucket) of every object whose index can be read, in any order.
 
     Objects of another cluster are left out; without `cluster_id` the cluster with most objects is taken. Same input,
@@ -99,7 +120,7 @@ def rebuild(found: Iterable[tuple[str, ObjectIndex, int]], *, cluster_id: str | 
     left_out: list[LeftOut] = []
     objects = _plausible(everything, cluster, left_out)
     holders = [[_rebuild_stream(each) for each in _by_partition(one)] for one in _slices_by_stream(objects)]
-    streams = _name_winners([each[-1] for each in holders], objects, left_out)
+    streams = _name_winners([each[-1] for each in holders], objects, known, left_out)
     displaced = [stream for each in holders for stream in each[:-1]]
     named = {piece.object_id for stream in displaced for piece in stream.ranges}
     used = {piece.object_id for stream in streams for piece in stream.ranges}
@@ -282,11 +303,12 @@ def _range_of(one: _Slice, run: Sequence[IndexEntry]) -> RescuedRange:
 
 
 def _name_winners(
-    streams: Iterable[RescuedStream], objects: Sequence[ObjectIndex], left_out: list[LeftOut]
+    streams: Iterable[RescuedStream], objects: Sequence[ObjectIndex], known: KnownStreams, left_out: list[LeftOut]
 ) -> list[RescuedStream]:
     """One topic id per name, one stream per partition: of two, the one that was written last.
 
-    Two topic ids of one name are a topic that was deleted and made anew within the grace period.
+    Two topic ids of one name are a topic that was deleted and made anew within the grace period. Dates decide only what
+    the metadata leave open: a deleted stream takes no place, and is the caller's to drop.
     """
     written_ms: dict[UUID, int] = {}
     for index in objects:
@@ -296,12 +318,17 @@ def _name_winners(
     partitions: dict[tuple[UUID, int], StreamId] = {}
     ordered = sorted(streams, key=lambda one: (written_ms[one.topic_id], one.topic_id.bytes, one.stream_id))
     for stream in ordered:
-        topics[stream.topic] = stream.topic_id
-        partitions[stream.topic_id, stream.partition] = stream.stream_id
+        if not known.is_deleted(stream):
+            topics[stream.topic] = stream.topic_id
+            partitions[stream.topic_id, stream.partition] = stream.stream_id
+    confirmed = [stream for stream in ordered if known.confirms(stream)]
+    in_place = {stream.topic_id for stream in confirmed}
+    for stream in confirmed:
+        if topics[stream.topic] in in_place:
+            partitions.setdefault((topics[stream.topic], stream.partition), stream.stream_id)
     winners = []
     for stream in sorted(ordered, key=lambda one: one.stream_id):
-        is_named = topics[stream.topic] == stream.topic_id
-        if is_named and partitions[stream.topic_id, stream.partition] == stream.stream_id:
+        if known.is_deleted(stream) or partitions.get((topics[stream.topic], stream.partition)) == stream.stream_id:
             winners.append(stream)
         else:
             reason = f"a newer stream has the place of partition {stream.partition} of topic {stream.topic}"
@@ -309,4 +336,4 @@ def _name_winners(
     return winners
 
 
-__all__ = ["LeftOut", "Rescued", "RescuedRange", "RescuedStream", "rebuild"]
+__all__ = ["NONE_KNOWN", "KnownStreams", "LeftOut", "Rescued", "RescuedRange", "RescuedStream", "rebuild"]

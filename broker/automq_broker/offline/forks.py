@@ -13,7 +13,7 @@ from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
 from automq_broker.metadata.openings import Tail, judge_tail
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
-from automq_broker.objects.rebuild import Rescued, RescuedRange, RescuedStream
+from automq_broker.objects.rebuild import NONE_KNOWN, KnownStreams, Rescued, RescuedRange, RescuedStream
 from automq_broker.offline.rebuild_plan import WalTail
 
 
@@ -79,6 +79,18 @@ def _pass_over(tails: Sequence[WalTail]) -> tuple[WalTail, list[tuple[NodeId, ra
     return replace(last, first_offset=last.end_offset), lost
 
 
+def known_streams(older: State | None) -> KnownStreams:
+    """Whose each stream id is, by the metadata."""
+    if older is None:
+        return NONE_KNOWN
+    names = {stream_id: _name(stream, older) for stream_id, stream in older.streams.items()}
+    return KnownStreams(names=names, next_stream_id=older.next_stream_id)
+
+
+def _name(stream: Stream, older: State) -> str:
+    return f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}"
+
+
 def contested_ids(rescued: Rescued, older: State | None) -> set[StreamId]:
     """Stream ids that the metadata give to another partition than the objects do."""
     return {each.stream_id for each in rescued.streams if len(_names(each.stream_id, each, older)) > 1}
@@ -111,7 +123,7 @@ def _names(stream_id: StreamId, found: RescuedStream | None, older: State | None
     """Not by topic id: who misses a topic makes it again under its name, and wants its records there."""
     names = set() if found is None else {found.name}
     if older is not None and (stream := older.streams.get(stream_id)) is not None:
-        names.add(f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}")
+        names.add(_name(stream, older))
     return sorted(names) or [f"stream {stream_id}"]
 
 
@@ -147,4 +159,4 @@ def _is_foreign(piece: RescuedRange, writer: NodeId, tail: WalTail, stream: Stre
     return is_superseded and judge_tail(stream, writer, piece.stream_epoch, piece.end) is Tail.UNKNOWN
 
 
-__all__ = ["choose_tails", "contested_ids", "displaced", "without_namesakes"]
+__all__ = ["choose_tails", "contested_ids", "displaced", "known_streams", "without_namesakes"]

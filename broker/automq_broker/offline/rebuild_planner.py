@@ -17,7 +17,7 @@ from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_
 from automq_broker.metadata.rebuilding import EPOCH_MARGIN
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.objects.rebuild import LeftOut, RescuedRange, RescuedStream, rebuild
-from automq_broker.offline.forks import choose_tails, contested_ids, without_namesakes
+from automq_broker.offline.forks import choose_tails, contested_ids, known_streams, without_namesakes
 from automq_broker.offline.rebuild_plan import Filler, PlannedStream, PlannedTopic, RescuePlan, WalTail
 from automq_broker.offline.survey import Survey
 
@@ -75,7 +75,8 @@ class _Planner:
         self._new_ids = iter(new_ids)
         self._now_ms = now_ms
         named = cluster_id or (survey.head.head.cluster_id if survey.head and survey.head.head else None)
-        self._rescued = without_namesakes(rebuild(survey.objects, cluster_id=named), self._older)
+        rebuilt = rebuild(survey.objects, cluster_id=named, known=known_streams(self._older))
+        self._rescued = without_namesakes(rebuilt, self._older)
         self._cluster_id = named or self._rescued.cluster_id
         self._found = {stream.stream_id: stream for stream in self._rescued.streams}
         self._seen = {piece.stream_id for _, index, _ in survey.objects for piece in index.slices}
@@ -181,10 +182,10 @@ class _Planner:
         return self._older is not None and stream_id < self._older.next_stream_id
 
     def _make_room(self, stream: RescuedStream) -> None:
-        """The same name under another id: the older topic was deleted, and made anew."""
+        """The same name under another id: one of the two was deleted or forgotten, and made anew."""
         for topic in [each for each in self._topics.values() if each.name == stream.topic]:
             del self._topics[topic.topic_id]
-            self._notes.append(f"topic {topic.name} of id {topic.topic_id} had been deleted and made anew")
+            self._notes.append(f"topic {topic.name} of id {topic.topic_id} gives way to another of its name")
 
     def _fill_partitions(self, topic: PlannedTopic) -> None:
         """Partitions of which no record reached an object, as far as others tell that they exist.
@@ -219,11 +220,13 @@ class _Planner:
         return StreamId(self._fresh_stream_id - 1)
 
     def _take_unnamed_tails(self) -> None:
+        """SAFETY: also those of a topic that gave way to its namesake. After an old head it may be the later of the two."""
+        live = self._older.streams if self._older else ()
         used = {stream_id for topic in self._topics.values() for stream_id in topic.streams.values()}
         for tail in self._tails.values():
             if tail.stream_id in used or tail.stream_id in self._seen:
                 continue
-            if self._was_given(tail.stream_id):
+            if self._was_given(tail.stream_id) and tail.stream_id not in live:
                 subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
                 self._left_out.append(LeftOut(subject=subject, reason=_DELETED_OR_UNSEEN))
                 continue
@@ -237,8 +240,8 @@ class _Planner:
                 streams={0: tail.stream_id},
             )
             self._notes.append(
-                f"stream {tail.stream_id} has records {tail.first_offset}..{tail.end_offset - 1} in the WAL, and nothing "
-                f"tells which partition it was: they come back as topic {name}"
+                f"stream {tail.stream_id} has records {tail.first_offset}..{tail.end_offset - 1} in the WAL, and no "
+                f"partition is left for them: they come back as topic {name}"
             )
 
     def _suspend_cleanup(self) -> None:
