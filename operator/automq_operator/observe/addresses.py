@@ -16,8 +16,7 @@ from automq_operator.observe.look import Look
 from automq_operator.observe.pods import node_id_of
 from automq_operator.shapes import config
 
-_SETTING: Final = "advertised.listeners"
-_VARIABLE: Final = variable_name(_SETTING)
+_VARIABLE: Final = variable_name(config.ADVERTISED)
 
 
 def with_old_address(look: Look, metadata: Metadata | None) -> frozenset[int]:
@@ -41,8 +40,7 @@ def _has_own_addresses(pod: Object) -> bool:
 
 
 def _differs(text: str, broker: admin.Broker) -> bool:
-    entries = text.partition(f"\n{_SETTING}=")[2].partition("\n")[0].split(",")
-    given = {name: address for name, _, address in (each.partition("://") for each in entries)}
+    given = config.addresses_in(text)
     told = {each.listener: config.host_and_port(each.host, each.port) for each in broker.endpoints}
     return any(given[name] != told[name] for name in given.keys() & told.keys())
 

@@ -11,8 +11,9 @@ from automq_operator.observe.fields import node_name
 from automq_operator.observe.frame import existing_of, is_ending
 from automq_operator.observe.internal_secret import unusable_keys
 from automq_operator.observe.look import Look
+from automq_operator.observe.older import older_configurations
 from automq_operator.observe.pods import certificate_secrets, node_id_of
-from automq_operator.observe.ports import listening_as, with_former_ports
+from automq_operator.observe.ports import with_former_ports
 from automq_operator.quantity import size_bytes
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
@@ -27,7 +28,7 @@ def wanted_objects(look: Look, cluster: Cluster) -> list[Manifest]:
     if is_ending(look.resource):
         return []
     found = with_former_ports(manifests(cluster, existing_of(look, cluster)), look, cluster)
-    found = guarded(found, look, cluster) + _older_configurations(look, cluster)
+    found = guarded(found, look, cluster) + older_configurations(look, cluster, _used(look))
     if unknown_addresses(cluster):
         return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
     return found
@@ -38,19 +39,6 @@ def _with_last_files(manifest: Manifest, look: Look) -> Manifest:
     key = manifest["kind"], manifest["metadata"]["name"]
     live: Object = next((each for each in look.objects if (each["kind"], each["metadata"]["name"]) == key), {})
     return manifest | {"data": live["data"] | manifest["data"]} if live.get("data") else manifest
-
-
-def _older_configurations(look: Look, cluster: Cluster) -> list[Manifest]:
-    """Configurations that pods still use, with files for brokers that were added since."""
-    used, present = _used(look), names.config_map(cluster.name, config.digest(config.common(cluster)))
-    data = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
-    found = []
-    for name, files in data.items():
-        text = files.get(names.COMMON_KEY)
-        if text is not None and name != present and name in used:
-            parts = config.of_nodes(listening_as(cluster, text), text, cluster.node_ids(), config.parts_in(used, name))
-            found += [each | {"data": each["data"] | data.get(each["metadata"]["name"], {})} for each in parts]
-    return found
 
 
 def _used(look: Look) -> set[str]:

@@ -1,11 +1,9 @@
 """A listener's former port stays open while brokers listen on it: their rollout may wait for a window, or halt."""
 
-from dataclasses import replace
 from typing import NamedTuple
 
 from automq_operator.observe.exposure import served
 from automq_operator.observe.look import Look
-from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster, Manifest
 
 
@@ -86,13 +84,4 @@ def _ingress(rules: list[Manifest], former: list[_Route]) -> list[Manifest]:
     return [clients | {"ports": [*clients["ports"], *kept]}, *others]
 
 
-def listening_as(cluster: Cluster, text: str) -> Cluster:
-    """With the listeners and ports of an older configuration: a broker that is added in that form can advertise no others."""
-    ports = config.ports_in(text)
-    listeners = [
-        each.model_copy(update={"port": ports[each.name]}) for each in cluster.spec.listeners if each.name in ports
-    ]
-    return replace(cluster, spec=cluster.spec.model_copy(update={"listeners": listeners}))
-
-
-__all__ = ["is_former", "listening_as", "with_former_ports"]
+__all__ = ["is_former", "with_former_ports"]

@@ -15,6 +15,7 @@ from automq_operator.shapes.cluster import Cluster, Manifest, filled
 from automq_operator.spec import REPLICAS_MAX, Listener
 
 INTERNAL: Final = "INTERNAL"
+ADVERTISED: Final = "advertised.listeners"
 CLUSTER_ID: Final = "automq.cluster.id"
 _MECHANISMS: Final = {
     "ScramSha512": "SCRAM-SHA-512",
@@ -160,6 +161,12 @@ def ports_in(text: str) -> dict[str, int]:
     return {name: int(port) for name, port in ports.items() if port.isdecimal()}
 
 
+def addresses_in(file: str) -> dict[str, str]:
+    """What a broker's file advertises, as host:port by the listeners' names in upper case."""
+    entries = file.partition(f"\n{ADVERTISED}=")[2].partition("\n")[0].split(",")
+    return {name: address for name, _, address in (each.partition("://") for each in entries if each)}
+
+
 def protection(text: str, listener: str) -> set[str]:
     """What a version says of this listener's encryption, logins and access rules."""
     given = settings_in(text)
@@ -217,7 +224,7 @@ def _node(cluster: Cluster, node_id: int) -> str | None:
     zone = cluster.zone_of(node_id)
     rack = f"broker.rack={zone}\n" if zone else ""
     expected = f"{CLUSTER_ID}={escaped(cluster.cluster_id)}\n" if cluster.cluster_id else ""
-    return f"node.id={node_id}\n{rack}advertised.listeners={','.join(told)}\n{expected}"
+    return f"node.id={node_id}\n{rack}{ADVERTISED}={','.join(told)}\n{expected}"
 
 
 def _listeners(cluster: Cluster) -> list[tuple[str, int]]:
@@ -310,7 +317,9 @@ def escaped(value: str) -> str:
 
 
 __all__ = [
+    "ADVERTISED",
     "CLUSTER_ID",
+    "addresses_in",
     "advertised",
     "common",
     "config_maps",
