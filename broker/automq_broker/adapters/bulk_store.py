@@ -322,9 +322,9 @@ class BulkStore:
                     await backoff.wait()
 
     async def _delete_page(self, page: list[str]) -> list[str]:
-        """One attempt; returns the keys that may still be there."""
+        """One attempt; returns the keys that may still be there. COST: no hedge; no ack waits, and a page may take long."""
         try:
-            await self._reads.ask(lambda: self._bucket.delete_many(page))
+            await self._bucket.delete_many(page)
         except KeysKept as kept:
             return [key for key in page if key in kept.keys]
         except (BucketUnavailable, BucketDenied):

@@ -23,6 +23,7 @@ from typing import Any
 import obstore
 
 from automq_broker.adapters.bucket_threads import OBJECT_LANES, BucketThreads, Lanes, ReaderThreads
+from automq_broker.adapters.delete_pages import DeletePages
 from automq_broker.adapters.s3_answers import body_of, check_deleted, page_of, rest_of, said, stat_of
 from automq_broker.adapters.s3_clients import CONTENT_TYPE, S3Clients, make_clients
 from automq_broker.adapters.s3_errors import SentElsewhere, UnnamedNotFound, translated
@@ -82,6 +83,7 @@ class S3Bucket:
         self._writers = BucketThreads("s3-put", lanes.writers)
         self._controllers = BucketThreads("s3-control", _CONTROLLERS)
         self._part_pool = ThreadPoolExecutor(max_workers=_PART_WRITERS, thread_name_prefix="s3-part")
+        self._deletions = DeletePages(lambda keys: self._controllers.write(partial(self._delete, keys)))
         self._learning = asyncio.Lock()
 
     def __repr__(self) -> str:
@@ -115,7 +117,7 @@ class S3Bucket:
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         """See Bucket.delete_many."""
-        await self._controllers.write(partial(self._delete, list(keys)))
+        await self._deletions.delete(list(keys))
 
     async def learn(self, key: str) -> Sequence[str]:
         """See bucket_selftest.Learning. A store without conditional uploads in parts gets large objects in one PUT."""
@@ -268,8 +270,6 @@ class S3Bucket:
             place["ContinuationToken"] = rest
 
     def _delete(self, keys: Sequence[str]) -> None:
-        if not keys:
-            return
         self._count("delete")
         with _named(), self._asked("delete"):
             answer = self._control.delete_objects(

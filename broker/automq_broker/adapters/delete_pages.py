@@ -1,0 +1,48 @@
+"""No more keys in one DeleteObjects than the store deletes within a request's timeout.
+
+Some stores delete key by key. A full page that timed out there would time out with each retry.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+from automq_broker.ports import KeysKept
+
+_KEYS_MIN, _KEYS_MAX = 15, 1000
+_SLOW_S = 20.0
+_QUICK_S = _SLOW_S / 4
+"""Twice as many keys would still be far from slow."""
+
+
+class DeletePages:
+    """`request(keys)` is one DeleteObjects. A slow one quarters the page, whatever its answer; a quick, full one doubles it."""
+
+    def __init__(self, request: Callable[[Sequence[str]], Awaitable[None]]) -> None:
+        self._request = request
+        self._page_keys = _KEYS_MAX
+
+    async def delete(self, keys: Sequence[str]) -> None:
+        """See Bucket.delete_many."""
+        refusals = []
+        while keys:
+            page, keys = keys[: self._page_keys], keys[self._page_keys :]
+            try:
+                await self._timed(page)
+            except KeysKept as refusal:
+                refusals.append(refusal)
+        if refusals:
+            raise KeysKept(str(refusals[0]), frozenset(key for each in refusals for key in each.keys))
+
+    async def _timed(self, page: Sequence[str]) -> None:
+        loop = asyncio.get_running_loop()
+        begun = loop.time()
+        try:
+            await self._request(page)
+        finally:
+            if (took_s := loop.time() - begun) >= _SLOW_S:
+                self._page_keys = max(len(page) // 4, _KEYS_MIN)
+        if took_s < _QUICK_S:
+            self._page_keys = min(max(self._page_keys, 2 * len(page)), _KEYS_MAX)
+
+
+__all__ = ["DeletePages"]

@@ -1,0 +1,50 @@
+"""A store that deletes key by key, and drops a request that has timed out."""
+
+import asyncio
+from random import Random
+
+import pytest
+from automq_broker.adapters.delete_pages import DeletePages
+from automq_broker.ports import BucketUnavailable, KeysKept
+from automq_broker.store.retries import Backoff, Retries
+from twins.group_broker import story
+
+KEYS = [f"data/{number}" for number in range(1000)]
+
+
+class SlowStore:
+    def __init__(self, key_s):
+        self.key_s, self.keys, self.locked, self.asked = key_s, set(KEYS), frozenset(), []
+        self.pages = DeletePages(self.request)
+
+    async def request(self, keys):
+        self.asked.append(len(keys))
+        await asyncio.sleep(min(30, self.key_s * len(keys)))
+        if self.key_s * len(keys) > 30:
+            raise BucketUnavailable("delete: Read timeout")
+        self.keys -= set(keys) - self.locked
+        if kept := self.locked.intersection(keys):
+            raise KeysKept("object lock", kept)
+
+
+@story
+async def test_a_backlog_is_deleted_and_pages_are_full_again_once_the_store_is_quick():
+    store = SlowStore(0.15)
+    async with asyncio.timeout(300):
+        await Retries(lambda: Backoff(Random(1))).until_answered(lambda: store.pages.delete(KEYS))
+    assert not store.keys
+    store.key_s = 0.001
+    for _ in range(3):
+        await store.pages.delete(KEYS)
+    assert store.asked[-1] == len(KEYS)
+
+
+@story
+async def test_keys_that_the_store_keeps_are_all_named_and_hold_up_no_later_page():
+    store = SlowStore(0.05)
+    store.locked = frozenset({KEYS[0], KEYS[600]})
+    with pytest.raises(BucketUnavailable):
+        await store.pages.delete(KEYS)
+    with pytest.raises(KeysKept) as refusal:
+        await store.pages.delete(KEYS)
+    assert refusal.value.keys == store.keys == store.locked
