@@ -173,3 +173,26 @@ async def test_a_partition_goes_on_behind_records_that_were_deleted_while_their_
         stream_id = q.engine.partition("wide", 0).stream_id
         await q.engine.metadata.submit(AdvanceStart(stream_id=stream_id, start_offset=1, now_ms=LoopClock().now_ms()))
         assert acquired(await q.ask(worker.fetch())) == [(1, 1, 1)]
+
+
+@story
+async def test_a_thin_backlog_in_the_bucket_does_not_take_a_fetch_for_each_partition() -> None:
+    async with wide_queue("withheld") as (q, worker, restore):
+        restore()
+        served: list[int] = []
+        for _ in range(HIT // 4):
+            answer = await q.ask(worker.fetch(partitions=() if worker.epoch else range(HIT)))
+            served += [
+                row.partition_index for each in answer.responses for row in each.partitions if row.acquired_records
+            ]
+        assert sorted(served) == list(range(HIT))
+
+
+@story
+async def test_refusals_stand_before_records_so_that_java_keeps_its_acknowledgements() -> None:
+    async with queue(World()) as q:
+        await q.got(q.one.fetch(max_wait_ms=5000))
+        await q.put(1)
+        (topic,) = (await q.ask(q.one.fetch(partitions=[0, 77]))).responses
+        rows = [(row.error_code, bool(row.acquired_records)) for row in topic.partitions]
+        assert rows == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, False), (ErrorCode.NONE, True)]

@@ -135,7 +135,8 @@ async def _fetch(
         await fetch.run(attachments, request.min_bytes, deadline)
     response = k78.ShareFetchResponse(acquisition_lock_timeout_ms=fetch.acquisition.config.lock_duration_ms)
     topics: dict[UUID, list[k78.PartitionData]] = {}
-    for key in dict.fromkeys([*_named(request), *fetch.found, *fetch.refused]):
+    # ORDER: refusals first. Java raises one that stands behind records in its next poll, and drops their acknowledgements.
+    for key in dict.fromkeys([*fetch.refused, *_named(request), *fetch.found]):
         row = _row(key, fetch.found.get(key) or fetch.refused.get(key), context)
         row.acknowledge_error_code, row.acknowledge_error_message = acknowledged.get(key, (ErrorCode.NONE, None))
         if ErrorCode.NOT_LEADER_OR_FOLLOWER in (row.error_code, row.acknowledge_error_code):

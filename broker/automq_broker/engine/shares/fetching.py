@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.failed_reads import FAILED_S
 from automq_broker.engine.read import ReadAnswer, Reader
-from automq_broker.engine.shares.late_answers import LateAnswers
+from automq_broker.engine.shares.late_answers import ANSWERS_MAX, LateAnswers
 from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
@@ -30,6 +30,8 @@ _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
 _PROBES_MAX: Final = 64
 """So many other partitions are probed by a fetch that met trouble: each may be in the same, and cost a fetch of its own."""
+_AHEAD_MAX: Final = ANSWERS_MAX // 2
+"""So many are probed for the next fetch by one that has records and room for more, or each would cost a wait for the bucket."""
 
 
 class AnswerMemory(Protocol):
@@ -69,6 +71,7 @@ class ShareFetch:
         self._reads_end: float | None = None
         self._has_met_trouble = False
         self._probes_left = _PROBES_MAX
+        self._ahead_left = _AHEAD_MAX
 
     async def run(self, attachments: Sequence[Attachment], min_bytes: int, deadline: float) -> None:
         """Until there is something to tell, or the loop's time is `deadline`."""
@@ -170,6 +173,9 @@ class ShareFetch:
         if self._has_met_trouble and self._probes_left:
             self._probes_left -= 1
             self._probe(leader, offset, 1)
+        elif self.acquisition.has_any and self._ahead_left:
+            self._ahead_left -= 1
+            self._probe(leader, offset, size)
         if self._has_met_trouble or self.acquisition.has_any or self._is_bucket_late:
             return None
         self._reads_end = self._reads_end or self._loop.time() + _READS_S
