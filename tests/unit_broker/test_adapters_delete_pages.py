@@ -18,6 +18,7 @@ class SlowStore:
         self.pages = DeletePages(self.request)
 
     async def request(self, keys):
+        assert keys, "S3 refuses a DeleteObjects without keys"
         self.asked.append(len(keys))
         await asyncio.sleep(min(30, self.key_s * len(keys)))
         if self.key_s * len(keys) > 30:
@@ -48,3 +49,21 @@ async def test_keys_that_the_store_keeps_are_all_named_and_hold_up_no_later_page
     with pytest.raises(KeysKept) as refusal:
         await store.pages.delete(KEYS)
     assert refusal.value.keys == store.keys == store.locked
+
+
+@story
+async def test_deletions_go_on_after_a_single_key_has_timed_out():
+    store = SlowStore(60)
+    with pytest.raises(BucketUnavailable):
+        await store.pages.delete(KEYS[:1])
+    store.key_s = 0.001
+    await store.pages.delete(KEYS)
+    assert not store.keys
+
+
+@story
+async def test_a_short_page_that_was_quick_does_not_shorten_the_next():
+    store = SlowStore(0.001)
+    for keys in ([], KEYS[:1], KEYS):
+        await store.pages.delete(keys)
+    assert store.asked == [1, len(KEYS)]

@@ -642,3 +642,24 @@ def test_a_write_that_is_cancelled_before_it_began_leaves_no_coroutine_unawaited
     run_virtual(scenario())
     gc.collect()
     assert [str(each.message) for each in recwarn if "BulkWal" in str(each.message)] == []
+
+
+def test_a_slow_deletion_is_not_sent_twice():
+    pages = []
+
+    class SlowBucket(MemoryBucket):
+        async def delete_many(self, keys):
+            pages.append(keys)
+            await asyncio.sleep(15)
+            await super().delete_many(keys)
+
+    async def scenario():
+        owner = Process(SlowBucket(), 1)
+        await owner.start()
+        lsns = await appended(owner, A, B)
+        await asyncio.sleep(1)
+        owner.trim(lsns[-1])
+        await asyncio.sleep(60)
+        assert pages == [[wal_bulk_key(NODE, 1, 0)]]
+
+    run_virtual(scenario())

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 from automq_broker.engine.marker_orders import MarkerOrder
@@ -12,6 +13,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.markers import Marker
@@ -176,3 +178,18 @@ def test_an_order_that_waits_for_its_producer_is_not_forgotten() -> None:
             assert partition.log.high_watermark == 1 + len(orders)
 
     run_virtual(scenario())
+
+
+@on_a_broker
+async def test_a_keeper_hears_of_a_marker_in_the_order_of_one_write(life: Life, partition: Partition) -> None:
+    engine, heard = life.running.engine, []
+    internal = engine.partition(TRANSACTIONS_TOPIC, partition.index)
+    engine.marker_orders.keeper = SimpleNamespace(
+        is_ready=lambda *_: True, transaction_ended=lambda *_: heard.append((before.done(), behind.done()))
+    )
+    batch = encode_batch([Record(timestamp=NOW, key=b"k", value=b"v")])
+    before = internal.append(batch)
+    engine.marker_orders.take(order(internal, 1), heard.append)
+    behind = internal.append(batch)
+    await behind
+    assert heard == [(True, False), E.NONE]

@@ -85,3 +85,12 @@ def test_a_deleted_topic_does_not_displace_its_successor_by_a_clock_that_was_ahe
     topic_id = world.topic("t").topic_id
     plan = planned(older=older(world), objects=(upload(9, 1, "t"), upload(8, 2, "t", topic_id=topic_id)))
     assert spans(stream_of(plan, "t")) == [(0, 5, 8)]
+
+
+def test_a_topic_inherits_no_partition_of_a_namesake_whose_id_went_to_another():
+    world = MetaWorld(nodes=1)
+    topic_id = world.topic("t").topic_id
+    world.topic("other")
+    plan = planned(older=older(world), objects=(upload(7, 2, "t", 1), upload(8, 1, "t", topic_id=topic_id)))
+    assert {topic.name: topic.streams for topic in plan.topics} == {"t": {0: 1}, "other": {0: 2}}
+    assert spans(stream_of(plan, "other")) == []

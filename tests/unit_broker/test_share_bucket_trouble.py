@@ -196,3 +196,22 @@ async def test_refusals_stand_before_records_so_that_java_keeps_its_acknowledgem
         (topic,) = (await q.ask(q.one.fetch(partitions=[0, 77]))).responses
         rows = [(row.error_code, bool(row.acquired_records)) for row in topic.partitions]
         assert rows == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, False), (ErrorCode.NONE, True)]
+
+
+@story
+async def test_a_fetch_reads_ahead_in_few_partitions_and_more_than_one_batch_of_each() -> None:
+    world, worker = World(), ShareRequests("g", "wide", WIDE_ID)
+    async with queue(world) as q:
+        await q.engine.metadata.submit(CreateTopic(name="wide", topic_id=WIDE_ID, partitions=HIT))
+        await asyncio.sleep(1)
+        await asyncio.gather(*(put(q, each) for each in range(HIT) for _ in range(3)))
+        await q.engine.uploader.upload_all()
+    async with queue(world) as q:
+        await q.ask(worker.fetch(partitions=range(HIT), max_wait_ms=0))
+        await asyncio.sleep(5)
+        q.engine.outside.bucket.faults.latency_s = (0.02, 0.02)
+        assert await q.got(worker.fetch(partitions=())) == [(0, 2, 1)]
+        ahead = probes()
+        assert 0 < ahead <= ANSWERS_MAX
+        await asyncio.sleep(1)
+        assert await q.got(worker.fetch(partitions=())) == [(0, 2, 1)] * ahead
