@@ -2,9 +2,12 @@
 
 import asyncio
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.delete_pages import DeletePages
+from automq_broker.controller.head import RetryingBucket
+from automq_broker.controller.values import ControllerConfig
 from automq_broker.ports import BucketUnavailable, KeysKept
 from automq_broker.store.retries import Backoff, Retries
 from twins.group_broker import story
@@ -54,8 +57,9 @@ async def test_keys_that_the_store_keeps_are_all_named_and_hold_up_no_later_page
 @story
 async def test_deletions_go_on_after_a_single_key_has_timed_out():
     store = SlowStore(60)
-    with pytest.raises(BucketUnavailable):
-        await store.pages.delete(KEYS[:1])
+    for _ in range(10):
+        with pytest.raises(BucketUnavailable):
+            await store.pages.delete(KEYS[:1])
     store.key_s = 0.001
     await store.pages.delete(KEYS)
     assert not store.keys
@@ -67,3 +71,25 @@ async def test_a_short_page_that_was_quick_does_not_shorten_the_next():
     for keys in ([], KEYS[:1], KEYS):
         await store.pages.delete(keys)
     assert store.asked == [1, len(KEYS)]
+
+
+@story
+async def test_pages_grow_again_where_each_request_takes_seconds_whatever_its_size():
+    asked = []
+
+    async def request(keys):
+        await asyncio.sleep(6 if asked else 29)
+        asked.append(len(keys))
+
+    pages = DeletePages(request)
+    for keys in (KEYS[:1], KEYS, KEYS):
+        await pages.delete(keys)
+    assert asked[-1] == len(KEYS)
+
+
+@story
+async def test_the_controller_sends_a_slow_deletion_once():
+    store = SlowStore(0.15)
+    bucket = RetryingBucket(SimpleNamespace(delete_many=store.pages.delete), Random(1), ControllerConfig())
+    await bucket.delete_many(KEYS[:100])
+    assert store.asked == [100]

@@ -10,8 +10,8 @@ from automq_broker.ports import KeysKept
 
 _KEYS_MIN, _KEYS_MAX = 15, 1000
 _SLOW_S = 20.0
-_QUICK_S = _SLOW_S / 4
-"""Twice as many keys would still be far from slow."""
+_QUICK_S = _SLOW_S / 2
+"""Twice as many keys would still not be slow."""
 
 
 class DeletePages:
@@ -40,7 +40,7 @@ class DeletePages:
             await self._request(page)
         finally:
             if (took_s := loop.time() - begun) >= _SLOW_S:
-                self._page_keys = max(len(page) // 4, _KEYS_MIN)
+                self._page_keys = max(self._page_keys // 4, _KEYS_MIN)
         if took_s < _QUICK_S:
             self._page_keys = min(max(self._page_keys, 2 * len(page)), _KEYS_MAX)
 

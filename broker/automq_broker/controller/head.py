@@ -76,6 +76,8 @@ class RetryingBucket:
         self._hedge = Hedge()
         """SAFETY: a head may be sent twice: no two have the same bytes, so what its ETag stood for never comes back."""
         self._line = Uplink(self._hedge)
+        self._unhedged = Hedge(left_max=0)
+        """COST: copies of a slow deletion would take the head's threads. A cancelled caller still does not wait for it."""
         self._retries = Retries(self.backoff, self._judge)
 
     def backoff(self) -> Backoff:
@@ -116,7 +118,7 @@ class RetryingBucket:
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         """Delete keys; absent ones are no error."""
-        await self._ask(lambda: self.bucket.delete_many(keys))
+        await self._retries.until_answered(lambda: self._unhedged.ask(lambda: self.bucket.delete_many(keys)))
 
     async def read_head(self) -> Confirmed | None:
         """The head as it is now; None if there is none. Raises MetadataLost or Refused (a newer format)."""
