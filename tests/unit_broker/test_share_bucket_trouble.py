@@ -193,9 +193,11 @@ async def test_refusals_stand_before_records_so_that_java_keeps_its_acknowledgem
     async with queue(World()) as q:
         await q.got(q.one.fetch(max_wait_ms=5000))
         await q.put(1)
-        (topic,) = (await q.ask(q.one.fetch(partitions=[0, 77]))).responses
-        rows = [(row.error_code, bool(row.acquired_records)) for row in topic.partitions]
-        assert rows == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, False), (ErrorCode.NONE, True)]
+        request = q.one.fetch(partitions=[0, 77])
+        request.topics += ShareRequests("g", "wide", WIDE_ID).fetch().topics
+        *refused, served = (row for topic in (await q.ask(request)).responses for row in topic.partitions)
+        assert [row.error_code for row in refused] == [ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+        assert served.acquired_records
 
 
 @story
@@ -215,3 +217,27 @@ async def test_a_fetch_reads_ahead_in_few_partitions_and_more_than_one_batch_of_
         assert 0 < ahead <= ANSWERS_MAX
         await asyncio.sleep(1)
         assert await q.got(worker.fetch(partitions=())) == [(0, 2, 1)] * ahead
+
+
+@story
+async def test_what_was_read_ahead_waits_for_an_answer_that_has_room_for_it() -> None:
+    world, worker = World(), ShareRequests("g", "wide", WIDE_ID)
+    async with queue(world) as q:
+        await q.engine.metadata.submit(CreateTopic(name="wide", topic_id=WIDE_ID, partitions=30))
+        await asyncio.sleep(1)
+        await asyncio.gather(*(put(q, each, bytes(100_000)) for each in range(30)))
+        await q.engine.uploader.upload_all()
+    async with queue(world) as q:
+        await q.ask(worker.fetch(partitions=range(30), max_wait_ms=0))
+        await asyncio.sleep(15)
+        q.engine.outside.bucket.faults.latency_s = (0.002, 0.002)
+        requests = q.engine.outside.bucket.requests
+        before = requests["get"]
+        assert await q.got(worker.fetch(partitions=(), max_bytes=150_000)) == [(0, 0, 1)]
+        assert not probes()
+        served = 1
+        for _ in range(18):
+            served += len(await q.got(worker.fetch(partitions=(), max_bytes=250_000)))
+            await asyncio.sleep(0.1)
+        assert served == 30
+        assert requests["get"] - before <= 2 * 30  # an index and a block for each

@@ -135,17 +135,22 @@ async def _fetch(
         await fetch.run(attachments, request.min_bytes, deadline)
     response = k78.ShareFetchResponse(acquisition_lock_timeout_ms=fetch.acquisition.config.lock_duration_ms)
     topics: dict[UUID, list[k78.PartitionData]] = {}
-    # ORDER: refusals first. Java raises one that stands behind records in its next poll, and drops their acknowledgements.
-    for key in dict.fromkeys([*fetch.refused, *_named(request), *fetch.found]):
+    for key in dict.fromkeys([*_named(request), *fetch.found, *fetch.refused]):
         row = _row(key, fetch.found.get(key) or fetch.refused.get(key), context)
         row.acknowledge_error_code, row.acknowledge_error_message = acknowledged.get(key, (ErrorCode.NONE, None))
         if ErrorCode.NOT_LEADER_OR_FOLLOWER in (row.error_code, row.acknowledge_error_code):
             row.current_leader = current_leader(k78, key, response.node_endpoints, context)
         topics.setdefault(key.topic_id, []).append(row)
-    response.responses = [
-        k78.ShareFetchableTopicResponse(topic_id=key, partitions=rows) for key, rows in topics.items()
-    ]
+    response.responses = _records_last(topics)
     return response
+
+
+def _records_last(topics: dict[UUID, list[k78.PartitionData]]) -> list[k78.ShareFetchableTopicResponse]:
+    """ORDER: Java raises an error that stands behind records in its next poll, and drops their acknowledgements."""
+    for rows in topics.values():
+        rows.sort(key=lambda row: bool(row.acquired_records))
+    ordered = sorted(topics, key=lambda key: bool(topics[key][-1].acquired_records))
+    return [k78.ShareFetchableTopicResponse(topic_id=key, partitions=topics[key]) for key in ordered]
 
 
 def _row(key: TopicIdPartition, found: Acquired | ClientFault | None, context: RequestContext) -> k78.PartitionData:

@@ -5,6 +5,7 @@ has records it waits for nothing more, since their locks run.
 
 A partition whose read is late or fails is left to a probe: the same read in a task of its own, for which no fetch waits.
 The store may withhold an object for ever, and one object holds records of many partitions.
+An answer that has records and is still half empty probes its cold partitions too, so that the next one finds them read.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ from typing import Final, Protocol
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.failed_reads import FAILED_S
 from automq_broker.engine.read import ReadAnswer, Reader
-from automq_broker.engine.shares.late_answers import ANSWERS_MAX, LateAnswers
+from automq_broker.engine.shares.late_answers import LateAnswers
 from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
@@ -30,8 +31,6 @@ _READS_S: Final = 3.0
 """How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
 _PROBES_MAX: Final = 64
 """So many other partitions are probed by a fetch that met trouble: each may be in the same, and cost a fetch of its own."""
-_AHEAD_MAX: Final = ANSWERS_MAX // 2
-"""So many are probed for the next fetch by one that has records and room for more, or each would cost a wait for the bucket."""
 
 
 class AnswerMemory(Protocol):
@@ -71,7 +70,7 @@ class ShareFetch:
         self._reads_end: float | None = None
         self._has_met_trouble = False
         self._probes_left = _PROBES_MAX
-        self._ahead_left = _AHEAD_MAX
+        self._records_max, self._bytes_max = acquisition.records_left, min(acquisition.bytes_left, memory.room())
 
     async def run(self, attachments: Sequence[Attachment], min_bytes: int, deadline: float) -> None:
         """Until there is something to tell, or the loop's time is `deadline`."""
@@ -104,6 +103,12 @@ class ShareFetch:
     @property
     def _is_bucket_late(self) -> bool:
         return self._reads_end is not None and self._loop.time() >= self._reads_end
+
+    @property
+    def _is_thin(self) -> bool:
+        """COST: where one partition fills an answer, reads ahead in others would only push its blocks out of the cache."""
+        left = self.acquisition
+        return left.has_any and 2 * left.records_left >= self._records_max and 2 * left.bytes_left >= self._bytes_max
 
     def _is_ready(self, attachment: Attachment) -> bool:
         leader = attachment.leader
@@ -165,7 +170,10 @@ class ShareFetch:
         return max(1, min(expected + _READ_BYTES_LEAST, _READ_BYTES_MAX, acquisition.bytes_left))
 
     async def _read(self, leader: ShareLeader, offset: Offset) -> ReadAnswer | None:
-        if (late := self._around.late_answers.take((leader, offset, self._isolation))) is not None:
+        kept, asked = self._around.late_answers, (leader, offset, self._isolation)
+        if self.acquisition.has_any and kept.size_bytes(asked) > self.acquisition.bytes_left:
+            return None
+        if (late := kept.take(asked)) is not None:
             return late
         size = self._read_bytes(leader)
         if (read := self._engine.reader.read_now(leader.partition, offset, size, self._isolation)) is not None:
@@ -173,9 +181,8 @@ class ShareFetch:
         if self._has_met_trouble and self._probes_left:
             self._probes_left -= 1
             self._probe(leader, offset, 1)
-        elif self.acquisition.has_any and self._ahead_left:
-            self._ahead_left -= 1
-            self._probe(leader, offset, size)
+        elif self._is_thin and kept.has_room_ahead and (probe := self._probe(leader, offset, size)):
+            kept.expect(probe)
         if self._has_met_trouble or self.acquisition.has_any or self._is_bucket_late:
             return None
         self._reads_end = self._reads_end or self._loop.time() + _READS_S
@@ -188,12 +195,13 @@ class ShareFetch:
             self._probe(leader, offset, size)
             return None
 
-    def _probe(self, leader: ShareLeader, offset: Offset, size: int) -> None:
-        if not leader.fault and not leader.is_probed(offset):
-            probe = _try_read(
-                self._engine.reader, leader, offset, size, self._isolation, kept=self._around.late_answers
-            )
-            leader.watch_probe(offset, self._loop.create_task(probe, name="share probe"))
+    def _probe(self, leader: ShareLeader, offset: Offset, size: int) -> "asyncio.Task[None] | None":
+        if leader.fault or leader.is_probed(offset):
+            return None
+        read = _try_read(self._engine.reader, leader, offset, size, self._isolation, kept=self._around.late_answers)
+        probe = self._loop.create_task(read, name="share probe")
+        leader.watch_probe(offset, probe)
+        return probe
 
     def _acquire(self, leader: ShareLeader, offset: Offset, read: ReadAnswer) -> None:
         if leader.state is None or not self._is_wanted:

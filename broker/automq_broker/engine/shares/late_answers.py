@@ -13,6 +13,9 @@ from automq_broker.engine.read import ReadAnswer
 ANSWERS_MAX: Final = 16
 """COST: each may have 4 MiB. The first ones stay, since fetches come to their partitions first."""
 
+_AHEAD_MAX: Final = 12
+"""Reads ahead leave the other places to reads that were late."""
+
 KEPT_S: Final = 30.0
 """For workers that do not come back."""
 
@@ -22,6 +25,21 @@ class LateAnswers:
 
     def __init__(self) -> None:
         self._kept: dict[Hashable, tuple[ReadAnswer, asyncio.TimerHandle]] = {}
+        self._ahead: set[asyncio.Task[None]] = set()
+
+    @property
+    def has_room_ahead(self) -> bool:
+        """Whether one more read for a later fetch would find a place here."""
+        return len(self._kept) + len(self._ahead) < _AHEAD_MAX
+
+    def expect(self, probe: "asyncio.Task[None]") -> None:
+        """A read ahead counts until it ends."""
+        self._ahead.add(probe)
+        probe.add_done_callback(self._ahead.discard)
+
+    def size_bytes(self, asked: Hashable) -> int:
+        """Of what `take` would give; 0 for nothing."""
+        return self._kept[asked][0].size_bytes if asked in self._kept else 0
 
     def keep(self, asked: Hashable, answer: ReadAnswer) -> None:
         """Unless there are too many."""
