@@ -2,6 +2,7 @@
 
 import pytest
 from automq_operator.kube import Object
+from automq_operator.observe import frame
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_addresses import BALANCED, INSIDE, give_addresses, named, roll, running, told
@@ -73,3 +74,32 @@ def test_an_address_that_the_resource_names_waits_for_the_brokers_turn() -> None
     world, reconciler = waiting(named("b{nodeId}.example.com"), named("b{nodeId}.exmaple.com"))
     restart(world, reconciler, 1)
     assert told(world)[1] == "b1.example.com:9094"
+
+
+def test_a_port_base_waits_for_the_brokers_turn_beside_an_assigned_host() -> None:
+    world, reconciler = waiting(BALANCED, BALANCED | {"advertised": {"portBase": 3000}})
+    restart(world, reconciler, 1)
+    assert told(world)[1] == "lb1.first:9094"
+
+
+def test_a_host_waits_for_the_brokers_turn_beside_an_assigned_node_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    assigned = {("public", each): ("", 30000 + each) for each in range(3)}
+    monkeypatch.setattr(frame, "_addresses", lambda *_: assigned)  # the twin assigns no node ports
+    before, after = (named(host) | {"type": "NodePort"} for host in ("old.example.com", "new.example.com"))
+    world, reconciler = waiting(before, after)
+    restart(world, reconciler, 1)
+    assert told(world)[1] == "old.example.com:30001"
+    assigned["public", 1] = "", 31001
+    world.run(reconciler, 5)
+    restart(world, reconciler, 1)
+    assert told(world)[1] == "new.example.com:31001"
+
+
+def test_a_broker_that_was_added_while_a_listener_was_internal_keeps_no_other_from_its_address() -> None:
+    world, reconciler = waiting(BALANCED, INSIDE)
+    world.change(brokers={"replicas": 4})
+    world.run(reconciler, 10)
+    world.change(listeners=[BALANCED, OTHER])
+    provide(world, reconciler, "second")
+    restart(world, reconciler, 1)
+    assert told(world)[1] == "lb1.second:9094"

@@ -23,7 +23,7 @@ def older_configurations(look: Look, cluster: Cluster, used: set[str]) -> list[M
         if text is not None and name != present and name in used:
             older = _listening_as(cluster, text, files.values())
             for part in config.of_nodes(older, text, cluster.node_ids(), config.parts_in(used, name)):
-                kept = _kept(older, data.get(part["metadata"]["name"], {}))
+                kept = _kept(cluster, data.get(part["metadata"]["name"], {}))
                 found.append(part | {"data": part["data"] | kept})
     return found
 
@@ -49,16 +49,19 @@ def _kept(cluster: Cluster, files: Mapping[str, str]) -> dict[str, str]:
 def _readdressed(cluster: Cluster, node_id: int, file: str) -> str:
     """A broker comes back as it was, except for addresses that its Services decide: the former ones lead nowhere."""
     addresses = config.addresses_in(file)
-    for listener in filter(_is_assigned, cluster.spec.listeners):
-        if address := config.advertised(cluster, listener, node_id):
-            addresses[listener.name.upper()] = config.host_and_port(*address)
+    for listener in _listening_as(cluster, file, [file]).spec.listeners:
+        name, address = listener.name.upper(), config.advertised(cluster, listener, node_id)
+        if address and _is_reassigned(listener, addresses.get(name, ""), config.host_and_port(*address)):
+            addresses[name] = config.host_and_port(*address)
     return file.replace(_line(config.addresses_in(file)), _line(addresses))
 
 
-def _is_assigned(listener: Listener) -> bool:
+def _is_reassigned(listener: Listener, before: str, now: str) -> bool:
+    """Whether the half that its Service decides differs. A change of the other half alone waits for the broker's turn."""
+    (old_host, _, old_port), (host, _, port) = before.rpartition(":"), now.rpartition(":")
     if listener.type == "NodePort":
-        return listener.advertised.port_base is None
-    return listener.type == "LoadBalancer" and listener.advertised.host_template is None
+        return listener.advertised.port_base is None and port != old_port
+    return listener.type == "LoadBalancer" and listener.advertised.host_template is None and host != old_host
 
 
 def _line(addresses: Mapping[str, str]) -> str:
