@@ -103,3 +103,17 @@ def test_a_broker_that_was_added_while_a_listener_was_internal_keeps_no_other_fr
     provide(world, reconciler, "second")
     restart(world, reconciler, 1)
     assert told(world)[1] == "lb1.second:9094"
+
+
+def test_an_added_broker_keeps_the_former_form_while_its_volume_is_made() -> None:
+    """In the new one it would advertise a load balancer that is shut until the window opens."""
+    world, reconciler = waiting(INSIDE, BALANCED, security={"authorization": {}})
+    world.controllers.has_driver = False
+    world.change(brokers={"replicas": 4})
+    world.run(reconciler, 3)
+    give_addresses(world, "first")
+    world.run(reconciler, 5)
+    assert not world.pod(3)["spec"].get("nodeName")
+    world.controllers.has_driver = True
+    world.run(reconciler, 10)
+    assert told(world)[3] == "orders-broker-3.orders-brokers.shop.svc:9094"

@@ -8,7 +8,7 @@ from automq_operator.decide.unready import DOUBT_S, is_form_ready
 from automq_operator.kube import Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
-from automq_operator.observe.complaints import missing
+from automq_operator.observe.complaints import ABSENT_S, missing
 from automq_operator.observe.fields import seconds
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
@@ -94,7 +94,10 @@ def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
     stateful_set = context.stateful_set(context.cluster.zone_of(node_id)) or {}
     if waiting["metadata"]["labels"].get(names.POD_REVISION) != stateful_set.get("status", {}).get("currentRevision"):
         return False
-    is_overdue = context.now - seconds(waiting["metadata"].get("creationTimestamp")) >= DOUBT_S
+    age_s = context.now - seconds(waiting["metadata"].get("creationTimestamp"))
+    if age_s < ABSENT_S and node_id not in dict(context.world.unplaced):
+        return True  # every pod lacks a node while its volume is made: no reason to pass a closed window
+    is_overdue = age_s >= DOUBT_S
     if is_overdue and is_form_ready(context.world, context.world.revision):
         return False
     return not _is_new_form_well(context, is_overdue=is_overdue)
