@@ -94,3 +94,10 @@ def test_a_topic_inherits_no_partition_of_a_namesake_whose_id_went_to_another():
     plan = planned(older=older(world), objects=(upload(7, 2, "t", 1), upload(8, 1, "t", topic_id=topic_id)))
     assert {topic.name: topic.streams for topic in plan.topics} == {"t": {0: 1}, "other": {0: 2}}
     assert spans(stream_of(plan, "other")) == []
+
+
+def test_the_log_of_a_topic_that_gives_way_with_its_uploads_is_named_as_lost():
+    world = MetaWorld(nodes=1)
+    objects = upload(7, 1, "t", topic_id=world.topic("t").topic_id), upload(8, 2, "t")
+    plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=objects)
+    assert plan.losses == ("records 5..8 of stream 1 in the WAL: their topic gives way to another of its name",)

@@ -224,10 +224,14 @@ class _Planner:
         live = self._older.streams if self._older else ()
         used = {stream_id for topic in self._topics.values() for stream_id in topic.streams.values()}
         for tail in self._tails.values():
-            if tail.stream_id in used or tail.stream_id in self._seen:
+            if tail.stream_id in used:
+                continue
+            subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
+            if tail.stream_id in self._seen:
+                if tail.stream_id in live and tail.first_offset < tail.end_offset:
+                    self._losses.append(f"{subject}: their topic gives way to another of its name")
                 continue
             if self._was_given(tail.stream_id) and tail.stream_id not in live:
-                subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
                 self._left_out.append(LeftOut(subject=subject, reason=_DELETED_OR_UNSEEN))
                 continue
             name = UNNAMED_TOPIC.format(tail.stream_id)
