@@ -40,6 +40,15 @@ def note_gets(life):
     return noted
 
 
+async def stored_apart(count):
+    """Each partition's state lies in an object of its own."""
+    async with (world := World()).life() as life:
+        for each in await partitions(life, count):
+            await each.append(batch(0))
+            await life.running.engine.uploader.upload_all()
+    return world
+
+
 @pytest.mark.parametrize("is_emptied", [False, True])
 def test_quiet_partitions_take_records_and_know_retries_during_an_outage(is_emptied):
     async def scenario():
@@ -156,10 +165,7 @@ async def test_an_emptied_partition_that_knew_no_producer_takes_its_first_during
 
 @story
 async def test_at_most_fifty_objects_are_read_in_a_second():
-    async with (world := World()).life() as life:
-        for each in await partitions(life, 20):
-            await each.append(batch(0))
-            await life.running.engine.uploader.upload_all()
+    world = await stored_apart(20)
     async with world.life() as life:
         await partitions(life, 20)
         gets = note_gets(life)
@@ -207,10 +213,7 @@ async def test_the_long_waits_of_many_partitions_do_not_add_up():
 
 @story
 async def test_an_outage_costs_one_objects_get_in_a_round():
-    async with (world := World()).life() as life:
-        for each in await partitions(life, 5):
-            await each.append(batch(0))
-            await life.running.engine.uploader.upload_all()
+    world = await stored_apart(5)
     async with world.life() as life:
         await partitions(life, 5)
         gets = note_gets(life)
