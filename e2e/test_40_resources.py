@@ -44,6 +44,10 @@ NEVER: dict[str, tuple[Change, str]] = {
         {"listeners": [{"name": "outside", "type": "NodePort", "port": 9094}]},
         "needs advertised.hostTemplate",
     ),
+    "a mistyped placeholder": (
+        {"listeners": [{"name": "outside", "type": "NodePort", "advertised": {"hostTemplate": "b{nodeid}.invalid"}}]},
+        "hostTemplate gives no host name",
+    ),
     "an amount that is none": (
         {"brokers": {"resources": {"limits": {"memory": "1GB"}}}},
         "spec.brokers.resources.limits.memory in body should match",

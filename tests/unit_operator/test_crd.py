@@ -116,6 +116,22 @@ def test_a_wrong_resource_is_refused_with_a_clear_message(spec: dict[str, Any], 
     assert any(message in each for each in refusals(**spec)), refusals(**spec)
 
 
+def named_by(template: str) -> list[dict[str, Any]]:
+    return [{"name": "a", "type": "NodePort", "advertised": {"hostTemplate": template}}]
+
+
+@pytest.mark.parametrize("template", ["b{nodeid}.x", "b{{nodeId}}.x", "b{nodeId.x", "b{nodeId}..x", ".x", "{rack}.x"])
+def test_a_mistyped_host_template_is_refused_and_one_that_is_stored_stays_readable(template: str) -> None:
+    stored, (problem,) = admit(resource(listeners=named_by(template)))
+    assert "gives no host name" in problem
+    assert AutoMQClusterSpec.model_validate(stored["spec"]).listeners[0].advertised.host_template == template
+
+
+@pytest.mark.parametrize("template", ["localhost", "10.0.0.{nodeId}", "B{nodeId}-{zone}.x.", "{nodeId}.{zone}.x"])
+def test_a_host_template_may_give_any_name_or_address(template: str) -> None:
+    assert refusals(listeners=named_by(template), zones=["a"]) == []
+
+
 @pytest.mark.parametrize(
     "limits", [{"memory": "2e9"}, {"memory": 2000000000, "cpu": 0.5}, {"memory": "1T", "x/y": "1"}]
 )

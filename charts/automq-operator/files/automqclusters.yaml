@@ -562,6 +562,10 @@ spec:
                       type: object
                       description: Under which address clients outside reach each broker.
                       default: {}
+                      x-kubernetes-validations:
+                      - message: 'hostTemplate gives no host name: only {nodeId} and {zone} are replaced, and each dot follows
+                          a name'
+                        rule: '!has(self.hostTemplate) || self.hostTemplate.matches(''^([A-Za-z0-9-]|[{](nodeId|zone)[}])+([.]([A-Za-z0-9-]|[{](nodeId|zone)[}])+)*[.]?$'')'
                       properties:
                         hostTemplate:
                           type: string
@@ -1805,6 +1809,10 @@ spec:
                       type: object
                       description: Under which address clients outside reach each broker.
                       default: {}
+                      x-kubernetes-validations:
+                      - message: 'hostTemplate gives no host name: only {nodeId} and {zone} are replaced, and each dot follows
+                          a name'
+                        rule: '!has(self.hostTemplate) || self.hostTemplate.matches(''^([A-Za-z0-9-]|[{](nodeId|zone)[}])+([.]([A-Za-z0-9-]|[{](nodeId|zone)[}])+)*[.]?$'')'
                       properties:
                         hostTemplate:
                           type: string

@@ -1,10 +1,12 @@
 """Where clients connect."""
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
 from automq_operator.spec.parts import Part, ruled
+
+_LABEL: Final = "([A-Za-z0-9-]|[{](nodeId|zone)[}])+"
 
 
 class Advertised(Part):
@@ -14,6 +16,14 @@ class Advertised(Part):
     """Host name of a broker; {nodeId} and {zone} are replaced. Unset: what the load balancer reports."""
     port_base: Annotated[int, Field(ge=1, le=65000)] | None = None
     """The broker's port is this number plus its node id. Unset: the listener's port, or the Service's node port."""
+
+    # A rule and no pattern: the operator reads by the patterns, and must go on with a resource that is stored already.
+    model_config = ruled(
+        (
+            f"!has(self.hostTemplate) || self.hostTemplate.matches('^{_LABEL}([.]{_LABEL})*[.]?$')",
+            "hostTemplate gives no host name: only {nodeId} and {zone} are replaced, and each dot follows a name",
+        )
+    )
 
 
 class Listener(Part):
