@@ -93,3 +93,19 @@ async def test_the_controller_sends_a_slow_deletion_once():
     bucket = RetryingBucket(SimpleNamespace(delete_many=store.pages.delete), Random(1), ControllerConfig())
     await bucket.delete_many(KEYS[:100])
     assert store.asked == [100]
+
+
+@story
+async def test_a_cancelled_sweep_does_not_wait_for_the_thread_of_its_deletion():
+    async def delete_many(_):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(30)  # as BucketThreads.write
+
+    bucket = RetryingBucket(SimpleNamespace(delete_many=delete_many), Random(1), ControllerConfig())
+    deleting = asyncio.create_task(bucket.delete_many(KEYS))
+    await asyncio.sleep(1)
+    deleting.cancel()
+    await asyncio.sleep(1)
+    assert deleting.cancelled()

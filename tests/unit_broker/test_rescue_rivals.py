@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from automq_broker.metadata.commands import DeleteTopic
+from automq_broker.metadata.commands import AdvanceStart, DeleteTopic
 from automq_broker.offline.survey import Older
 from twins.meta_world import CLUSTER_ID, MetaWorld
 from unit_broker.test_objects_rebuild import run, spans, stored
@@ -101,3 +101,20 @@ def test_the_log_of_a_topic_that_gives_way_with_its_uploads_is_named_as_lost():
     objects = upload(7, 1, "t", topic_id=world.topic("t").topic_id), upload(8, 2, "t")
     plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=objects)
     assert plan.losses == ("records 5..8 of stream 1 in the WAL: their topic gives way to another of its name",)
+
+
+def test_the_log_of_a_deleted_topic_is_no_loss():
+    world = MetaWorld(nodes=1)
+    world.do(DeleteTopic(topic_id=world.topic("t").topic_id, now_ms=1))
+    plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=(upload(7, 1, "t"),))
+    assert (plan.losses, plan.topics) == ((), ())
+
+
+def test_uploads_are_not_cut_by_the_trim_of_the_stream_whose_place_they_take():
+    world = MetaWorld(nodes=1)
+    world.topic("t", partitions=2)
+    world.open(2)
+    world.append(2, 10)
+    world.do(AdvanceStart(stream_id=2, start_offset=10, now_ms=1))
+    stream = stream_of(planned(older=older(world), objects=(upload(7, 1, "t"), upload(8, 3, "t", 1))), "t", 1)
+    assert (stream.start_offset, spans(stream)) == (0, [(0, 5, 8)])

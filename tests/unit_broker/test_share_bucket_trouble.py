@@ -241,3 +241,32 @@ async def test_what_was_read_ahead_waits_for_an_answer_that_has_room_for_it() ->
             await asyncio.sleep(0.1)
         assert served == 30
         assert requests["get"] - before <= 2 * 30  # an index and a block for each
+
+
+@story
+async def test_a_late_batch_that_is_larger_than_the_fetch_allows_is_delivered() -> None:
+    async with wide_queue("withheld") as (q, worker, restore):
+        assert await q.got(worker.fetch(max_wait_ms=10_000, max_bytes=1)) == []
+        restore()
+        while probes():
+            await asyncio.sleep(1)
+        assert await q.got(worker.fetch(max_wait_ms=0, max_bytes=1)) == [(0, 0, 1)]
+
+
+@story
+async def test_an_answer_that_has_most_of_its_records_reads_nothing_ahead() -> None:
+    async with wide_queue("withheld") as (q, worker, _):
+        await q.ask(worker.fetch(partitions=[HIT, 0], max_wait_ms=0))
+        await asyncio.sleep(5)
+        assert await q.got(worker.fetch(partitions=(), max_records=30)) == [(0, 19, 1)]
+        assert not probes()
+
+
+@story
+async def test_reads_ahead_that_no_fetch_takes_leave_a_place_for_a_late_one() -> None:
+    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
+    for number in range(ANSWERS_MAX):
+        if kept.has_room_ahead:
+            kept.keep(number, answer)
+    kept.keep("late", answer)
+    assert kept.take("late") is answer
