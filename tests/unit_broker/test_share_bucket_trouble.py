@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from automq_broker.engine.read import ReadAnswer
-from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, LateAnswers
+from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, RESERVED_S, LateAnswers
 from automq_broker.metadata.commands import AdvanceStart, CreateTopic
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -270,3 +270,14 @@ async def test_reads_ahead_that_no_fetch_takes_leave_a_place_for_a_late_one() ->
             kept.keep(number, answer)
     kept.keep("late", answer)
     assert kept.take("late") is answer
+
+
+@story
+async def test_late_answers_wait_for_a_slow_worker_unless_their_place_is_needed() -> None:
+    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
+    for number in range(ANSWERS_MAX):
+        kept.keep(number, answer)
+    await asyncio.sleep(RESERVED_S + 1)
+    assert kept.has_room_ahead
+    kept.keep("new", answer)
+    assert [kept.take(each) for each in (0, 1, "new")] == [None, answer, answer]

@@ -16,8 +16,11 @@ ANSWERS_MAX: Final = 16
 _AHEAD_MAX: Final = 12
 """Reads ahead leave the other places to reads that were late."""
 
-KEPT_S: Final = 30.0
-"""For workers that do not come back."""
+KEPT_S: Final = 300.0
+"""A worker may take this long between two polls, by its default `max.poll.interval.ms`."""
+
+RESERVED_S: Final = 30.0
+"""After this an answer gives its place to a new one: its workers may never come back."""
 
 
 class LateAnswers:
@@ -30,7 +33,7 @@ class LateAnswers:
     @property
     def has_room_ahead(self) -> bool:
         """Whether one more read for a later fetch would find a place here."""
-        return len(self._kept) + len(self._ahead) < _AHEAD_MAX
+        return len(self._kept) - len(self._unreserved()) + len(self._ahead) < _AHEAD_MAX
 
     def expect(self, probe: "asyncio.Task[None]") -> None:
         """A read ahead counts until it ends."""
@@ -43,7 +46,11 @@ class LateAnswers:
 
     def keep(self, asked: Hashable, answer: ReadAnswer) -> None:
         """Unless there are too many."""
-        if asked not in self._kept and len(self._kept) < ANSWERS_MAX:
+        if asked in self._kept:
+            return
+        if len(self._kept) == ANSWERS_MAX and (unreserved := self._unreserved()):
+            self.take(unreserved[0])
+        if len(self._kept) < ANSWERS_MAX:
             self._kept[asked] = answer, asyncio.get_running_loop().call_later(KEPT_S, self.take, asked)
 
     def take(self, asked: Hashable) -> ReadAnswer | None:
@@ -54,5 +61,10 @@ class LateAnswers:
         expiry.cancel()
         return answer
 
+    def _unreserved(self) -> list[Hashable]:
+        """Oldest first."""
+        horizon = asyncio.get_running_loop().time() + KEPT_S - RESERVED_S
+        return [asked for asked, (_, expiry) in self._kept.items() if expiry.when() <= horizon]
 
-__all__ = ["ANSWERS_MAX", "KEPT_S", "LateAnswers"]
+
+__all__ = ["ANSWERS_MAX", "KEPT_S", "RESERVED_S", "LateAnswers"]
