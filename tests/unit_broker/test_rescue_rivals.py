@@ -1,6 +1,7 @@
 """Objects, logs and metadata disagree on whose a stream id or a name is: what the plan of a rescue keeps."""
 
 from dataclasses import replace
+from uuid import NAMESPACE_OID, uuid5
 
 import pytest
 from automq_broker.metadata.commands import AdvanceStart, DeleteTopic
@@ -10,11 +11,11 @@ from unit_broker.test_objects_rebuild import run, spans, stored
 from unit_broker.test_offline_rebuild_plan import planned, tail
 
 
-def upload(object_id, stream_id, topic, partition=0, *, node_id=1, **fields):
+def upload(object_id, stream_id, topic, partition=0, *, node_id=1, broker_epoch=4, **fields):
     """Offsets 0..4 of a partition; the object's id is also its date."""
     piece = replace(run(stream_id, 0, 1), topic=topic, partition=partition, **fields)
     key, index, size = stored(object_id, piece, cluster=CLUSTER_ID, created_ms=object_id)
-    return key, replace(index, header=replace(index.header, node_id=node_id)), size
+    return key, replace(index, header=replace(index.header, node_id=node_id, broker_epoch=broker_epoch)), size
 
 
 def older(world):
@@ -118,3 +119,30 @@ def test_uploads_are_not_cut_by_the_trim_of_the_stream_whose_place_they_take():
     world.do(AdvanceStart(stream_id=2, start_offset=10, now_ms=1))
     stream = stream_of(planned(older=older(world), objects=(upload(7, 1, "t"), upload(8, 3, "t", 1))), "t", 1)
     assert (stream.start_offset, spans(stream)) == (0, [(0, 5, 8)])
+
+
+def upload_of(object_id, stream_id, topic, **fields):
+    """Each pair of name and stream is a topic with an id of its own."""
+    return upload(object_id, stream_id, topic, topic_id=uuid5(NAMESPACE_OID, f"{topic}/{stream_id}"), **fields)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("earlier", [(1, "t"), (3, "other")], ids=["it uploaded before", "its first upload"])
+def test_a_late_upload_does_not_bring_a_deleted_topic_back_in_place_of_its_successor(earlier, has_snapshot):
+    world = MetaWorld(nodes=1)
+    world.topic("t")
+    objects = upload_of(7, *earlier), upload_of(8, 2, "t", node_id=2, broker_epoch=5), upload_of(9, 1, "t")
+    plan = planned(older=older(world) if has_snapshot else None, objects=objects)
+    assert spans(stream_of(plan, "t")) == [(0, 5, 8)]
+
+
+def test_a_topic_that_went_on_from_an_old_head_displaces_the_successor_that_was_forgotten():
+    objects = upload_of(7, 1, "t"), upload_of(8, 2, "t"), upload_of(9, 1, "t", broker_epoch=5)
+    plan = planned(replace(tail(5, 9), stream_id=2), objects=objects)
+    assert list(plan.streams) == [1]
+    assert plan.losses == ("records 5..8 of stream 2 in the WAL: their topic gives way to another of its name",)
+
+
+def test_where_an_id_was_given_twice_the_namesake_that_uploaded_last_stays():
+    objects = upload_of(7, 1, "other"), upload_of(8, 2, "t"), upload_of(9, 1, "t")
+    assert spans(stream_of(planned(objects=objects), "t")) == [(0, 5, 9)]

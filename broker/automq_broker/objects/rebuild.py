@@ -18,6 +18,7 @@ from uuid import UUID
 
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.objects.keys import parse_data_key
+from automq_broker.objects.namesakes import present_topics
 from automq_broker.objects.values import IndexEntry, ObjectHeader, ObjectIndex, SliceIndex
 from automq_broker.objects.views import is_cleaned_out
 
@@ -99,6 +100,10 @@ class KnownStreams:
         """Whatever its topic id: objects keep the former one of a topic that was made again in place."""
         return self.names.get(stream.stream_id) == stream.name
 
+    def contradicts(self, stream: RescuedStream) -> bool:
+        """Whether its id is another partition's."""
+        return stream.stream_id in self.names and not self.confirms(stream)
+
     def is_deleted(self, stream: RescuedStream) -> bool:
         """Whether its id was given, and is no partition's now."""
         return stream.stream_id < self.next_stream_id and stream.stream_id not in self.names
@@ -120,12 +125,12 @@ def rebuild(
     left_out: list[LeftOut] = []
     objects = _plausible(everything, cluster, left_out)
     holders = [[_rebuild_stream(each) for each in _by_partition(one)] for one in _slices_by_stream(objects)]
-    streams = _name_winners([each[-1] for each in holders], objects, known, left_out)
+    streams = _name_winners(holders, objects, known, left_out)
     displaced = [stream for each in holders for stream in each[:-1]]
     named = {piece.object_id for stream in displaced for piece in stream.ranges}
     used = {piece.object_id for stream in streams for piece in stream.ranges}
     left_out.extend(
-        LeftOut(subject=f"object {index.header.object_id}", reason="its records are all in newer objects")
+        LeftOut(subject=f"object {index.header.object_id}", reason="other objects have the place of all its records")
         for index in objects
         if index.header.object_id not in used and index.header.object_id not in named
     )
@@ -303,31 +308,25 @@ def _range_of(one: _Slice, run: Sequence[IndexEntry]) -> RescuedRange:
 
 
 def _name_winners(
-    streams: Iterable[RescuedStream], objects: Sequence[ObjectIndex], known: KnownStreams, left_out: list[LeftOut]
+    holders: Sequence[list[RescuedStream]], objects: Sequence[ObjectIndex], known: KnownStreams, left_out: list[LeftOut]
 ) -> list[RescuedStream]:
-    """One topic id per name, one stream per partition: of two, the one that was written last.
+    """One topic id per name, one stream per partition; `holders` are the partitions of each stream id, by id.
 
-    Two topic ids of one name are a topic that was deleted and made anew within the grace period. Dates decide only what
+    Two topic ids of one name are a topic that was deleted and made anew within the grace period. Objects decide only what
     the metadata leave open: a deleted stream takes no place, and is the caller's to drop.
     """
-    written_ms: dict[UUID, int] = {}
-    for index in objects:
-        for piece in index.slices:
-            written_ms[piece.topic_id] = max(written_ms.get(piece.topic_id, -1), index.header.created_ms)
-    topics: dict[str, UUID] = {}
-    partitions: dict[tuple[UUID, int], StreamId] = {}
-    ordered = sorted(streams, key=lambda one: (written_ms[one.topic_id], one.topic_id.bytes, one.stream_id))
-    for stream in ordered:
-        if not known.is_deleted(stream):
-            topics[stream.topic] = stream.topic_id
-            partitions[stream.topic_id, stream.partition] = stream.stream_id
+    ordered = [each[-1] for each in holders]
+    is_forked = any(len(each) > 1 or known.contradicts(each[-1]) for each in holders)
+    live = [stream for stream in ordered if not known.is_deleted(stream)]
+    topics = present_topics(((stream.topic, stream.topic_id) for stream in live), objects, is_forked=is_forked)
+    partitions = {(stream.topic_id, stream.partition): stream.stream_id for stream in live}
     confirmed = [stream for stream in ordered if known.confirms(stream)]
     in_place = {stream.topic_id for stream in confirmed}
     for stream in confirmed:
         if topics[stream.topic] in in_place:
             partitions.setdefault((topics[stream.topic], stream.partition), stream.stream_id)
     winners = []
-    for stream in sorted(ordered, key=lambda one: one.stream_id):
+    for stream in ordered:
         if known.is_deleted(stream) or partitions.get((topics[stream.topic], stream.partition)) == stream.stream_id:
             winners.append(stream)
         else:

@@ -227,11 +227,12 @@ class _Planner:
             if tail.stream_id in used:
                 continue
             subject = f"records {tail.first_offset}..{tail.end_offset - 1} of stream {tail.stream_id} in the WAL"
+            is_deleted = self._was_given(tail.stream_id) and tail.stream_id not in live
             if tail.stream_id in self._seen:
-                if tail.stream_id in live and tail.first_offset < tail.end_offset:
+                if not is_deleted and tail.first_offset < tail.end_offset:
                     self._losses.append(f"{subject}: their topic gives way to another of its name")
                 continue
-            if self._was_given(tail.stream_id) and tail.stream_id not in live:
+            if is_deleted:
                 self._left_out.append(LeftOut(subject=subject, reason=_DELETED_OR_UNSEEN))
                 continue
             name = UNNAMED_TOPIC.format(tail.stream_id)
