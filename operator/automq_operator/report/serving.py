@@ -89,7 +89,7 @@ def _causes(world: World, planned: Plan, node_id: int) -> Iterator[tuple[str, st
 
 
 def _word(text: str) -> str:
-    found = re.match(r"[A-Za-z]\w*", text)
+    found = re.match(r"[A-Z]\w*", text)
     return found[0] if found else "BrokersDown"
 
 
