@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
+from twins.brokers import cluster_processes
+from twins.child_process import wait_until
 from twins.forked import NOT_FORKED
 
 MIB = 1 << 20
@@ -91,6 +93,26 @@ def test_connections_above_the_limit_are_closed_and_a_free_place_is_given_again(
     assert broker.is_ready()
     assert produce(broker.bootstrap, "t", [b"b"]) == [b"b"]
     broker.stop()
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        {"max.connections": "1"},
+        {"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "127.0.0.2:100"},
+        {"max.connections.per.ip.overrides": "127.0.0.1:0"},
+    ],
+    ids=["few", "allow list", "deny list"],
+)
+def test_a_limit_for_clients_keeps_no_broker_from_the_controller(tmp_path: Path, limit: dict[str, str]) -> None:
+    brokers = cluster_processes(tmp_path, 3)
+    brokers[0].settings |= limit
+    with contextlib.ExitStack() as stack:
+        for broker in brokers:
+            stack.callback(broker.stop)
+            broker.spawn()
+            wait_until(lambda broker=broker: broker.readiness().startswith("ok"), 30, "the broker has joined")
+        assert not all(is_answered(stack.enter_context(connect(brokers[0]))) for _ in range(2))
 
 
 def test_an_idle_connection_is_closed_and_a_busy_one_is_not(tmp_path: Path) -> None:

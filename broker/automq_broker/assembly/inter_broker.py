@@ -32,6 +32,17 @@ from automq_broker.wire.schema import Message
 
 _STOP_GRACE_S = 1.0
 
+_NEVER_LOWER = (
+    "backlog",
+    "connections",
+    "connections_per_ip",
+    "frame_grace_s",
+    "frame_max",
+    "handshake_s",
+    "idle_s",
+    "in_flight_requests",
+)
+
 
 class InterBroker:
     """In the order of its life: `bind`, `make_metadata`, `serve`, `send_heartbeats`, `balance`, `leave`, `stop`."""
@@ -145,7 +156,17 @@ def cluster_config(settings: Settings) -> ClusterConfig:
 
 
 def _limits(settings: Settings) -> Limits:
-    return replace(limits(settings), before_authentication=BEFORE_PROOF, waiting=WAITING, cancelled_when_lost=WAITING)
+    """What is tightened for clients keeps its default here: brokers that are locked out halt the rollout of the correction."""
+    given, usual = limits(settings), Limits()
+    return replace(
+        given,
+        **{name: max(getattr(given, name), getattr(usual, name)) for name in _NEVER_LOWER},
+        ip_overrides={},
+        receive_rate_min=min(given.receive_rate_min, usual.receive_rate_min),
+        before_authentication=BEFORE_PROOF,
+        waiting=WAITING,
+        cancelled_when_lost=WAITING,
+    )
 
 
 def caller_tls(settings: Settings) -> Callable[[], ssl.SSLContext] | None:

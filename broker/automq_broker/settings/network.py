@@ -88,7 +88,7 @@ class NetworkSettings(Group):
         10_000,
         low=1,
         update=Update.CLUSTER_WIDE,
-        meaning="Connections at the same time; a new one above the limit is closed.",
+        meaning="Clients' connections at the same time; a new one above the limit is closed.",
         why="10000 fits the usual limit of open files; Kafka's default is no limit.",
     )
     max_connections_per_ip: int = integer(
@@ -96,7 +96,7 @@ class NetworkSettings(Group):
         INT_MAX,
         low=0,
         update=Update.CLUSTER_WIDE,
-        meaning="Connections at the same time from one address; a new one above the limit is closed.",
+        meaning="Clients' connections at the same time from one address; a new one above the limit is closed.",
         why="No limit: behind a proxy or a NAT gateway all clients share one address.",
     )
     max_connections_per_ip_overrides: tuple[str, ...] = names(
@@ -111,7 +111,7 @@ class NetworkSettings(Group):
         10_000,
         low=100,
         unit="ms",
-        meaning="Time for the TLS handshake; then the connection is closed.",
+        meaning="Time for the TLS handshake, and as much again for the login; then the connection is closed.",
         why="10 s: slow networks pass, sockets held by strangers do not.",
     )
     frame_timeout_ms: int = integer(
