@@ -3,13 +3,14 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from automq_broker.adapters.workers import ThreadWorkers
 from automq_broker.assembly.handlers import serve_with
+from automq_broker.assembly.security import login_workers
 from automq_broker.handlers.logins import Logins, Offer, digest
 from automq_broker.security.credentials import Upsertion, altered
 from automq_broker.security.plain import PlainLogin
@@ -18,7 +19,7 @@ from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
 from automq_broker.wire.apis.k17_sasl_handshake import SaslHandshakeRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
 from automq_broker.wire.frames import encode_request
-from twins.network_client import Client, RunningServer, running_server
+from twins.network_client import PATIENCE_S, Client, RunningServer, running_server
 from twins.scram_client import ScramClient
 
 SALT = b"0123456789abcdefghijklmnop"
@@ -279,7 +280,7 @@ def test_passwords_are_checked_one_at_a_time_whoever_hangs_up() -> None:
         return True
 
     async def scenario() -> None:
-        workers = ThreadWorkers(4)
+        workers = login_workers()
         logins = Logins(dict, workers, 0)
         asking = [asyncio.create_task(logins.answer(PlainLogin(slow, is_costly=True), b"\0a\0b")) for _ in range(8)]
         await asyncio.sleep(0.005)
@@ -291,6 +292,20 @@ def test_passwords_are_checked_one_at_a_time_whoever_hangs_up() -> None:
 
     asyncio.run(scenario())
     assert most == 1
+
+
+def test_passwords_that_wait_are_checked_while_the_loop_is_busy() -> None:
+    checked = threading.Semaphore(0)
+
+    async def scenario() -> None:
+        with closing(login_workers()) as workers:
+            logins = Logins(dict, workers, 0)
+            crowd = asyncio.gather(*(logins.aside(checked.release) for _ in range(20)))
+            await asyncio.sleep(0)
+            assert all(checked.acquire(timeout=PATIENCE_S) for _ in range(20))
+            await crowd
+
+    asyncio.run(scenario())
 
 
 def test_failed_logins_are_all_counted_and_cannot_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:

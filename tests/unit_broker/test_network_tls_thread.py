@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -99,19 +100,19 @@ def test_a_thread_that_the_system_refused_does_not_spoil_the_stop(monkeypatch: p
 
 @pytest.mark.skipif(sys.platform != "linux", reason="threads have no priority of their own elsewhere")
 def test_handshakes_that_queue_up_get_more_of_the_cpu_than_a_lone_one() -> None:
-    own, seen, all_queued = os.nice(0), [], threading.Event()
+    own, seen, all_queued = os.nice(0), [None] * 4, threading.Event()
 
-    def compute() -> None:
+    def compute(place: int) -> None:
         all_queued.wait(PATIENCE_S)
-        seen.append(os.nice(0))
+        seen[place] = os.nice(0)
 
     async def scenario() -> None:
         with closing(TlsHandshakes(Turns(time.monotonic))) as handshakes:
-            crowd = asyncio.gather(*(handshakes._step(session(compute)) for _ in range(3)))
+            crowd = asyncio.gather(*(handshakes._step(session(partial(compute, each))) for each in range(3)))
             await asyncio.sleep(0)
             all_queued.set()
             await crowd
-            await handshakes._step(session(compute))
+            await handshakes._step(session(partial(compute, 3)))
 
     asyncio.run(scenario())
     assert os.nice(0) == own

@@ -33,7 +33,7 @@ from automq_broker.assembly.inter_broker import InterBroker, cluster_config
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.outside import checked_bucket
-from automq_broker.assembly.security import follow_quotas
+from automq_broker.assembly.security import follow_quotas, login_workers
 from automq_broker.assembly.shares import build_shares
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.assembly.wal import leadership_uuid, wal_device
@@ -81,6 +81,7 @@ class Broker:
         self._clock = SystemClock()
         self._rng = random.Random()
         self._workers = ThreadWorkers(_WORKER_THREADS)
+        self._login_workers = login_workers()
         self._slabs = SlabPool(max_bytes=settings.cache.wal_cache_size + settings.cache.upload_memory_size)
         self._running: Running | None = None
         self._bucket: MeteredBucket
@@ -191,6 +192,7 @@ class Broker:
             self.server.quotas,
             self._clock,
             self._workers,
+            self._login_workers,
             self._rng,
         )
         self._services.shares = build_shares(
@@ -261,6 +263,7 @@ class Broker:
         if self._inter_broker is not None:
             await self._inter_broker.stop()
         self._workers.close()
+        self._login_workers.close()
 
     async def _report_flush(self) -> None:
         """Say every second how much there is still to upload; a quick stop says nothing."""

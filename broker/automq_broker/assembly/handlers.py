@@ -117,6 +117,7 @@ def build_services(
     quotas: ClientQuotas,
     clock: Clock,
     workers: Workers,
+    login_workers: Workers,
     rng: random.Random,
 ) -> Services:
     """Everything that handlers work with."""
@@ -132,7 +133,7 @@ def build_services(
         workers=workers,
         rng=rng,
         authorizer=build_authorizer(settings, control),
-        logins=build_logins(configs, control, workers, clock),
+        logins=build_logins(configs, control, login_workers, clock),
         quotas=quotas,
         client_metrics=build_receiver(settings, running.engine.metadata),
         make_uuid=uuid.uuid4,

@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from automq_broker.adapters.workers import ThreadWorkers
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.handlers.access import Authorizer, EverythingAllowed
 from automq_broker.handlers.logins import Logins, Offer, digest
@@ -45,6 +46,11 @@ def follow_quotas(metadata: Metadata, quotas: ClientQuotas) -> None:
 
     metadata.subscribe(look, look)
     look()
+
+
+def login_workers() -> ThreadWorkers:
+    """One thread of their own: a flood of passwords takes one CPU at most, and no worker from the uploads."""
+    return ThreadWorkers(1)
 
 
 def build_logins(configs: LiveConfigs, metadata: Metadata, workers: Workers, clock: Clock) -> Logins:
@@ -113,4 +119,4 @@ def _offer(logins: ListenerLogins) -> Offer:
     )
 
 
-__all__ = ["build_authorizer", "build_logins", "follow_quotas"]
+__all__ = ["build_authorizer", "build_logins", "follow_quotas", "login_workers"]

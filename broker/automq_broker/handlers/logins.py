@@ -3,7 +3,6 @@
 A password that takes milliseconds to check is checked off the loop, one at a time: a flood of logins holds up logins alone.
 """
 
-import asyncio
 import hashlib
 import hmac
 import logging
@@ -74,7 +73,7 @@ class Logins:
     """Begins logins and carries them on. Listeners that are not among the offers let no client in."""
 
     def __init__(self, stored: Callable[[], Mapping[str, str]], workers: Workers, failed_delay_s: float) -> None:
-        """`stored` gives the credentials that are in the metadata now; workers call it too."""
+        """`stored` gives the credentials that are in the metadata now; `workers`, which serve logins alone, call it too."""
         self.offers: Mapping[str, Offer] = {}
         """By listener; may be replaced at any time. A login that has begun keeps its mechanism."""
 
@@ -89,7 +88,6 @@ class Logins:
         self._stored = stored
         self._workers = workers
         self._secret = secrets.token_bytes(32)
-        self._turn = asyncio.Semaphore(1)
 
     def mechanisms(self, listener: str) -> tuple[str, ...]:
         """By which clients of the listener may log in."""
@@ -151,17 +149,8 @@ class Logins:
             raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, text) from None
 
     async def aside(self, work: Callable[[], R]) -> R:
-        """Run costly work on credentials off the loop, one piece at a time."""
-        await self._turn.acquire()
-        checking = asyncio.ensure_future(self._workers.run(work))
-        checking.add_done_callback(self._checked)
-        # A client that hangs up meanwhile does not end what a thread has begun: only then it is the next one's turn.
-        return await asyncio.shield(checking)
-
-    def _checked(self, checking: "asyncio.Future[R]") -> None:
-        self._turn.release()
-        if not checking.cancelled():
-            checking.exception()  # heard, also where no connection waits for it any more
+        """Run costly work on credentials off the loop."""
+        return await self._workers.run(work)
 
 
 def digest(password: str) -> bytes:

@@ -1,12 +1,14 @@
 """From a listening socket to a connection: limits of number and rate, then the TLS handshake."""
 
 import asyncio
+import contextlib
 import errno
 import itertools
 import logging
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import Any
 
 from automq_broker.kernel.limited_log import LimitedLog
 from automq_broker.network.connection import Connection
@@ -21,6 +23,9 @@ log = logging.getLogger("automq.front")
 
 _LOGIN_S = 2.0
 """A handshake and a login take a small part of this, also on a busy machine."""
+
+_ACCEPTED_AT_ONCE = 16
+"""COST: a turn of a busy loop takes tens of milliseconds. With one socket a turn, a crowd's time runs out in the backlog."""
 
 _CLOSED_LATE_MAX = 32
 """Sockets over their address's rate that are kept open for a while. They count towards no other limit."""
@@ -39,6 +44,8 @@ class Acceptor:
         self._shared = shared
         self._connections = connections
         self._ids = itertools.count(1)
+        # Not connections plus handshakes: for some turns of the loop a socket is both.
+        self._admitted: set[int] = set()
         self._ids_by_host: dict[str, set[int]] = {}
         self._closing_late: set[asyncio.Task[None]] = set()
         # Oldest first, with the time of their beginning.
@@ -59,7 +66,7 @@ class Acceptor:
         loop = asyncio.get_running_loop()
         while True:
             try:
-                peer, address = await loop.sock_accept(sock)
+                first = await loop.sock_accept(sock)
             except OSError as error:
                 # Gone before it was accepted, or no file left for it: neither may end the accepting.
                 if error.errno in _OUT_OF_FILES:
@@ -67,7 +74,8 @@ class Acceptor:
                     self._shortages.log(now, logging.ERROR, reason=error.strerror, listener=listener.name)
                     await asyncio.sleep(0.1)
                 continue
-            self._admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
+            for peer, address in itertools.chain([first], _waiting(sock, _ACCEPTED_AT_ONCE - 1)):
+                self._admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
             if listener.tls is not None:
                 # A crowd waits in the backlog: begun all at once, its handshakes would all run out of time together.
                 await self._tls.catch_up()
@@ -83,6 +91,7 @@ class Acceptor:
     def release(self, view: ConnectionView) -> None:
         """The socket counts towards no limit any more; safe to repeat."""
         self._unauthenticated.pop(view.connection_id, None)
+        self._admitted.discard(view.connection_id)
         ids = self._ids_by_host.get(view.client_host, set())
         ids.discard(view.connection_id)
         if not ids:
@@ -95,7 +104,7 @@ class Acceptor:
             self._refuse(listener, peer, "max.connections.per.ip")
         elif quotas.is_on and (wait_s := quotas.connection_wait_s(host)) > 0:
             self._refuse(listener, peer, "connection_creation_rate", wait_s)
-        elif len(self._connections) + len(self._handshakes) >= limits.connections and not self._make_room():
+        elif len(self._admitted) >= limits.connections and not self._make_room():
             self._refuse(listener, peer, "max.connections")
         else:
             self._begin_handshake(listener, peer, host, port)
@@ -138,6 +147,7 @@ class Acceptor:
             is_tls=listener.tls is not None,
             opened_at=self._shared.monotonic(),
         )
+        self._admitted.add(view.connection_id)
         self._ids_by_host.setdefault(host, set()).add(view.connection_id)
         task = asyncio.create_task(self._open(listener, peer, view), name="handshake")
         self._handshakes[task] = view.opened_at
@@ -182,6 +192,13 @@ class Acceptor:
             listener=view.listener,
             reason=str(error) or "timed out",
         )
+
+
+def _waiting(sock: socket.socket, most: int) -> Iterator[tuple[socket.socket, Any]]:
+    """Accept what is in the backlog now. An error that lasts meets the next `sock_accept` too."""
+    with contextlib.suppress(OSError):
+        for _ in range(most):
+            yield sock.accept()
 
 
 __all__ = ["Acceptor"]

@@ -28,12 +28,12 @@ class TlsSession(NamedTuple):
 
 
 class TlsHandshakes:
-    """One step at a time is computed, without the GIL; the loop moves the bytes, so a silent peer holds up no other."""
+    """Threads compute the steps, without the GIL; the loop moves the bytes, so a silent peer holds up no other."""
 
     def __init__(self, turns: Turns) -> None:
         self._turns = turns
         self._alone, self._in_a_crowd = TlsThread(_NICE_ALONE), TlsThread(_NICE_IN_A_CROWD)
-        self._computing = asyncio.Lock()
+        self._steps: set[asyncio.Future[bool]] = set()
 
     async def run(self, peer: socket.socket, context: ssl.SSLContext) -> TlsSession:
         """The server's side of one handshake. Raises OSError."""
@@ -41,29 +41,44 @@ class TlsHandshakes:
         await self._turns.wait()
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         tls = context.wrap_bio(incoming, outgoing, server_side=True)
-        while received := await loop.sock_recv(peer, _READ_BYTES):
+        received = await _hello(peer)
+        while received:
             incoming.write(received)
             is_done = await self._step(tls)
             await self._turns.wait()
             await loop.sock_sendall(peer, outgoing.read())
             if is_done:
                 return TlsSession(tls, incoming, outgoing)
+            received = await loop.sock_recv(peer, _READ_BYTES)
         raise ConnectionResetError("closed by the peer")
 
     async def _step(self, tls: ssl.SSLObject) -> bool:
-        thread = self._in_a_crowd if self._computing.locked() else self._alone
-        async with self._computing:
-            return await thread.step(tls)
+        """COST: steps queue at the thread. Behind a lock, each would wait for turns of a loop that may be busy."""
+        step = (self._in_a_crowd if self._steps else self._alone).step(tls)
+        self._steps.add(step)
+        try:
+            return await step
+        finally:
+            self._steps.remove(step)
 
     async def catch_up(self) -> None:
         """Wait for the steps that are queued now."""
-        async with self._computing:
-            pass
+        if self._steps:
+            await asyncio.wait(self._steps)
 
     def close(self) -> None:
         """End the threads."""
         self._alone.close()
         self._in_a_crowd.close()
+
+
+async def _hello(peer: socket.socket) -> bytes:
+    """The first bytes; none from a client that gave up in the backlog, whose handshake would make the next one late too."""
+    received = await asyncio.get_running_loop().sock_recv(peer, _READ_BYTES)
+    try:
+        return received if peer.recv(1, socket.MSG_PEEK) else b""
+    except BlockingIOError:
+        return received
 
 
 __all__ = ["TlsHandshakes", "TlsSession"]

@@ -1,0 +1,63 @@
+"""Many clients connect at once to a broker whose loop turns slowly: what counts is how many turns they need."""
+
+import asyncio
+import socket
+import ssl
+import threading
+import time
+from contextlib import ExitStack, closing, suppress
+
+import uvloop
+from automq_broker.network.tls import ReloadingContext, TlsFiles
+from automq_broker.network.tls_handshakes import TlsHandshakes
+from automq_broker.network.turns import Turns
+from automq_broker.network.values import Limits
+from twins.certificates import Authority
+from twins.network_client import PATIENCE_S, answer_versions, running_server
+from unit_broker.test_network_tls_thread import session
+
+
+def test_a_crowd_is_accepted_in_few_turns_up_to_the_limit():
+    async def scenario():
+        async with running_server(answer_versions, limits=Limits(connections=100)) as f:
+            with ExitStack() as stack:
+                for _ in range(110):
+                    stack.enter_context(socket.create_connection(("127.0.0.1", f.port)))
+                for _ in range(40):
+                    await asyncio.sleep(0)
+                assert f.server.connection_count == 100
+
+    uvloop.run(scenario())
+
+
+def test_queued_handshakes_are_computed_without_a_turn():
+    computed = threading.Semaphore(0)
+
+    async def scenario():
+        with closing(TlsHandshakes(Turns(time.monotonic))) as handshakes:
+            crowd = asyncio.gather(*(handshakes._step(session(computed.release)) for _ in range(20)))
+            await asyncio.sleep(0)
+            assert all(computed.acquire(timeout=PATIENCE_S) for _ in range(20))
+            await crowd
+
+    uvloop.run(scenario())
+
+
+def test_no_handshake_is_computed_for_clients_that_gave_up_in_the_backlog(tmp_path):
+    authority, computed = Authority(tmp_path, "ca"), []
+    tls = ReloadingContext("SSL", TlsFiles(key_file=str(authority.issue("broker"))))
+    tls().sni_callback = lambda _tls, name, _context: computed.append(name)
+    trust = ssl.create_default_context(cafile=authority.file)
+
+    async def scenario():
+        async with running_server(answer_versions, listener={"tls": tls}) as f:
+            for _ in range(20):
+                hello = ssl.MemoryBIO()
+                with suppress(ssl.SSLWantReadError):
+                    trust.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="gone").do_handshake()
+                with socket.create_connection(("127.0.0.1", f.port)) as gone:
+                    gone.sendall(hello.read())
+            await f.client(ssl=trust, server_hostname="localhost")
+
+    uvloop.run(scenario())
+    assert computed == ["localhost"]
