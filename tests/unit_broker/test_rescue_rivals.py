@@ -146,3 +146,21 @@ def test_a_topic_that_went_on_from_an_old_head_displaces_the_successor_that_was_
 def test_where_an_id_was_given_twice_the_namesake_that_uploaded_last_stays():
     objects = upload_of(7, 1, "other"), upload_of(8, 2, "t"), upload_of(9, 1, "t")
     assert spans(stream_of(planned(objects=objects), "t")) == [(0, 5, 9)]
+
+
+def test_one_restarted_writer_shows_that_a_topic_went_on_whoever_uploaded_last():
+    before = upload_of(7, 1, "t"), upload_of(8, 2, "t")
+    after = upload_of(9, 1, "t", node_id=2, broker_epoch=5), upload_of(10, 1, "t")
+    assert list(planned(objects=before + after).streams) == [1]
+
+
+def test_a_broker_that_got_the_forgotten_epoch_of_another_counts_as_restarted():
+    objects = upload_of(7, 2, "t"), upload_of(8, 1, "t", node_id=2)
+    assert list(planned(objects=objects).streams) == [1]
+
+
+def test_the_last_upload_of_a_namesake_is_found_by_date_since_each_broker_has_its_own_object_ids():
+    key, index, size = upload_of(1, 2, "t", node_id=2)
+    last = key, replace(index, header=replace(index.header, created_ms=9)), size
+    objects = upload_of(7, 2, "t", node_id=3), upload_of(8, 1, "t"), last
+    assert list(planned(objects=objects).streams) == [2]

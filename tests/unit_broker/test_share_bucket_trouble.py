@@ -281,3 +281,25 @@ async def test_late_answers_wait_for_a_slow_worker_unless_their_place_is_needed(
     assert kept.has_room_ahead
     kept.keep("new", answer)
     assert [kept.take(each) for each in (0, 1, "new")] == [None, answer, answer]
+
+
+@story
+async def test_a_late_answer_outlasts_minutes_between_polls_while_other_groups_take_theirs() -> None:
+    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
+    kept.keep("slow", answer)
+    for _ in range(29):
+        await asyncio.sleep(10)
+        kept.keep("fast", answer)
+        assert kept.take("fast") is answer
+    assert kept.take("slow") is answer
+
+
+@story
+async def test_a_late_answer_keeps_its_place_while_it_is_reserved() -> None:
+    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
+    for number in range(ANSWERS_MAX):
+        kept.keep(number, answer)
+    await asyncio.sleep(RESERVED_S - 1)
+    assert not kept.has_room_ahead
+    kept.keep("new", answer)
+    assert [kept.take(each) for each in (0, "new")] == [answer, None]
