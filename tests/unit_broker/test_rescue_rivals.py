@@ -144,12 +144,12 @@ def test_a_topic_that_went_on_from_an_old_head_displaces_the_successor_that_was_
 
 
 def test_where_an_id_was_given_twice_the_namesake_that_uploaded_last_stays():
-    objects = upload_of(7, 1, "other"), upload_of(8, 2, "t"), upload_of(9, 1, "t")
+    objects = upload_of(7, 1, "other"), upload_of(8, 2, "t", node_id=2), upload_of(9, 1, "t")
     assert spans(stream_of(planned(objects=objects), "t")) == [(0, 5, 9)]
 
 
 def test_one_restarted_writer_shows_that_a_topic_went_on_whoever_uploaded_last():
-    before = upload_of(7, 1, "t"), upload_of(8, 2, "t")
+    before = upload_of(7, 1, "t"), upload_of(8, 2, "t", node_id=3)
     after = upload_of(9, 1, "t", node_id=2, broker_epoch=5), upload_of(10, 1, "t")
     assert list(planned(objects=before + after).streams) == [1]
 
@@ -164,3 +164,20 @@ def test_the_last_upload_of_a_namesake_is_found_by_date_since_each_broker_has_it
     last = key, replace(index, header=replace(index.header, created_ms=9)), size
     objects = upload_of(7, 2, "t", node_id=3), upload_of(8, 1, "t"), last
     assert list(planned(objects=objects).streams) == [2]
+
+
+def test_a_broker_that_got_its_own_epoch_again_keeps_the_topic_that_it_wrote_last():
+    assert list(planned(objects=(upload_of(7, 2, "t"), upload_of(8, 1, "t"))).streams) == [1]
+
+
+def test_metadata_that_give_an_id_to_another_topic_let_the_last_upload_decide():
+    world = MetaWorld(nodes=1)
+    world.topic("t")
+    world.topic("other")
+    objects = upload_of(7, 1, "t"), upload_of(8, 2, "t", node_id=2), upload_of(9, 1, "t")
+    assert stream_of(planned(older=older(world), objects=objects), "t").stream_id == 1
+
+
+def test_a_log_that_a_partition_gets_by_a_guess_is_named():
+    plan = planned(replace(tail(0, 3), stream_id=2), objects=(upload(7, 3, "t", 2),))
+    assert [note.partition(":")[0] for note in plan.notes if "neighbouring" in note] == ["topic t, partition 1"]

@@ -6,15 +6,20 @@ and their lives begin after the last upload of the topic that they have forgotte
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from uuid import UUID
 
 from automq_broker.objects.values import ObjectIndex
+
+_Life = tuple[int, int]
+"""A node id and a broker epoch."""
 
 
 @dataclass(slots=True)
 class _Trace:
     first_stream_id: int
+    writers: set[_Life] = field(default_factory=set)
+    last_writer: _Life | None = None
     last_upload_ms: int = -1
     last_start_ms: int = -1
     """The first upload, of any topic, of the youngest broker life that wrote this one."""
@@ -30,22 +35,26 @@ def present_topics(
     traces = _traces(objects)
     present: dict[str, UUID] = {}
     for name, topic_id in sorted(set(candidates), key=lambda each: (traces[each[1]].first_stream_id, each[1])):
-        lower = traces[present.setdefault(name, topic_id)]
-        if (lower.last_upload_ms if is_forked else lower.last_start_ms) <= traces[topic_id].last_upload_ms:
+        lower, higher = traces[present.setdefault(name, topic_id)], traces[topic_id]
+        # A writer of the higher one knew of the deletion: if it went back, old metadata have given it its epoch again.
+        may_be_late = not is_forked and lower.last_writer not in higher.writers
+        if (lower.last_start_ms if may_be_late else lower.last_upload_ms) <= higher.last_upload_ms:
             present[name] = topic_id
     return present
 
 
 def _traces(objects: Sequence[ObjectIndex]) -> dict[UUID, _Trace]:
-    started_ms: dict[tuple[int, int], int] = {}
+    started_ms: dict[_Life, int] = {}
     traces: dict[UUID, _Trace] = {}
     for index in sorted(objects, key=lambda each: each.header.created_ms):
         header = index.header
-        start_ms = started_ms.setdefault((header.node_id, header.broker_epoch), header.created_ms)
+        life = header.node_id, header.broker_epoch
+        start_ms = started_ms.setdefault(life, header.created_ms)
         for piece in index.slices:
             trace = traces.setdefault(piece.topic_id, _Trace(piece.stream_id))
             trace.first_stream_id = min(trace.first_stream_id, piece.stream_id)
-            trace.last_upload_ms = header.created_ms
+            trace.writers.add(life)
+            trace.last_writer, trace.last_upload_ms = life, header.created_ms
             trace.last_start_ms = max(trace.last_start_ms, start_ms)
     return traces
 

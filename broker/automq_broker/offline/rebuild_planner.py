@@ -201,11 +201,16 @@ class _Planner:
                 f"will not find their state: rescue with --set {PARTITIONS_SETTINGS[topic.name]}=N"
             )
         used = {stream_id for each in self._topics.values() for stream_id in each.streams.values()}
-        for partition in range(count):
-            if partition not in topic.streams:
-                stream_id = self._likely_stream(topic, partition, used)
-                topic.streams[partition] = stream_id
-                used.add(stream_id)
+        missing = [partition for partition in range(count) if partition not in topic.streams]
+        for partition in missing:
+            topic.streams[partition] = self._likely_stream(topic, partition, used)
+            used.add(topic.streams[partition])
+        guessed = ", ".join(str(each) for each in missing if topic.streams[each] in self._tails)
+        if guessed and not topic.is_internal:
+            self._notes.append(
+                f"topic {topic.name}, partition {guessed}: records in a WAL were matched by neighbouring stream ids; "
+                "if partitions were ever added to the topic, check that these records are its own"
+            )
         topic.streams = dict(sorted(topic.streams.items()))
 
     def _likely_stream(self, topic: PlannedTopic, partition: int, used: set[StreamId]) -> StreamId:
