@@ -1,4 +1,4 @@
-"""Many clients connect at once to a broker whose loop turns slowly: what counts is how many turns they need."""
+"""Many clients at once: they connect in few turns of the loop, and their requests make no turn long."""
 
 import asyncio
 import socket
@@ -7,11 +7,15 @@ import threading
 import time
 from contextlib import ExitStack, closing, suppress
 
+import pytest
 import uvloop
+from automq_broker.network.rations import REQUESTS_PER_TURN
 from automq_broker.network.tls import ReloadingContext, TlsFiles
 from automq_broker.network.tls_handshakes import TlsHandshakes
 from automq_broker.network.turns import Turns
 from automq_broker.network.values import Limits
+from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
+from automq_broker.wire.frames import encode_request
 from twins.certificates import Authority
 from twins.network_client import PATIENCE_S, answer_versions, running_server
 from unit_broker.test_network_tls_thread import session
@@ -61,3 +65,31 @@ def test_no_handshake_is_computed_for_clients_that_gave_up_in_the_backlog(tmp_pa
 
     uvloop.run(scenario())
     assert computed == ["localhost"]
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.parametrize("is_tls", [False, True], ids=["plain", "TLS"])
+def test_floods_of_requests_share_the_turns_and_arrive_in_order_though_their_clients_have_left(run, is_tls, tmp_path):
+    authority, served, per_turn = Authority(tmp_path, "ca"), {}, [0]
+    tls = ReloadingContext("SSL", TlsFiles(key_file=str(authority.issue("broker"))))
+    trust = {"ssl": ssl.create_default_context(cafile=authority.file), "server_hostname": "localhost"}
+    flood = b"".join(encode_request(18, 0, number, "c", ApiVersionsRequest()) for number in range(1000))
+
+    def serve_unanswered(header, _request, view):
+        served.setdefault(view.connection_id, []).append(header.correlation_id)
+        per_turn[-1] += 1
+
+    async def scenario():
+        async with running_server(serve_unanswered, listener={"tls": tls if is_tls else None}) as f:
+            for client in [await f.client(**(trust if is_tls else {})) for _ in range(8)]:
+                client.send_bytes(flood)
+                client.writer.close()
+            async with asyncio.timeout(PATIENCE_S):
+                while len(f.meters.closed) < 8:
+                    await asyncio.sleep(0)
+                    per_turn.append(0)
+
+    run(scenario())
+    assert list(served.values()) == [list(range(1000))] * 8
+    beyond = sum(max(0, count - 2 * REQUESTS_PER_TURN) for count in per_turn)
+    assert beyond <= 8 * REQUESTS_PER_TURN, "only a connection's first ration is its own"

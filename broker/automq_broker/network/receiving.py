@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from automq_broker.network.budget import Pool
 from automq_broker.network.buffers import SLAB_BYTES, FrameBuffer
+from automq_broker.network.rations import REQUESTS_PER_TURN
 from automq_broker.network.slot import Slot
 from automq_broker.network.view import ConnectionView
 
@@ -47,9 +48,12 @@ class Block:
     TURN = 128
     """A request of a login lets those of other clients go first; see turns.py."""
 
+    RATION = 256
+    """It has more requests at hand than its share of a turn of the loop; see rations.py."""
+
     NAMES = (
         (1, "in_flight"), (2, "unsent"), (4, "memory"), (8, "one_at_a_time"), (16, "draining"), (32, "order"),
-        (64, "throttled"), (128, "turn"),
+        (64, "throttled"), (128, "turn"), (256, "ration"),
     )  # fmt: skip
 
 
@@ -67,6 +71,7 @@ class Receiver(asyncio.BufferedProtocol):
         "_is_reserved",
         "_is_taking",
         "_pool",
+        "_ration",
         "_rest",
         "_shared",
         "_target",
@@ -88,6 +93,7 @@ class Receiver(asyncio.BufferedProtocol):
         self._block = 0
         self._is_paused = False
         self._is_taking = False
+        self._ration = REQUESTS_PER_TURN
         # Received bytes that were not looked at: less than a prefix, or what came behind a reason to stop.
         self._rest = b""
         # A whole request that waits for its turn.
@@ -261,9 +267,18 @@ class Receiver(asyncio.BufferedProtocol):
             self._serve(slot, memoryview(view[start:position].tobytes()))
             if self._closing_at is not None:
                 return
+            self._ration -= 1
+            if self._ration <= 0 and position < end:
+                self._stop_reading(Block.RATION)
+                self._shared.rations.ask(self._take_ration)
         if position < end:
             self._frame_started_at = self.active_at
             self._rest = bytes(view[position:end])
+
+    def _take_ration(self, requests: int) -> None:
+        self._ration = requests
+        self._block &= ~Block.RATION
+        self._advance()
 
     def _frame_max(self) -> int:
         limits = self._shared.limits
