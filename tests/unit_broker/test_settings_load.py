@@ -294,6 +294,11 @@ def test_a_broker_speaks_twice_in_its_session_whatever_the_interval(given: str, 
     assert cluster_config(_load(given)).heartbeat_s == heartbeat_s
 
 
+def test_a_broker_with_a_long_session_is_not_fenced_by_a_controller_that_still_has_the_default() -> None:
+    rolled = cluster_config(_load("broker.session.timeout.ms=9000000", "broker.heartbeat.interval.ms=2000000"))
+    assert 2 * rolled.heartbeat_s <= cluster_config(_load()).session_s
+
+
 def test_producer_state_follows_the_other_budgets_unless_it_is_given() -> None:
     assert _load().cache.producer_state_bytes == 128 << 20
     assert _load(f"s3.block.cache.size={1 << 30}").cache.producer_state_bytes == 1 << 30

@@ -32,6 +32,9 @@ from automq_broker.wire.schema import Message
 
 _STOP_GRACE_S = 1.0
 
+_HEARTBEAT_S_MAX = 4.5
+"""Half of the default session. The controller judges by its own session, and a rollout brings it a longer one last."""
+
 _NEVER_LOWER = (
     "backlog",
     "connections",
@@ -151,7 +154,7 @@ def cluster_config(settings: Settings) -> ClusterConfig:
         control=ControllerConfig(renew_interval_s=min(session_s / 3, RENEW_S_MAX), session_s=session_s),
         session_s=session_s,
         # With heartbeats further apart than the session, a sound broker is fenced between any two of them.
-        heartbeat_s=min(settings.cluster.heartbeat_interval_ms / 1000, session_s / 2),
+        heartbeat_s=min(settings.cluster.heartbeat_interval_ms / 1000, session_s / 2, _HEARTBEAT_S_MAX),
     )
 
 
