@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 import uvloop
-from automq_broker.network.rations import REQUESTS_PER_TURN
+from automq_broker.network.rations import REQUESTS_PER_TURN, Rations
 from automq_broker.network.tls import ReloadingContext, TlsFiles
 from automq_broker.network.tls_handshakes import TlsHandshakes
 from automq_broker.network.turns import Turns
@@ -93,3 +93,55 @@ def test_floods_of_requests_share_the_turns_and_arrive_in_order_though_their_cli
     assert list(served.values()) == [list(range(1000))] * 8
     beyond = sum(max(0, count - 2 * REQUESTS_PER_TURN) for count in per_turn)
     assert beyond <= 8 * REQUESTS_PER_TURN, "only a connection's first ration is its own"
+
+
+def requests(count):
+    return encode_request(18, 0, 1, "c", ApiVersionsRequest()) * count
+
+
+def test_a_new_ration_does_not_lift_the_limit_of_unanswered_requests():
+    async def scenario():
+        limits = Limits(in_flight_requests=REQUESTS_PER_TURN)
+        async with running_server(lambda *_: asyncio.Future(), limits=limits) as f:
+            (await f.client()).send_bytes(requests(2 * REQUESTS_PER_TURN))
+            await f.until(lambda: [row.blocked for row in f.server.connections()] == [("in_flight",)])
+            assert [row.in_flight for row in f.server.connections()] == [REQUESTS_PER_TURN]
+
+    uvloop.run(scenario())
+
+
+def test_a_lone_flood_gets_whole_rations_also_after_one_ended_with_a_read():
+    per_turn = [0]
+
+    def serve_unanswered(*_):
+        per_turn[-1] += 1
+
+    async def scenario():
+        async with running_server(serve_unanswered) as f, asyncio.timeout(PATIENCE_S):
+            client = await f.client()
+            for count in (REQUESTS_PER_TURN, 4 * REQUESTS_PER_TURN):
+                per_turn[:] = [0]
+                client.send_bytes(requests(count))
+                while sum(per_turn) < count:
+                    await asyncio.sleep(0)
+                    per_turn.append(0)
+
+    asyncio.run(scenario())
+    assert max(per_turn) == REQUESTS_PER_TURN
+
+
+def test_a_connection_that_fails_on_its_ration_strands_no_other():
+    dealt, errors = [], []
+
+    async def scenario():
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _loop, context: errors.append(type(context["exception"]))
+        )
+        rations = Rations()
+        rations.ask(lambda ration: ration / 0)
+        rations.ask(dealt.append)
+        for _ in range(5):
+            await asyncio.sleep(0)
+
+    uvloop.run(scenario())
+    assert (dealt, errors) == ([REQUESTS_PER_TURN // 2], [ZeroDivisionError])
