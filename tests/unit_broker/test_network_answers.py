@@ -6,7 +6,9 @@ from typing import Any
 
 from automq_broker.network.answers import ALWAYS_BYTES, Answers
 from automq_broker.network.values import MIB, Limits
+from automq_broker.wire.apis.k00_produce import ProduceResponse
 from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
+from automq_broker.wire.apis.k03_metadata import MetadataResponse
 from automq_broker.wire.frames import encode_request
 from twins.network_client import Client, RunningServer, running_server
 
@@ -114,5 +116,30 @@ def test_who_reads_nothing_is_closed_after_the_idle_time_and_who_reads_slowly_is
                 (row,) = f.server.connections()
                 assert row.client_id == "slow"
                 await take(slow, row.bytes_out - 12 * MIB)
+
+    asyncio.run(scenario())
+
+
+def test_reading_goes_on_once_a_large_answer_has_left_before_a_request_that_gets_none() -> None:
+    answers: list[asyncio.Future[Any]] = []
+
+    def serve(*_: Any) -> asyncio.Future[Any]:
+        answers.append(asyncio.get_running_loop().create_future())
+        return answers[-1]
+
+    async def scenario() -> None:
+        async with running_server(serve, limits=Limits(unsent_bytes=20_000)) as f:
+            client = await f.client()
+            for key in (0, 3, 0):
+                client.send(key, 9)
+            await f.until(lambda: len(answers) == 3)
+            answers[2].set_result(None)
+            answers[1].set_result(MetadataResponse(cluster_id="c" * 30_000))
+            answers[0].set_result(ProduceResponse())
+            await client.answer(0, 9)
+            await client.answer(3, 9)
+            client.send(0, 9)
+            await f.until(lambda: len(answers) == 4)
+            answers[3].set_result(None)
 
     asyncio.run(scenario())

@@ -84,7 +84,7 @@ class Responder(Receiver):
         """Some of it will wait here: more than a socket takes at once."""
         self._is_backed_up = True
         if self._transport is not None:
-            self._look_at_unsent(self._transport)
+            self._wrote(self._transport)
 
     def resume_writing(self) -> None:
         """The peer has read enough of its answers."""
@@ -232,6 +232,13 @@ class Responder(Receiver):
             transport.writelines(out)
         if size > _JOINED_BYTES_MAX or self._is_backed_up:
             self._shared.answers.wrote(self.view, size)
+            self._wrote(transport)
+
+    def _wrote(self, transport: asyncio.Transport) -> None:
+        """SAFETY: only `_go_on` lifts a reason to stop, or nothing would serve the requests that wait behind it."""
+        if self._block & (Block.UNSENT | Block.ONE_AT_A_TIME):
+            asyncio.get_running_loop().call_soon(self._go_on)
+        else:
             self._look_at_unsent(transport)
 
     def _must_copy(self, transport: asyncio.Transport) -> bool:

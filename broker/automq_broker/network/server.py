@@ -107,7 +107,7 @@ class Server:
         self._tasks.append(loop.create_task(self._look_after(), name="connections"))
 
     async def stop(self, grace_s: float) -> int:
-        """Accept no connection, answer what has arrived, close; returns the connections that were cut off after `grace_s`.
+        """Accept no connection, answer what was begun, close; returns the connections that were cut off after `grace_s`.
 
         Idle connections and those that only wait by design (long polls) close at once. Whatever clients and the loop do, this
         ends a moment after `grace_s`: what follows it must happen.
