@@ -145,3 +145,16 @@ def test_a_connection_that_fails_on_its_ration_strands_no_other():
 
     uvloop.run(scenario())
     assert (dealt, errors) == ([REQUESTS_PER_TURN // 2], [ZeroDivisionError])
+
+
+def test_a_client_with_the_usual_few_in_flight_never_waits_for_a_ration(monkeypatch):
+    monkeypatch.setattr("automq_broker.network.rations.Rations._deal", lambda _: None)
+
+    async def scenario():
+        async with running_server(answer_versions) as f:
+            client = await f.client()
+            for number in range(100):
+                client.send_bytes(encode_request(18, 0, number, "c", ApiVersionsRequest()) * 5)
+                assert [(await client.answer())[0] for _ in range(5)] == [number] * 5
+
+    uvloop.run(scenario())

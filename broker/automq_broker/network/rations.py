@@ -11,6 +11,9 @@ from typing import Final
 REQUESTS_PER_TURN: Final = 128
 """Some milliseconds of small requests, and still a group that is worth a write of the log."""
 
+USUAL_IN_FLIGHT: Final = 5
+"""What Kafka's clients send ahead. A connection that had nothing left at hand may take as many without asking."""
+
 
 class Rations:
     """The connections that have used up theirs. Used on the loop only."""
@@ -31,4 +34,4 @@ class Rations:
             loop.call_soon(go_on, ration)  # a callback each, so that one that fails strands no other
 
 
-__all__ = ["REQUESTS_PER_TURN", "Rations"]
+__all__ = ["REQUESTS_PER_TURN", "USUAL_IN_FLIGHT", "Rations"]

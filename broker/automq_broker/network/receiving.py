@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from automq_broker.network.budget import Pool
 from automq_broker.network.buffers import SLAB_BYTES, FrameBuffer
-from automq_broker.network.rations import REQUESTS_PER_TURN
+from automq_broker.network.rations import REQUESTS_PER_TURN, USUAL_IN_FLIGHT
 from automq_broker.network.slot import Slot
 from automq_broker.network.view import ConnectionView
 
@@ -274,6 +274,8 @@ class Receiver(asyncio.BufferedProtocol):
         if position < end:
             self._frame_started_at = self.active_at
             self._rest = bytes(view[position:end])
+        elif self._ration < USUAL_IN_FLIGHT:
+            self._ration = USUAL_IN_FLIGHT
 
     def _take_ration(self, requests: int) -> None:
         self._ration = requests
