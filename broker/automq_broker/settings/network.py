@@ -111,7 +111,7 @@ class NetworkSettings(Group):
         10_000,
         low=100,
         unit="ms",
-        meaning="Time for the TLS handshake, and as much again for the login; then the connection is closed.",
+        meaning="Time for the TLS handshake and the login together; then the connection is closed.",
         why="10 s: slow networks pass, sockets held by strangers do not.",
     )
     frame_timeout_ms: int = integer(
