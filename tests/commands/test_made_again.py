@@ -87,6 +87,9 @@ def test_an_open_transaction_is_not_taken_for_a_lost_partition(
 ) -> None:
     (file := tmp_path / "client.properties").write_text(f"isolation.level={level}")
     with reader_of_a_topic_made_again(broker, 4, "--command-config", str(file)) as reader:
+        # First: with a second record the old offset would be in range, and the reader would really miss this one.
+        assert reader.stdout is not None
+        assert reader.stdout.readline() == "new\n"
         hold_back(broker)
         with pytest.raises(subprocess.TimeoutExpired):
             reader.wait(14)
