@@ -93,7 +93,8 @@ def _name(stream: Stream, older: State) -> str:
 
 def contested_ids(rescued: Rescued, older: State | None) -> set[StreamId]:
     """Stream ids that the metadata give to another partition than the objects do."""
-    return {each.stream_id for each in rescued.streams if len(_names(each.stream_id, each, older)) > 1}
+    known = known_streams(older)
+    return {each.stream_id for each in rescued.streams if known.contradicts(each)}
 
 
 def without_namesakes(rescued: Rescued, older: State | None) -> Rescued:
