@@ -1,6 +1,7 @@
 """A store that deletes key by key, and drops a request that has timed out."""
 
 import asyncio
+from itertools import count
 from random import Random
 from types import SimpleNamespace
 
@@ -109,3 +110,30 @@ async def test_a_cancelled_sweep_does_not_wait_for_the_thread_of_its_deletion():
     deleting.cancel()
     await asyncio.sleep(1)
     assert deleting.cancelled()
+
+
+@story
+async def test_a_backlog_is_deleted_where_every_third_request_is_throttled():
+    store, requests = SlowStore(0.15), count(1)
+
+    async def request(keys):
+        if next(requests) % 3 == 0:
+            raise BucketUnavailable("delete: SlowDown")
+        await store.request(keys)
+
+    pages = DeletePages(request)
+    async with asyncio.timeout(300):
+        await Retries(lambda: Backoff(Random(1))).until_answered(lambda: pages.delete(KEYS))
+    assert not store.keys
+
+
+@story
+async def test_a_store_that_goes_away_between_two_pages_is_told_to_the_caller():
+    store = SlowStore(0.05)
+    with pytest.raises(BucketUnavailable):
+        await store.pages.delete(KEYS)
+    asyncio.get_running_loop().call_later(20, setattr, store, "key_s", 60)
+    with pytest.raises(BucketUnavailable):
+        async with asyncio.timeout(300):
+            await store.pages.delete(KEYS)
+    assert len(store.keys) == 750

@@ -6,12 +6,15 @@ Some stores delete key by key. A full page that timed out there would time out w
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from automq_broker.ports import KeysKept
+from automq_broker.ports import BucketUnavailable, KeysKept
 
 _KEYS_MIN, _KEYS_MAX = 15, 1000
 _SLOW_S = 20.0
 _QUICK_S = _SLOW_S / 2
 """Twice as many keys would still not be slow."""
+
+_PAUSES_S = (0.5, 2.0, 8.0)
+"""Before a later page is asked again. The caller would begin at the first key, and might never get past a throttle."""
 
 
 class DeletePages:
@@ -24,12 +27,19 @@ class DeletePages:
     async def delete(self, keys: Sequence[str]) -> None:
         """See Bucket.delete_many."""
         refusals = []
+        pauses_s: list[float] = []
         while keys:
-            page, keys = keys[: self._page_keys], keys[self._page_keys :]
+            page = keys[: self._page_keys]
             try:
                 await self._timed(page)
             except KeysKept as refusal:
                 refusals.append(refusal)
+            except BucketUnavailable:
+                if not pauses_s:
+                    raise
+                await asyncio.sleep(pauses_s.pop(0))
+                continue
+            keys, pauses_s = keys[len(page) :], list(_PAUSES_S)
         if refusals:
             raise KeysKept(str(refusals[0]), frozenset(key for each in refusals for key in each.keys))
 
