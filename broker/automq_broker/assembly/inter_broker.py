@@ -33,7 +33,7 @@ from automq_broker.wire.schema import Message
 _STOP_GRACE_S = 1.0
 
 _HEARTBEAT_S_MAX = 4.5
-"""Half of the default session. The controller judges by its own session, and a rollout brings it a longer one last."""
+"""Half of the default session, for controllers that have not told theirs: new ones, and those of earlier releases."""
 
 _NEVER_LOWER = (
     "backlog",

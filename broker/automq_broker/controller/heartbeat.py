@@ -11,7 +11,12 @@ from automq_broker.kernel.errors import Fenced
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.features import known
 from automq_broker.ports import NotController, PeerDenied, PeerUnavailable
-from automq_broker.wire.apis.k20003_node_heartbeat import FeatureRange, NodeHeartbeatRequest, PartitionLoad
+from automq_broker.wire.apis.k20003_node_heartbeat import (
+    FeatureRange,
+    NodeHeartbeatRequest,
+    NodeHeartbeatResponse,
+    PartitionLoad,
+)
 from automq_broker.wire.codes import ErrorCode
 
 _log = logging.getLogger(__name__)
@@ -24,23 +29,27 @@ async def heartbeats(
     metadata: MetadataNode, node_id: NodeId, broker_epoch: BrokerEpoch, take_load: Callable[[], Load], rng: Random
 ) -> None:
     """For ever: one heartbeat per interval. Raises Fenced (EPOCH_GONE) when the node goes on without this process."""
-    interval_s = metadata.config.heartbeat_s
     while True:
         request = _request(node_id, broker_epoch, take_load())
-        while not await _is_heard(metadata, request):
+        while (response := await _heard(metadata, request)) is None:
             await asyncio.sleep(_AGAIN_S * rng.uniform(0.5, 1.0))
-        await asyncio.sleep(interval_s * rng.uniform(0.9, 1.0))
+        await asyncio.sleep(_interval_s(metadata.config.heartbeat_s, response.session_ms) * rng.uniform(0.9, 1.0))
 
 
-async def _is_heard(metadata: MetadataNode, request: NodeHeartbeatRequest) -> bool:
+def _interval_s(own_s: float, session_ms: int) -> float:
+    """The controller judges by its own session, which a rollout changes last. Earlier releases tell none."""
+    return min(own_s, session_ms / 1000 / 2) if session_ms > 0 else own_s
+
+
+async def _heard(metadata: MetadataNode, request: NodeHeartbeatRequest) -> NodeHeartbeatResponse | None:
     try:
         response = await metadata.heartbeat(request)
     except (NotController, PeerUnavailable, PeerDenied) as error:
         _log.debug("heartbeat not heard reason=%s", error)
-        return False
+        return None
     if response.error_code == ErrorCode.STALE_BROKER_EPOCH:
         raise Fenced(response.error_message or "EPOCH_GONE")
-    return not response.error_code
+    return None if response.error_code else response
 
 
 def _request(node_id: NodeId, broker_epoch: BrokerEpoch, load: Load) -> NodeHeartbeatRequest:

@@ -225,7 +225,12 @@ class MetadataService:
         return answered
 
     def _heartbeat_answer(self, code: ErrorCode, message: str | None) -> NodeHeartbeatResponse:
-        return NodeHeartbeatResponse(error_code=code, error_message=message, controller_epoch=self._process.epoch)
+        return NodeHeartbeatResponse(
+            error_code=code,
+            error_message=message,
+            controller_epoch=self._process.epoch,
+            session_ms=round(self._config.session_s * 1000),
+        )
 
     def _tail_answer(self, code: ErrorCode, message: str) -> TailMetadataResponse:
         return TailMetadataResponse(error_code=code, error_message=message, controller_epoch=self._process.epoch)

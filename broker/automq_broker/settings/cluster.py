@@ -26,7 +26,7 @@ class ClusterSettings(Group):
         high=INT_MAX,
         unit="ms",
         meaning="How often a broker tells the controller that it lives, and its load; at least twice in "
-        "broker.session.timeout.ms, and at least every 4.5 s.",
+        "its own and the controller's broker.session.timeout.ms, and at least every 4.5 s.",
         why="Kafka's default.",
     )
     session_timeout_ms: int = integer(

@@ -110,7 +110,7 @@ class NodeHeartbeatRequest(Message):
 
 
 class NodeHeartbeatResponse(Message):
-    __slots__ = ("error_code", "error_message", "controller_epoch")
+    __slots__ = ("error_code", "error_message", "controller_epoch", "session_ms")
 
     def __init__(
         self,
@@ -118,10 +118,12 @@ class NodeHeartbeatResponse(Message):
         error_code: int = 0,
         error_message: str | None = None,
         controller_epoch: int = 0,
+        session_ms: int = 0,
     ) -> None:
         self.error_code = error_code
         self.error_message = error_message
         self.controller_epoch = controller_epoch
+        self.session_ms = session_ms
 
     SCHEMA = Schema(
         flexible="0+",
@@ -130,6 +132,7 @@ class NodeHeartbeatResponse(Message):
             Field("error_code", "int16", "0+", 0),
             Field("error_message", "string", "0+", None, nullable="0+"),
             Field("controller_epoch", "int64", "0+", 0),
+            Field("session_ms", "int32", "0+", 0, tag=0, tagged="0+"),
         ),
     )
 
