@@ -34,6 +34,20 @@ def test_a_crowd_is_accepted_in_few_turns_up_to_the_limit():
     uvloop.run(scenario())
 
 
+def test_clients_that_have_left_take_no_place_of_max_connections():
+    async def scenario():
+        async with running_server(answer_versions, limits=Limits(connections=2)) as f:
+            for _ in range(5):
+                client = await f.client()
+                client.send_versions()
+                await client.answer()
+                await client.close()
+                await f.until(lambda: f.server.connection_count == 0)
+            assert not f.meters.refused
+
+    uvloop.run(scenario())
+
+
 def test_queued_handshakes_are_computed_without_a_turn():
     computed = threading.Semaphore(0)
 

@@ -1,0 +1,49 @@
+"""Moves that begin while a batch waits for the WAL's next group."""
+
+import asyncio
+from dataclasses import replace
+
+from automq_broker.engine.producer_state import PRESSED_LIMIT_S
+from twins.engine_world import ENGINE_CONFIG
+from twins.group_broker import story
+from twins.moves_world import Cluster, one_batch
+
+PACED = replace(ENGINE_CONFIG, group_interval_s=0.25, upload_interval_s=5)
+
+
+@story
+async def test_a_move_takes_along_a_batch_whose_write_is_slower_than_the_controller() -> None:
+    async with Cluster().running() as cluster:
+        first, second = await cluster.start(1, config=PACED), await cluster.start(2)
+        streams = await cluster.make_topic("t", 1, 1)
+        await first.serves(streams)
+        partition = first.running.engine.partition("t", 0)
+        await partition.append(one_batch(b"durable"))
+        in_flight = partition.append(one_batch(b"in flight"))
+        await cluster.assign(streams, 2)
+        assert not in_flight.done()
+        await asyncio.wait_for(second.serves(streams), 5)
+        assert (await in_flight).base_offset == 1
+        assert await second.read_back("t", 0) == [b"durable", b"in flight"]
+
+
+@story
+async def test_a_move_that_meets_withheld_producer_state_ends_and_holds_up_no_other_upload() -> None:
+    async with Cluster().running() as cluster:
+        first, second = await cluster.start(1), await cluster.start(2, config=PACED)
+        moving, staying = streams = await cluster.make_topic("t", 2, 1)
+        await first.serves(streams)
+        await first.running.engine.partition("t", 0).append(one_batch(b"stored", producer=7, sequence=0))
+        await first.running.engine.uploader.upload_all()
+        second.bucket.faults.withheld = frozenset(cluster.store.keys("data/"))
+        await cluster.assign(streams, 2)
+        await second.serves(streams)
+        engine = second.running.engine
+        await engine.partition("t", 1).append(one_batch(b"stays"))
+        in_flight = engine.partition("t", 0).append(one_batch(b"in flight"))
+        await cluster.assign([moving], 1)
+        assert not in_flight.done()
+        await asyncio.sleep(15)
+        assert cluster.control.state.stream_head(staying).committed_end == 1
+        await asyncio.wait_for(first.serves([moving]), PRESSED_LIMIT_S)
+        assert await first.read_back("t", 0) == [b"stored", b"in flight"]
