@@ -1,6 +1,7 @@
 """Coordinators over one partition in memory, with short cuts for what clients ask, and virtual time for stories."""
 
 import asyncio
+import functools
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -93,11 +94,11 @@ def told(call: Callable[[], Any]) -> int:
     return fault.value.code
 
 
-def story(work: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
-    def run() -> None:
-        run_virtual(work())
+def story(work: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    @functools.wraps(work)
+    def run(**parameters: Any) -> None:
+        run_virtual(work(**parameters))
 
-    run.__doc__ = work.__doc__
     return run
 
 

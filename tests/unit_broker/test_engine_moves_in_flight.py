@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
 from automq_broker.engine.producer_state import PRESSED_LIMIT_S
 from twins.engine_world import ENGINE_CONFIG
 from twins.group_broker import story
@@ -27,11 +28,12 @@ async def test_a_move_takes_along_a_batch_whose_write_is_slower_than_the_control
         assert await second.read_back("t", 0) == [b"durable", b"in flight"]
 
 
+@pytest.mark.parametrize("both_move", [False, True])
 @story
-async def test_a_move_that_meets_withheld_producer_state_ends_and_holds_up_no_other_upload() -> None:
+async def test_a_move_that_meets_withheld_producer_state_ends_and_holds_up_no_other(both_move) -> None:
     async with Cluster().running() as cluster:
         first, second = await cluster.start(1), await cluster.start(2, config=PACED)
-        moving, staying = streams = await cluster.make_topic("t", 2, 1)
+        moving, other = streams = await cluster.make_topic("t", 2, 1)
         await first.serves(streams)
         await first.running.engine.partition("t", 0).append(one_batch(b"stored", producer=7, sequence=0))
         await first.running.engine.uploader.upload_all()
@@ -39,11 +41,12 @@ async def test_a_move_that_meets_withheld_producer_state_ends_and_holds_up_no_ot
         await cluster.assign(streams, 2)
         await second.serves(streams)
         engine = second.running.engine
-        await engine.partition("t", 1).append(one_batch(b"stays"))
+        await engine.partition("t", 1).append(one_batch(b"other"))
         in_flight = engine.partition("t", 0).append(one_batch(b"in flight"))
-        await cluster.assign([moving], 1)
+        await cluster.assign(streams if both_move else [moving], 1)
         assert not in_flight.done()
+        await asyncio.wait_for((first if both_move else second).serves([other]), 5)
         await asyncio.sleep(15)
-        assert cluster.control.state.stream_head(staying).committed_end == 1
+        assert cluster.control.state.stream_head(other).committed_end == 1
         await asyncio.wait_for(first.serves([moving]), PRESSED_LIMIT_S)
         assert await first.read_back("t", 0) == [b"stored", b"in flight"]

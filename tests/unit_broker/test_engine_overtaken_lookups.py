@@ -12,8 +12,9 @@ from unit_broker.test_engine_cleaner import opened, upload
 COUNT = 300
 
 
+@pytest.mark.parametrize("is_tail_left", [True, False])
 @story
-async def test_a_lookup_follows_batches_that_leave_the_tail_before_it_reaches_them() -> None:
+async def test_a_lookup_follows_batches_that_leave_the_tail_before_it_reaches_them(is_tail_left) -> None:
     """Recovered batches leave the tail with their upload; the one that is appended behind them stays."""
     batches = [encode_batch([Record(timestamp=each, value=b"v")]) for each in range(COUNT + 1)]
     async with (world := World()).life() as life:
@@ -21,7 +22,8 @@ async def test_a_lookup_follows_batches_that_leave_the_tail_before_it_reaches_th
         await asyncio.gather(*map(partition.append, batches[:-1]))
     async with world.life() as life:
         (partition,) = await opened(life)
-        await partition.append(batches[-1])
+        if is_tail_left:
+            await partition.append(batches[-1])
         engine, lookups = life.running.engine, []
         store = engine.uploader.writer.store
 

@@ -151,7 +151,8 @@ class TimeLookup:
         """
         while True:
             found = list(islice(self._cache.summaries(partition.stream_id, after + 1), _SUMMARIES_AT_ONCE))
-            if found and found[0][0] > after + 1:
+            tail_start = found[0][0] if found else partition.log.high_watermark
+            if tail_start > after + 1:
                 raise _Moved("the log's tail does not hold still")
             for summary in found:
                 if summary[1] >= partition.log.high_watermark:
