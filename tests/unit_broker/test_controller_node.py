@@ -79,9 +79,10 @@ def test_a_command_with_a_field_of_a_wrong_type_is_refused_wherever_it_enters():
     run_virtual(scenario())
 
 
-def test_partitions_that_a_stopped_broker_kept_are_inherited_when_it_does_not_come_back():
+@pytest.mark.parametrize("session_s", [9, 120, 9000])
+def test_partitions_that_a_stopped_broker_kept_are_inherited_when_it_does_not_come_back(session_s):
     async def scenario():
-        world = ClusterWorld()
+        world = ClusterWorld(config=ClusterConfig(session_s=session_s))
         first, second, third = await world.cluster(3)
         created = await first.node.submit(topic(1, partitions=6))
         kept = [row.stream_id for row in created.topic.partitions if row.owner == 2]

@@ -51,6 +51,8 @@ R = TypeVar("R")
 _log = logging.getLogger(__name__)
 
 _LOOKS_PER_SESSION = 4
+_LOOK_S_MAX = 2.5
+"""The waits for a return and for a recovery begin anew after a long gap, however long the session is."""
 _MAY_BE_ALIVE = (NodeStatus.ACTIVE, NodeStatus.FENCED)
 _GIVING_WAY_LOOKS = 5
 """How often the others may look at the head before the one that gave way stands again itself."""
@@ -294,7 +296,7 @@ class MetadataNode:
                     proposed[late] = answered = term.enqueue(command)
                     answered.add_done_callback(_heed)
             self._give_way_if_alone(term)
-            await asyncio.sleep(self.config.session_s / _LOOKS_PER_SESSION)
+            await asyncio.sleep(min(self.config.session_s / _LOOKS_PER_SESSION, _LOOK_S_MAX))
 
     def _give_way_if_alone(self, term: Term) -> None:
         """Release leadership when no other broker gets through to it: the others may get through to each other.
