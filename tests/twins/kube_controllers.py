@@ -51,6 +51,8 @@ class Controllers:
     """Images that no registry has."""
     hanging_images: set[str] = field(default_factory=set)
     """Images whose broker runs and never gets to register, as one that waits for a bucket at a wrong address."""
+    unready_images: set[str] = field(default_factory=set)
+    """Images whose broker serves and fails its probes."""
     denied_images: set[str] = field(default_factory=set)
     """Images whose brokers the bucket denies, as with a key that was revoked: those that run are not ready, and can neither be
     drained nor end in order; others end at each start."""
@@ -501,7 +503,7 @@ class Controllers:
             ]
         if "running" in (status.get("containerStatuses") or [{"state": {}}])[0]["state"]:
             ready = next((each for each in status.get("conditions", ()) if each["type"] == "Ready"), None)
-            is_ready = str(image not in self.denied_images and not self.hangs(pod))
+            is_ready = str(image not in self.denied_images | self.unready_images and not self.hangs(pod))
             if ready is None or ready["status"] != is_ready:
                 ready = {"type": "Ready", "status": is_ready, "lastTransitionTime": self.api.stamp()}
             status["conditions"] = [ready, *self._announced(pod)]

@@ -48,6 +48,20 @@ def image_of(world: KubeWorld, node_id: int) -> str:
     return str(world.pod(node_id)["spec"]["containers"][0]["image"])
 
 
+@pytest.mark.parametrize("correction", ["broker:2", "broker:3"], ids=["the probes pass", "another form"])
+def test_a_rollout_halts_at_a_broker_that_serves_and_is_never_ready(correction: str) -> None:
+    world, reconciler = running()
+    world.controllers.unready_images = {"broker:2"}
+    world.change(image="broker:2")
+    world.run(reconciler, 100)
+    assert [image_of(world, each) for each in range(3)].count("broker:2") == 1
+    assert "has not become ready" in world.condition("RolloutHalted")["message"]
+    world.controllers.unready_images.discard(correction)
+    world.change(image=correction)
+    world.run(reconciler, 60)
+    assert [image_of(world, each) for each in range(3)] == [correction] * 3
+
+
 def test_no_broker_falls_back_to_the_old_release_while_the_last_one_is_not_ready() -> None:
     world, reconciler = running()
     world.change(image="broker:2")

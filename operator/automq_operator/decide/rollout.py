@@ -17,6 +17,7 @@ from automq_operator.world import Instance, InstanceState, Status, World
 _SUBJECT = "rollout"
 _MOVING_MAX_S = 300.0
 _GROWING_MAX_S = 1800.0
+_READY_MAX_S = 60.0
 
 
 def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy: str | None) -> Plan:
@@ -161,6 +162,8 @@ def _why_halted(
     unwell, is_expected = _why_not_well(world, memory)
     is_begun, windows = memory.rolling is not None, policy.rollout.windows
     changes_form = any(each.revision != world.revision for each in _wanted_instances(world))
+    if changes_form and not unwell:
+        unwell, is_expected = _why_not_ready(world, memory, now)
     found = (
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
@@ -229,6 +232,15 @@ def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
         is_newest = slot.node_id == memory.rolling
         newest = ", which was restarted last," if is_newest else ""
         return f"broker {slot.node_id}{newest} is not well{detail}", is_newest and not has_failed
+    return "", True
+
+
+def _why_not_ready(world: World, memory: Memory, now: float) -> tuple[str, bool]:
+    """A broker in the new form that serves and has not become ready, so no Service names it; and whether it has only just begun."""
+    for each in _wanted_instances(world):
+        if each.revision == world.revision and each.unready_since is not None and not each.was_ready:
+            why = f"broker {each.node_id} has not become ready in the new form"
+            return why, elapsed(each.unready_since, now) < _READY_MAX_S and not memory.failed_revision
     return "", True
 
 
