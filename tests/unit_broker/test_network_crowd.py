@@ -14,10 +14,12 @@ from automq_broker.network.tls import ReloadingContext, TlsFiles
 from automq_broker.network.tls_handshakes import TlsHandshakes
 from automq_broker.network.turns import Turns
 from automq_broker.network.values import Limits
+from automq_broker.wire.apis.k00_produce import ProduceResponse
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.frames import encode_request
 from twins.certificates import Authority
 from twins.network_client import PATIENCE_S, answer_versions, running_server
+from unit_broker.test_network_connection import Gate, _produce
 from unit_broker.test_network_tls_thread import session
 
 
@@ -44,6 +46,35 @@ def test_clients_that_have_left_take_no_place_of_max_connections():
                 await client.close()
                 await f.until(lambda: f.server.connection_count == 0)
             assert not f.meters.refused
+
+    uvloop.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("limits", "left"),
+    [
+        ({"connections": 8, "starved_s": 0.01}, 1),
+        ({"connections_per_ip": 8, "starved_s": 0.01}, 1),
+        ({"connections": 8}, 6),
+        ({"connections": 9, "starved_s": 0.01}, 6),
+    ],
+    ids=["crowded", "crowded address", "a short wait", "room enough"],
+)
+def test_producers_that_wait_long_for_memory_make_room_where_connections_run_short(limits, left):
+    async def scenario():
+        gate = Gate()
+        async with running_server(gate, limits=Limits(in_flight_bytes=160_000, **limits)) as f:
+            served, *waiting = [await f.client() for _ in range(6)]
+            served.send(0, 9, _produce(20_000))
+            await f.until(lambda: gate.asked)
+            for client in (served, *waiting):
+                client.send(0, 9, _produce(20_000))
+            await asyncio.sleep(1.5)
+            await f.until(lambda: f.server.connection_count == f.server.waiting_for_memory == left)
+            for number in range(left + 1):
+                await f.until(lambda: not gate.futures[-1].done())
+                gate.futures[number].set_result(ProduceResponse())
+            await served.answer(0, 9)
 
     uvloop.run(scenario())
 

@@ -30,6 +30,9 @@ _ACCEPTED_AT_ONCE = 16
 _CLOSED_LATE_MAX = 32
 """Sockets over their address's rate that are kept open for a while. They count towards no other limit."""
 
+_CROWDED = 0.75
+"""Of a limit on connections: the rest takes those who come while room is made."""
+
 _OUT_OF_FILES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _IPV4_IN_IPV6 = "::ffff:"
 
@@ -97,10 +100,21 @@ class Acceptor:
         if not ids:
             self._ids_by_host.pop(view.client_host, None)
 
+    def is_crowded(self, host: str) -> bool:
+        """Whether a connection from this address counts towards a limit that is nearly reached."""
+        return (
+            self._is_at_address_limit(host, _CROWDED)
+            or len(self._admitted) >= _CROWDED * self._shared.limits.connections
+        )
+
+    def _is_at_address_limit(self, host: str, share: float = 1.0) -> bool:
+        limits = self._shared.limits
+        return len(self._ids_by_host.get(host, ())) >= share * limits.ip_overrides.get(host, limits.connections_per_ip)
+
     def _admit(self, listener: Listener, peer: socket.socket, host: str, port: int) -> None:
         """An address's own limits come first, so that no room is made for a socket that is then refused."""
         limits, quotas = self._shared.limits, self._shared.quotas
-        if len(self._ids_by_host.get(host, ())) >= limits.ip_overrides.get(host, limits.connections_per_ip):
+        if self._is_at_address_limit(host):
             self._refuse(listener, peer, "max.connections.per.ip")
         elif quotas.is_on and (wait_s := quotas.connection_wait_s(host)) > 0:
             self._refuse(listener, peer, "connection_creation_rate", wait_s)

@@ -126,6 +126,11 @@ class Connection(Responder):
         elif self.view.is_stalled is not None and not self._has_work() and self.view.is_stalled(now - self.active_at):
             self.close("stalled in a transaction")
 
+    def is_starved(self, now: float) -> bool:
+        """Whether it has long waited for memory and is owed no answer. Unread, it cannot tell that its client has left."""
+        is_waiting = bool(self._block & Block.MEMORY) and not self._slots
+        return is_waiting and now - self.active_at > self._shared.limits.starved_s
+
     def _is_idle(self, now: float) -> bool:
         """Kafka's rule: no byte went either way for connections.max.idle.ms. Who reads slowly takes some in that time."""
         unsent = self._out_bytes + self.view.unsent_bytes

@@ -224,6 +224,8 @@ class Server:
                 now = self._clock.monotonic()
                 for connection in connections[start : start + _CHECKED_AT_ONCE]:
                     connection.check(now)
+                    if connection.is_starved(now) and self._acceptor.is_crowded(connection.view.client_host):
+                        connection.abort("made room for others")
                 await asyncio.sleep(0)
 
     def _look_at_certificates(self) -> None:

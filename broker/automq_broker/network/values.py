@@ -74,6 +74,9 @@ class Limits:
     receive_rate_min: int = 16 * KIB
     """Bytes per second at which a request must arrive on average, once the grace is over; 0 = any."""
 
+    starved_s: float = 30.0
+    """Clients give a request up by then. One that has waited so long for memory may lose its connection to others."""
+
     closing_s: float = 10.0
     """How long a closed connection may take to read its last answers."""
 
