@@ -236,7 +236,7 @@ def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
 
 
 def _why_not_ready(world: World, memory: Memory, now: float) -> tuple[str, bool]:
-    """A broker in the new form that serves and has not become ready, so no Service names it; and whether it has only just begun."""
+    """A renewed broker that serves and has not become ready, so no Service names it; and whether it is just starting."""
     for each in _wanted_instances(world):
         if each.revision == world.revision and each.unready_since is not None and not each.was_ready:
             why = f"broker {each.node_id} has not become ready in the new form"
