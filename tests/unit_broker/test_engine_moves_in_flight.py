@@ -50,3 +50,28 @@ async def test_a_move_that_meets_withheld_producer_state_ends_and_holds_up_no_ot
         assert cluster.control.state.stream_head(other).committed_end == 1
         await asyncio.wait_for(first.serves([moving]), PRESSED_LIMIT_S)
         assert await first.read_back("t", 0) == [b"stored", b"in flight"]
+
+
+@story
+async def test_a_withheld_partition_whose_batch_gets_room_as_its_wave_stops_holds_up_no_other() -> None:
+    async with Cluster().running() as cluster:
+        first, second = await cluster.start(1), await cluster.start(2)
+        sound, withheld, _ = streams = await cluster.make_topic("t", 3, 1)
+        await first.serves(streams)
+        for index in (1, 2):
+            await first.running.engine.partition("t", index).append(one_batch(b"stored", producer=7, sequence=0))
+        await first.running.engine.uploader.upload_all()
+        second.bucket.faults.withheld = frozenset(cluster.store.keys("data/"))
+        await cluster.assign(streams, 2)
+        await second.serves(streams)
+        engine, waiting = second.running.engine, set()
+        await engine.partition("t", 2).append(one_batch(b"pins the ring"))
+        while not waiting:
+            _, waiting = await asyncio.wait([engine.partition("t", 0).append(one_batch(bytes(200_000)))], timeout=3)
+        queued = engine.partition("t", 1).append(one_batch(b"queued"))
+        await cluster.assign([sound, withheld], 1)
+        await asyncio.wait_for(first.serves([sound]), 10)
+        assert waiting.pop().exception() is not None
+        assert (await queued).base_offset == 1
+        await asyncio.wait_for(first.serves([withheld]), 2 * PRESSED_LIMIT_S)
+        assert await first.read_back("t", 1) == [b"stored", b"queued"]

@@ -7,7 +7,9 @@ from automq_broker.engine import timestamps
 from automq_broker.wire.records import Record, encode_batch
 from twins.engine_world import World
 from twins.group_broker import story
+from twins.moves_world import Cluster, one_batch
 from unit_broker.test_engine_cleaner import opened, upload
+from unit_broker.test_engine_moves_in_flight import PACED
 
 COUNT = 300
 
@@ -37,3 +39,15 @@ async def test_a_lookup_follows_batches_that_leave_the_tail_before_it_reaches_th
             monkeypatch.setattr(engine.uploader.writer, "store", store_and_look)
             await upload(life)
             assert [found.offset for found in await asyncio.gather(*lookups)] == [COUNT - 1]
+
+
+@story
+async def test_a_lookup_passes_over_a_batch_that_is_not_durable_yet() -> None:
+    async with Cluster().running() as cluster:
+        node = await cluster.start(1, config=PACED)
+        await node.serves(await cluster.make_topic("t", 2, 1))
+        engine = node.running.engine
+        await engine.partition("t", 1).append(one_batch(b"begins the interval"))
+        in_flight = engine.partition("t", 0).append(one_batch(b"in flight"))
+        assert await engine.timestamps.first_at_or_after(engine.partition("t", 0), 0) is None
+        assert not in_flight.done()

@@ -55,8 +55,8 @@ def test_clients_that_have_left_take_no_place_of_max_connections():
     [
         ({"connections": 8, "starved_s": 0.01}, 1),
         ({"connections_per_ip": 8, "starved_s": 0.01}, 1),
-        ({"connections": 8}, 6),
-        ({"connections": 9, "starved_s": 0.01}, 6),
+        ({"connections": 8}, 5),
+        ({"connections": 9, "starved_s": 0.01}, 5),
     ],
     ids=["crowded", "crowded address", "a short wait", "room enough"],
 )
@@ -64,13 +64,13 @@ def test_producers_that_wait_long_for_memory_make_room_where_connections_run_sho
     async def scenario():
         gate = Gate()
         async with running_server(gate, limits=Limits(in_flight_bytes=160_000, **limits)) as f:
-            served, *waiting = [await f.client() for _ in range(6)]
+            served, _idle, *waiting = [await f.client() for _ in range(6)]
             served.send(0, 9, _produce(20_000))
             await f.until(lambda: gate.asked)
             for client in (served, *waiting):
                 client.send(0, 9, _produce(20_000))
             await asyncio.sleep(1.5)
-            await f.until(lambda: f.server.connection_count == f.server.waiting_for_memory == left)
+            await f.until(lambda: f.server.connection_count - 1 == f.server.waiting_for_memory == left)
             for number in range(left + 1):
                 await f.until(lambda: not gate.futures[-1].done())
                 gate.futures[number].set_result(ProduceResponse())

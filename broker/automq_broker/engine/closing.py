@@ -85,9 +85,11 @@ class Closer:
         """Returns those that were closed: a move may be called off until its partition stops serving."""
         async with self._uploader.alone() as upload:
             await self._upload_while_serving(upload, [partition.stream_id for partition in wave])
-            going = [partition for partition in wave if partition.is_held and is_to_go(partition)]
-            for partition in going:
-                self._open_partitions.stop_serving(partition)
+            going = []
+            for partition in wave:  # ORDER: one that stops lets batches of the next ones into the ring
+                if partition.is_held and is_to_go(partition):
+                    self._open_partitions.stop_serving(partition)
+                    going.append(partition)
             await self._appender.wait_durable()
             await self._close(upload, going)
         self.waves_total += 1
