@@ -116,6 +116,8 @@ class Instance:
     """Since when it runs without being ready, and is not about to go; None otherwise."""
     was_ready: bool = False
     """It is not ready, but was since its start: it may still have clients."""
+    retried_since: float | None = None
+    """As `unready_since`, but with the earlier starts that the platform has ended; None at its first start."""
     stranded_since: float | None = None
     """Since when it is ready while its bucket fails, or holds another cluster, at an address that is not wanted any more."""
 
@@ -123,6 +125,11 @@ class Instance:
     def stalled_since(self) -> float | None:
         """Since when it runs and gets nowhere, so that it cannot be drained either."""
         return self.stranded_since if self.unready_since is None else self.unready_since
+
+    @property
+    def starting_since(self) -> float | None:
+        """Since when its starts have not made it ready; None unless it runs and has yet to become so."""
+        return None if self.was_ready else self.retried_since or self.unready_since
 
     @property
     def is_working(self) -> bool:

@@ -3,6 +3,7 @@
 import pytest
 from automq_operator import names
 from automq_operator.observe.frame import MEMORY
+from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import running
 from unit_operator.test_kubernetes_mid_roll import image_of
 
@@ -59,3 +60,38 @@ def test_a_form_that_came_to_serve_after_all_is_not_held_against_the_last_broker
     world.change(brokers={"replicas": 1, "paused": []})
     world.run(reconciler, 40)
     assert image_of(world, 0) == TYPO
+
+
+def test_restarts_by_the_startup_probe_do_not_give_a_form_new_time():
+    world, reconciler = running(brokers={"replicas": 2})
+    world.controllers.unready_images = {TYPO}
+    world.change(image=TYPO)
+    world.run(reconciler, 60)
+    for _ in range(2):
+        world.controllers._end(world.pod(1), 0)
+        world.run(reconciler, 5)
+        assert "has not become ready" in world.condition("RolloutHalted")["message"]
+        world.run(reconciler, 50)
+    scale_in(world, reconciler)
+    assert image_of(world, 0) != TYPO
+
+
+def test_another_form_that_fails_is_tried_on_the_broker_that_is_not_ready_anyway():
+    world = KubeWorld.of(zones=("a", "b"))
+    world.create(zones=["a", "b"], brokers={"replicas": 2})
+    world.settle(reconciler := world.operator())
+    world.controllers.unready_images = {TYPO, "broker:2"}
+    world.change(image=TYPO, brokers={"replicas": 2, "paused": [1000]})
+    world.run(reconciler, 20)
+    assert image_of(world, 0) == TYPO
+    world.change(image="broker:2", brokers={"replicas": 2})
+    world.run(reconciler, 20)
+    assert [image_of(world, each) == "broker:2" for each in (0, 1000)] == [True, False]
+
+
+def test_no_other_broker_is_drained_while_the_one_that_is_not_ready_stops():
+    world, reconciler = halted("unready_images")
+    world.pod(1)["metadata"]["deletionTimestamp"] = world.api.stamp()
+    for _ in range(10):
+        world.run(reconciler, 1)
+        assert not world.brokers[0].cordoned

@@ -23,8 +23,8 @@ def with_failed_form(world: World, memory: Memory, now: float) -> Memory:
 
 
 def _fails(instance: Instance, now: float) -> bool:
-    is_late = instance.unready_since is not None and elapsed(instance.unready_since, now) >= _START_MAX_S
-    return instance.is_stuck or (is_late and not instance.was_ready)
+    is_late = instance.starting_since is not None and elapsed(instance.starting_since, now) >= _START_MAX_S
+    return instance.is_stuck or is_late
 
 
 def why_form_is_withheld(world: World, memory: Memory, target: Instance) -> str:

@@ -89,15 +89,19 @@ def _outdated_above(world: World, instance: Instance) -> list[int]:
     ]
 
 
-def _restart_order(world: World, memory: Memory, instance: Instance) -> tuple[bool, bool, int]:
-    """The one that was begun first, the active controller last; or its zone last, where zones go from the top down."""
+def _restart_order(world: World, memory: Memory, instance: Instance) -> tuple[int, ...]:
+    """The one that was begun first, the active controller last; or its zone last, where zones go from the top down.
+
+    A zone with a broker that is not ready anyway goes before the others: a second form that fails then costs no second broker.
+    """
     node_id = instance.node_id
     is_begun = node_id == memory.rolling
     if not world.rolls_downwards:
         return not is_begun, node_id == world.controller, node_id
     zones = {slot.node_id: slot.zone for slot in world.slots}
     is_controller_zone = world.controller is not None and zones.get(node_id) == zones.get(world.controller)
-    return not is_begun, is_controller_zone, -node_id
+    unready_zones = {zones.get(each.node_id) for each in world.instances if each.starting_since is not None}
+    return not is_begun, zones.get(node_id) not in unready_zones, is_controller_zone, -node_id
 
 
 def _is_done(world: World, node_id: int) -> bool:
@@ -163,7 +167,7 @@ def _why_halted(
     is_begun, windows = memory.rolling is not None, policy.rollout.windows
     changes_form = any(each.revision != world.revision for each in _wanted_instances(world))
     if changes_form and not unwell:
-        unwell, is_expected = _why_not_ready(world, memory, now)
+        unwell, is_expected = _why_not_ready(world, now)
     found = (
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
@@ -235,13 +239,14 @@ def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
     return "", True
 
 
-def _why_not_ready(world: World, memory: Memory, now: float) -> tuple[str, bool]:
-    """A renewed broker that serves and has not become ready, so no Service names it; and whether it is just starting."""
-    for each in _wanted_instances(world):
-        if each.revision == world.revision and each.unready_since is not None and not each.was_ready:
+def _why_not_ready(world: World, now: float) -> tuple[str, bool]:
+    """A renewed broker that serves though no Service names it; and whether that is a usual start or stop."""
+    renewed = [each for each in _wanted_instances(world) if each.revision == world.revision]
+    for each in renewed:
+        if each.starting_since is not None:
             why = f"broker {each.node_id} has not become ready in the new form"
-            return why, elapsed(each.unready_since, now) < _READY_MAX_S and not memory.failed_revision
-    return "", True
+            return why, elapsed(each.starting_since, now) < _READY_MAX_S
+    return next((f"broker {each.node_id} is stopping" for each in renewed if each.is_stopping), ""), True
 
 
 def lacks_only_machines(world: World) -> bool:

@@ -63,6 +63,7 @@ def instance(
         reachable_since=_reachable_since(pod) if is_ready else None,
         unready_since=unready_since,
         was_ready=unready_since is not None and unready_since > since and is_reported,
+        retried_since=_unready_since(pod, 0.0) if last and unready_since is not None else None,
     )
 
 
