@@ -113,11 +113,15 @@ async def test_a_cancelled_sweep_does_not_wait_for_the_thread_of_its_deletion():
 
 
 @story
-async def test_a_backlog_is_deleted_where_every_third_request_is_throttled():
+async def test_a_backlog_is_deleted_where_every_third_request_begins_a_throttle():
     store, requests = SlowStore(0.15), count(1)
+    now, throttled_until = asyncio.get_running_loop().time, 0
 
     async def request(keys):
-        if next(requests) % 3 == 0:
+        nonlocal throttled_until
+        if now() >= throttled_until and next(requests) % 3 == 0:
+            throttled_until = now() + 2
+        if now() < throttled_until:
             raise BucketUnavailable("delete: SlowDown")
         await store.request(keys)
 
