@@ -7,6 +7,7 @@ given and no stream opened here, so there is nothing to undo.
 """
 
 import asyncio
+import contextlib
 import logging
 import uuid
 from collections.abc import Sequence
@@ -21,9 +22,10 @@ from automq_broker.engine.recover import WalContents, claim_wal, read_superblock
 from automq_broker.engine.start import committed_ends, flush
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.engine.wal_rollback import check_neither_is_old
-from automq_broker.kernel.errors import Refused, Retry
-from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset
-from automq_broker.metadata.commands import ConfirmWal, TakeoverDone
+from automq_broker.kernel.errors import NotMine, Refused, Retry
+from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
+from automq_broker.metadata import orphans
+from automq_broker.metadata.commands import AssignStreams, ConfirmWal, TakeoverDone
 from automq_broker.metadata.rows import NodeRow, NodeStatus
 from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, Metadata
@@ -101,7 +103,7 @@ async def adopt(adopter: Adopter) -> AdoptReport:
     stages.end("scan")
     adopter.supervisor.start("deleted topics", partitions.run())
     adopter.supervisor.start("progress", _tell_progress(engine, clock))
-    await engine.uploader.upload_all()
+    await _drain(engine)
     stages.end("drain")
     await flush(engine)
     await _done(adopter)
@@ -198,6 +200,25 @@ def _engine_of(adopter: Adopter, owned: Superblock, contents: WalContents) -> En
         budgets=adopter.budgets,
         topics=adopter.topics,
     )
+
+
+async def _drain(engine: Engine) -> None:
+    """Upload all. Producer state that the bucket withholds is waited for, but only by its own partitions."""
+    uploader = engine.uploader
+    uploader.is_draining = True
+    while uploader.waiting_bytes:
+        await uploader.upload_round()
+        if any(map(engine.producers.is_loading, engine.open_partitions.by_stream.values())):
+            await engine.closer.close_uploaded()
+            await _give_closed_away(engine.metadata, engine.node_id)
+
+
+async def _give_closed_away(metadata: Metadata, node_id: NodeId) -> None:
+    """Also what an earlier adopter closed. What is refused goes with the next round, or with the takeover's end."""
+    for share in orphans.reassign(metadata.state, node_id, orphans.SERVING, calls_off=False):
+        stream_ids = tuple(map(StreamId, share.stream_ids))
+        with contextlib.suppress(Retry, NotMine):
+            await metadata.submit(AssignStreams(stream_ids=stream_ids, node_id=NodeId(share.node_id)))
 
 
 async def _done(adopter: Adopter) -> None:

@@ -81,6 +81,12 @@ class Closer:
         await self._open_partitions.wait_opened()
         await self._close_wave(list(self._open_partitions.by_stream.values()), lambda _: True)
 
+    async def close_uploaded(self) -> None:
+        """Close the partitions of which the bucket has everything. For an adopter: none of them takes appends."""
+        held = self._open_partitions.by_stream.values()
+        wave = [partition for partition in held if not self._uploader.waiting_bytes_of(partition.stream_id)]
+        await self._close_wave(wave, lambda _: True)
+
     async def _close_wave(self, wave: Sequence[Partition], is_to_go: Callable[[Partition], bool]) -> list[Partition]:
         """Returns those that were closed: a move may be called off until its partition stops serving."""
         async with self._uploader.alone() as upload:
