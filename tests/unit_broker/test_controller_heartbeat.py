@@ -1,9 +1,11 @@
-"""During a rollout the controller judges by another session than the brokers have in their settings."""
+"""During a rollout the controller has another session than the brokers have in their settings, or another release."""
 
 import asyncio
 
 import pytest
 from automq_broker.controller.values import ClusterConfig, ControllerConfig
+from automq_broker.wire.apis.k20003_node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
+from automq_broker.wire.codes import ErrorCode
 from twins.cluster_world import ClusterWorld
 from twins.virtual_time import run_virtual
 
@@ -44,5 +46,24 @@ def test_a_broker_keeps_its_own_interval_unless_the_controller_needs_a_shorter_o
         controller.node.service.heartbeat = heartbeat
         await asyncio.sleep(8)
         assert 10 <= heard.count(1) <= 12
+
+    run_virtual(scenario())
+
+
+def test_a_heartbeat_that_is_answered_with_an_error_is_repeated_within_the_session(caplog):
+    async def scenario():
+        world = ClusterWorld(config=ClusterConfig(heartbeat_s=4.5))
+        controller, _ = await world.cluster(2)
+        serve, errors = world.network.handlers[controller.endpoint], [ErrorCode.UNKNOWN_SERVER_ERROR] * 4
+
+        async def stumbling(request):
+            if errors and isinstance(request, NodeHeartbeatRequest):
+                return NodeHeartbeatResponse(error_code=errors.pop(), controller_epoch=controller.node.epoch)
+            return await serve(request)
+
+        world.network.handlers[controller.endpoint] = stumbling
+        await asyncio.sleep(30)
+        assert not errors
+        assert "node fenced" not in caplog.text
 
     run_virtual(scenario())

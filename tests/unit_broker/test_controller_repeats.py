@@ -4,14 +4,15 @@ import asyncio
 
 import pytest
 from automq_broker.controller.link import ControllerLink
-from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.metadata.command_codec import encode_command
-from automq_broker.metadata.commands import CreatePartitions
+from automq_broker.metadata.commands import CreatePartitions, ReplaceObjects
 from automq_broker.ports import PeerUnavailable
 from automq_broker.wire.apis.k20002_submit_commands import SubmitCommandsRequest, SubmittedCommand
 from automq_broker.wire.apis.k20004_tail_metadata import TailMetadataRequest
 from twins.cluster_world import ClusterWorld
 from twins.control_world import topic
+from twins.meta_world import MetaWorld
 from twins.virtual_time import run_virtual
 
 
@@ -24,6 +25,22 @@ def test_a_repeat_does_not_report_fewer_partitions_as_made() -> None:
         world.kill(first)
         with pytest.raises(ClientFault, match="would not be an increase"):
             await second.node.submit(CreatePartitions(topic_id=created.topic_id, total=2))
+
+    run_virtual(scenario())
+
+
+def test_a_repeat_does_not_report_a_refused_replacement_as_made() -> None:
+    async def scenario() -> None:
+        elsewhere = MetaWorld(nodes=1)
+        stream_id = elsewhere.topic("t").partitions[0].stream_id
+        elsewhere.open(stream_id)
+        added = (elsewhere.new_object(0, (stream_id, 0, 10)),)
+        world = ClusterWorld()
+        first, second = await world.cluster(2)
+        world.kill(first)
+        command = ReplaceObjects(node_id=1, broker_epoch=second.broker_epoch, removed=(), added=added, now_ms=0)
+        with pytest.raises(NotMine, match="retired or was never leased"):
+            await second.node.submit(command)
 
     run_virtual(scenario())
 
