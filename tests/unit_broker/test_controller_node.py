@@ -396,7 +396,7 @@ def test_a_controller_that_no_other_broker_reaches_gives_way_to_those_that_reach
     run_virtual(scenario())
 
 
-def test_the_last_broker_alive_gives_way_once_and_then_keeps_leadership():
+def test_the_last_broker_alive_gives_way_ever_more_rarely_and_takes_leadership_back():
     async def scenario():
         world = ClusterWorld()
         first, second, third = await world.cluster(3)
@@ -404,7 +404,7 @@ def test_the_last_broker_alive_gives_way_once_and_then_keeps_leadership():
         world.kill(third)
         await asyncio.sleep(600)
         assert first.node.is_active_controller
-        assert world.heads()[-1].epoch == 2
+        assert world.heads()[-1].epoch == 5, "after two sessions, then after one, two and four minutes"
         begun = world.clock.monotonic()
         await first.node.submit(topic(1))
         assert world.clock.monotonic() - begun <= 1
@@ -545,7 +545,7 @@ def test_a_one_way_partition_fences_too_and_heals():
         assert world.status_of(1, first) is NodeStatus.ACTIVE, "its heartbeats arrive, only the answers are lost"
         world.network.heal()
         world.network.isolate(second.endpoint, [first.endpoint], to=True, back=False)
-        await asyncio.sleep(20)
+        await asyncio.sleep(13)  # after two sessions the controller gives way
         assert world.status_of(1, first) is NodeStatus.FENCED
         world.network.heal()
         await asyncio.sleep(5)

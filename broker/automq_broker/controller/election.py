@@ -17,6 +17,7 @@ from uuid import UUID
 
 from automq_broker.controller.head import Confirmed, MetadataLost, RetryingBucket
 from automq_broker.controller.image import MetadataImage, RecentBatches
+from automq_broker.controller.isolation import is_outnumbered
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink
 from automq_broker.controller.loading import load_batches, load_state
@@ -39,6 +40,9 @@ _LOOKS_PATIENCE = 3
 
 _RELEASED_JITTER_S = 0.2
 """Followers do not all try released leadership in the same instant: a store answers contention slowly."""
+
+_GIVING_WAY_LOOKS = 5
+"""How often brokers behind a cut may look at a released head before the side that gave way stands again."""
 
 _PROOF_TRIES = 2
 """The dead controller's last write may still be on its way, and win against the first."""
@@ -79,6 +83,7 @@ class Candidate:
         self._proven_dead: UUID | None = None
         self._proof_tries = 0
         self._wake = asyncio.Event()
+        self.is_leaving = False
         self.ousted: NodeId | None = None
         """The node that was succeeded because it stood still; None if it was free."""
 
@@ -155,6 +160,11 @@ class Candidate:
         self._must_load = True
         self._is_linked = False
 
+    def leave(self) -> None:
+        """See MetadataNode.leave."""
+        self.is_leaving = True
+        self._wake.set()
+
     def told_dead(self, node_id: NodeId, incarnation: UUID) -> None:
         """The caller has proof that this process has ended: if the head names it, its session is not waited for.
 
@@ -190,8 +200,7 @@ class Candidate:
             is_current = await self._unless_linked(self._is_caught_up(found.head))
             if is_current is None:
                 return False
-            is_dead = self._proof_tries > 0 and found.head.controller.incarnation == self._proven_dead
-            if is_current and self._leadership.may_stand(found.head, math.inf if is_dead else now - since):
+            if is_current and self._stands(found.head, now - since):
                 if found.head.is_released:
                     await asyncio.sleep(self._rng.uniform(0, _RELEASED_JITTER_S))
                 if await self._take(found):
@@ -200,6 +209,16 @@ class Candidate:
             if await self._is_tail_alive(0.0):
                 return False
             await self._pause()
+
+    def _stands(self, head: Head, unchanged_s: float) -> bool:
+        """Whether to try for leadership now. An isolated controller and its followers let the others go first."""
+        is_on_offer = head.is_released and unchanged_s < _GIVING_WAY_LOOKS * self._config.control.watch_interval_s
+        if is_on_offer and not self.is_leaving:
+            gave_way = head.controller.incarnation == self._identity.incarnation
+            if gave_way or is_outnumbered(self._copy.state, self._identity.node_id):
+                return False
+        is_dead = self._proof_tries > 0 and head.controller.incarnation == self._proven_dead
+        return self._leadership.may_stand(head, math.inf if is_dead else unchanged_s)
 
     async def _look(self) -> Confirmed:
         if (found := await self._bucket.read_head()) is None:

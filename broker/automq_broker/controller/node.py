@@ -20,6 +20,7 @@ from automq_broker.controller.election import Candidate
 from automq_broker.controller.head import Overtaken, RetryingBucket
 from automq_broker.controller.hearsay import Hearsay
 from automq_broker.controller.image import MetadataImage
+from automq_broker.controller.isolation import Isolation
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink, Outbox
 from automq_broker.controller.same_bucket import SameBucket
@@ -31,7 +32,6 @@ from automq_broker.controller.values import OWN_SPEECH, ClusterConfig, Identity,
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
 from automq_broker.metadata.commands import Command, TakeOverNode
 from automq_broker.metadata.repeats import settle_repeat
-from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.state import State
 from automq_broker.ports import (
     Bucket,
@@ -53,9 +53,6 @@ _log = logging.getLogger(__name__)
 _LOOKS_PER_SESSION = 4
 _LOOK_S_MAX = 2.5
 """The waits for a return and for a recovery begin anew after a long gap, however long the session is."""
-_MAY_BE_ALIVE = (NodeStatus.ACTIVE, NodeStatus.FENCED)
-_GIVING_WAY_LOOKS = 5
-"""How often the others may look at the head before the one that gave way stands again itself."""
 
 
 class MetadataNode:
@@ -123,9 +120,7 @@ class MetadataNode:
         self._tasks: dict[asyncio.Task[Any], None] = {}  # in the order of their start
         self._failure: BaseException | None = None
         self._is_stopping = False
-        self._has_given_way = peers is None  # no peer will ever get through to it
-        self._is_giving_way = False
-        self._is_leaving = asyncio.Event()
+        self._isolation = Isolation(identity.node_id, self.config.session_s)
 
     # --- what it shows --------------------------------------------------------------------------------------------
 
@@ -195,7 +190,7 @@ class MetadataNode:
 
     def leave(self) -> None:
         """The broker begins its orderly stop: from now on free leadership is taken at once, since its last words need one."""
-        self._is_leaving.set()
+        self._candidate.leave()
 
     async def stop(self) -> None:
         """Commit what waits and release leadership, if we lead; end. It ends after `stop_grace_s` in any case."""
@@ -219,7 +214,6 @@ class MetadataNode:
             await self._follow_and_lead()
             return
         while await self._hearsay.interrupts(self._follow_and_lead, lambda: self._candidate.is_loading):
-            self._is_giving_way = False
             self._bucket.trouble = None  # nothing is asked of it any more that could tell when it is well again
 
     async def _follow_and_lead(self) -> None:
@@ -229,14 +223,6 @@ class MetadataNode:
                 await self._candidate.follow()
                 self._begin_term()
             await self._hold()
-            if self._is_giving_way:
-                self._is_giving_way = False
-                await self._let_others_stand()
-
-    async def _let_others_stand(self) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_GIVING_WAY_LOOKS * self.config.control.watch_interval_s):
-                await self._is_leaving.wait()
 
     def _begin_term(self) -> None:
         """The previous leader was silent for its session as a controller, so it is fenced as a broker until it speaks.
@@ -245,6 +231,7 @@ class MetadataNode:
         """
         self.service.begin_term()
         now = self._clock.monotonic()
+        self._isolation.begin_term(self.state, now)
         for node in self.state.nodes.values():
             if node.node_id == self._candidate.ousted or (self._is_alone and node.node_id != self.identity.node_id):
                 self.service.sessions.presume_silent(node.node_id, node.broker_epoch, now)
@@ -295,23 +282,14 @@ class MetadataNode:
                 with contextlib.suppress(NotController, Retry):  # the next look proposes it again
                     proposed[late] = answered = term.enqueue(command)
                     answered.add_done_callback(_heed)
-            self._give_way_if_alone(term)
+            self._give_way_if_isolated(term, now)
             await asyncio.sleep(min(self.config.session_s / _LOOKS_PER_SESSION, _LOOK_S_MAX))
 
-    def _give_way_if_alone(self, term: Term) -> None:
-        """Release leadership when no other broker gets through to it: the others may get through to each other.
-
-        Liveness only. Done once until a peer is heard: the last one alive, or alone behind a cut, then keeps leadership.
-        """
-        now = self._clock.monotonic()
-        own = self.identity.node_id
-        others = [node for node in self.state.nodes.values() if node.node_id != own and node.status in _MAY_BE_ALIVE]
-        if not self.service.sessions.is_alone(now):
-            if self.service.sessions.has_heard_others:
-                self._has_given_way = False
-        elif others and not self._has_given_way and not self._is_leaving.is_set():
-            _log.warning("controller leadership given up reason=no other broker gets through")
-            self._has_given_way = self._is_giving_way = True
+    def _give_way_if_isolated(self, term: Term, now: float) -> None:
+        if self._is_alone or self._candidate.is_leaving:
+            return
+        if reason := self._isolation.why_give_way(self.state, self.service.sessions, now):
+            _log.warning("controller leadership given up reason=%s", reason)
             term.stop()
 
     def _start_task(self, name: str, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:

@@ -1,0 +1,67 @@
+"""When a controller that reaches the bucket, but few of the brokers, offers leadership to those that it does not hear.
+
+Liveness only. It cannot tell the dead from those behind a cut, who may reach each other and whom it keeps fenced. Nor is an
+offer sure to reach them. So it is repeated, ever more rarely: each leaves the cluster without a controller for seconds.
+"""
+
+import math
+from collections import Counter
+
+from automq_broker.cluster.sessions import Sessions
+from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.rows import NodeStatus
+from automq_broker.metadata.state import State
+
+_FIRST_PAUSE_S = 60.0
+_PAUSE_S_MAX = 960.0
+"""Above `ClusterConfig.recovery_s`, which begins anew with each term."""
+_MAY_BE_ALIVE = (NodeStatus.ACTIVE, NodeStatus.FENCED)
+
+
+def is_outnumbered(state: State, node_id: NodeId) -> bool:
+    """Whether more brokers are fenced than serve, and this one is not among the fenced."""
+    counts = Counter(node.status for node in state.nodes.values())
+    own = state.nodes.get(node_id)
+    is_fenced = own is not None and own.status is NodeStatus.FENCED
+    return not is_fenced and counts[NodeStatus.FENCED] > counts[NodeStatus.ACTIVE]
+
+
+class Isolation:
+    """The offers of one process, over all its terms."""
+
+    def __init__(self, node_id: NodeId, session_s: float) -> None:
+        self._node_id = node_id
+        self._settling_s = 2 * session_s
+        """By then a new controller has fenced the silent, and heard the others."""
+        self._began_at = self._had_enough_at = 0.0
+        self._next_offer_at, self._pause_s = -math.inf, _FIRST_PAUSE_S
+
+    def begin_term(self, state: State, now: float) -> None:
+        """An election that the fenced did not win counts as an offer: else the few would pass leadership round."""
+        self._began_at = self._had_enough_at = now
+        if is_outnumbered(state, self._node_id) and now >= self._next_offer_at:
+            self._put_off(now)
+
+    def why_give_way(self, state: State, sessions: Sessions, now: float) -> str:
+        """Why leadership is to be released now; "" if it is not. To be asked several times per session."""
+        if not is_outnumbered(state, self._node_id):
+            self._had_enough_at = now
+            if not sessions.is_alone(now) and now - self._began_at >= self._settling_s and sessions.has_heard_others:
+                self._next_offer_at, self._pause_s = -math.inf, _FIRST_PAUSE_S
+        reason = self._trouble(state, sessions, now) if now >= self._next_offer_at else ""
+        if reason:
+            self._put_off(now)
+        return reason
+
+    def _trouble(self, state: State, sessions: Sessions, now: float) -> str:
+        others = (node for node in state.nodes.values() if node.node_id != self._node_id)
+        if sessions.is_alone(now) and any(node.status in _MAY_BE_ALIVE for node in others):
+            return "no other broker gets through"
+        return "most brokers do not get through" if now - self._had_enough_at >= self._settling_s else ""
+
+    def _put_off(self, now: float) -> None:
+        self._next_offer_at = now + self._pause_s
+        self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
+
+
+__all__ = ["Isolation", "is_outnumbered"]

@@ -1,0 +1,95 @@
+"""The network is cut between brokers that all reach the bucket: the larger side serves, whoever wins an election."""
+
+import asyncio
+
+import pytest
+from automq_broker.metadata.rows import NodeStatus
+from twins.cluster_world import ClusterWorld
+from twins.group_broker import story
+
+
+def cut(world, few):
+    for member in few:
+        world.network.isolate(member.endpoint, [each.endpoint for each in world.members if each not in few])
+
+
+async def serving(world):
+    return {node.node_id for node in (await world.truth()).nodes.values() if node.status is NodeStatus.ACTIVE}
+
+
+async def without_bucket(members, seconds):
+    for member in members:
+        member.bucket.faults.outage = True
+    await asyncio.sleep(seconds)
+    for member in members:
+        member.bucket.faults.outage = False
+
+
+@pytest.mark.parametrize("seed", range(5))
+@story
+async def test_a_zone_that_is_cut_off_with_the_controller_leaves_leadership_to_the_others(seed) -> None:
+    world = ClusterWorld(seed)
+    members = await world.cluster(6)
+    await asyncio.sleep(seed)
+    cut(world, members[:2])
+    await asyncio.sleep(50)
+    assert await serving(world) == {2, 3, 4, 5}
+    await asyncio.sleep(100)
+    assert world.heads()[-1].epoch == 2
+
+
+@story
+async def test_a_broker_that_wins_again_behind_its_cut_gives_way_again() -> None:
+    world = ClusterWorld()
+    first, *others = await world.cluster(3)
+    cut(world, [first])
+    await asyncio.sleep(60)
+    await without_bucket(others, 20)
+    assert first.node.is_active_controller
+    await asyncio.sleep(40)
+    assert await serving(world) == {1, 2}
+
+
+@pytest.mark.parametrize(("brokers", "few"), [(3, 1), (5, 2)])
+@story
+async def test_an_offer_that_the_others_have_missed_is_repeated(brokers, few) -> None:
+    world = ClusterWorld()
+    members = await world.cluster(brokers)
+    cut(world, members[:few])
+    await without_bucket(members[few:], 45)
+    assert await serving(world) == set(range(few))
+    await asyncio.sleep(80)
+    assert await serving(world) == set(range(few, brokers))
+
+
+@story
+async def test_half_of_the_brokers_keep_leadership() -> None:
+    world = ClusterWorld()
+    cut(world, (await world.cluster(4))[:2])
+    await asyncio.sleep(120)
+    assert world.heads()[-1].epoch == 1
+
+
+@story
+async def test_the_survivors_of_most_brokers_do_not_pass_leadership_round() -> None:
+    world = ClusterWorld()
+    for member in (await world.cluster(11))[5:]:
+        world.kill(member)
+    await asyncio.sleep(85)
+    assert world.heads()[-1].epoch == 2
+    assert await serving(world) == set(range(5))
+
+
+@story
+async def test_three_zones_that_are_cut_from_each_other_change_the_controller_ever_more_rarely() -> None:
+    world = ClusterWorld()
+    members = await world.cluster(6)
+    cut(world, members[:2])
+    cut(world, members[2:4])
+    await asyncio.sleep(1500)
+    before = world.heads()[-1].epoch
+    await asyncio.sleep(450)
+    assert world.heads()[-1].epoch - before <= len(members)
+    world.network.heal()
+    await asyncio.sleep(15)
+    assert await serving(world) == set(range(6))
