@@ -57,6 +57,7 @@ class Faults:
     """Every write fails as unavailable while the store holds so much; reads and deletions go on."""
     withheld: frozenset[str] = frozenset()
     """Keys that a GET is denied, while all others are handed out: archived, or encrypted with a key that is off."""
+    withheld_as: type[BucketDenied | BucketUnavailable] = BucketDenied
     spared_bytes: int = 0
     """So many of the first bytes of those are still handed out: a store may keep an object in chunks on several disks."""
 
@@ -130,7 +131,7 @@ class MemoryBucket:
         """See Bucket.get."""
         await self._enter("get")
         if key in self.faults.withheld and not (end and end <= self.faults.spared_bytes):
-            raise BucketDenied(f"{key} is archived")
+            raise self.faults.withheld_as(f"{key} is archived")
         found = self._find(key)
         stop = len(found.data) if end is None else end
         if not 0 <= start <= stop <= len(found.data):

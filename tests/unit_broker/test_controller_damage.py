@@ -5,10 +5,12 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.controller.values import ClusterConfig, ControllerConfig
-from automq_broker.kernel.errors import Corrupt
+from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.metadata.snapshots import state_as_data
+from automq_broker.ports import BucketDenied, BucketUnavailable
 from twins.cluster_world import ClusterWorld, Member
 from twins.control_world import topic
+from twins.group_broker import story
 from twins.memory_bucket import Faults
 from twins.virtual_time import run_virtual
 
@@ -126,3 +128,47 @@ def test_a_broker_behind_the_tail_has_a_damaged_delta_replaced_at_once() -> None
         assert behind.node.state.topic("topic-9") is not None
 
     run_virtual(scenario())
+
+
+def withhold(world: ClusterWorld, what: str, error: type) -> Faults:
+    key = spoil(world, what, "withheld")
+    for member in world.members:
+        member.bucket.faults.withheld_as = error
+    return Faults(withheld=frozenset({key}), withheld_as=error)
+
+
+@pytest.mark.parametrize("error", [BucketDenied, BucketUnavailable])
+@pytest.mark.parametrize("what", ["snapshot", "delta"])
+@story
+async def test_a_broker_starts_beside_withheld_metadata(what, error, caplog) -> None:
+    world, (controller,) = await filled(1)
+    second = await asyncio.wait_for(world.joined(1, faults=withhold(world, what, error)), 40)
+    assert state_as_data(second.node.state) == state_as_data(controller.node.state)
+    assert "automq rescue" not in caplog.text
+
+
+@pytest.mark.parametrize("error", [BucketDenied, BucketUnavailable])
+@pytest.mark.parametrize("what", ["snapshot", "delta"])
+@story
+async def test_a_deposed_controller_follows_again_beside_withheld_metadata(what, error, caplog) -> None:
+    world, (first, *others) = await filled(3)
+    withhold(world, what, error)
+    world.network.isolate(first.endpoint, [each.endpoint for each in others])
+    first.bucket.faults.outage = True
+    await asyncio.sleep(20)
+    first.bucket.faults.outage = False
+    await asyncio.sleep(6)
+    assert not first.node.is_active_controller
+    world.network.heal()
+    await others[0].node.submit(topic(100))
+    await asyncio.sleep(60)
+    assert first.node.state.topic("topic-100") is not None
+    assert "automq rescue" not in caplog.text
+
+
+@story
+async def test_without_a_controller_a_start_is_refused_with_the_denied_key() -> None:
+    world, (controller,) = await filled(1)
+    world.kill(controller)
+    with pytest.raises(Refused, match="refuses access: meta/snapshot/"):
+        await asyncio.wait_for(world.started(1, faults=withhold(world, "snapshot", BucketDenied)), 10)

@@ -22,12 +22,12 @@ from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink
 from automq_broker.controller.loading import load_batches, load_state
 from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.codec import split_batches
 from automq_broker.metadata.head import Head
 from automq_broker.metadata.state import State
-from automq_broker.ports import Clock, NotController, NotFound, PeerDenied, PeerUnavailable
+from automq_broker.ports import BucketDenied, Clock, NotController, NotFound, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20004_tail_metadata import TailMetadataRequest
 from automq_broker.wire.codes import ErrorCode
 
@@ -86,6 +86,7 @@ class Candidate:
         self.is_leaving = False
         self.ousted: NodeId | None = None
         """The node that was succeeded because it stood still; None if it was free."""
+        bucket.on_withheld = self._have_replaced
 
     @property
     def is_linked(self) -> bool:
@@ -142,7 +143,7 @@ class Candidate:
         _log.warning("metadata are damaged in the bucket, and copied from the controller seq=%d", self._copy.seq)
         return True
 
-    async def _ask_for_snapshot(self, head: Head, missing: NotFound | MetadataLost) -> bool:
+    async def _ask_for_snapshot(self, head: Head, missing: AutomqError) -> bool:
         """Whether an active controller has heard that the metadata cannot be loaded: it writes them anew from memory."""
         if not self._copy.state.cluster_id:  # brokers name their cluster when they greet each other
             self._copy.replace(State(head.cluster_id), NOT_LOADED, RecentBatches(self._config.control.recent_bytes))
@@ -154,6 +155,14 @@ class Candidate:
         what = missing.what if isinstance(missing, MetadataLost) else str(missing)
         _log.warning("metadata cannot be loaded, waiting for the controller's next snapshot reason=%s", what)
         return True
+
+    async def _have_replaced(self, key: str, error: AutomqError) -> None:
+        """Tell the controller of an object that the store withholds. Raises NotFound where a later head is the way on."""
+        head = (await self._look()).head
+        self._leadership.see(head)
+        self._link.learn(head.epoch, head.controller.endpoint)
+        if not head.references(key) or (await self._ask_for_snapshot(head, error) and isinstance(error, BucketDenied)):
+            raise NotFound(f"{key}: {error}") from error
 
     def discard(self) -> None:
         """Leadership was lost: whatever is here is loaded anew before anything is built on it."""

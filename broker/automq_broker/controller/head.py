@@ -6,6 +6,7 @@ nothing else, since the first attempt may still be on its way; any other head = 
 """
 
 import asyncio
+import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from random import Random
@@ -31,6 +32,9 @@ from automq_broker.store.retries import Backoff, Retries
 from automq_broker.store.uplink import Uplink
 
 T = TypeVar("T")
+
+_FAILURES_TOLD = 6
+"""So many failed reads of one object in a row are more than a busy store's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +75,8 @@ class RetryingBucket:
         self.trouble: str | None = None
         self.is_starting = True
         self.unknown_outcomes = 0
+        self.on_withheld: Callable[[str, AutomqError], Awaitable[None]] | None = None
+        """Hears of an object whose reads are denied or keep failing; what it raises ends them."""
         self._rng = rng
         self._config = config
         self._hedge = Hedge()
@@ -86,13 +92,13 @@ class RetryingBucket:
 
     async def get(self, key: str) -> Buffer:
         """A whole object; raises NotFound."""
-        return await self._ask(lambda: self.bucket.get(key))
+        return await self._read(key, lambda: self.bucket.get(key))
 
     async def get_large(self, key: str) -> Buffer:
         """As `get`, with patience that fits its size: copies of the call would take the line from each other."""
-        stat = await self._ask(lambda: self.bucket.head(key))
+        stat = await self._read(key, lambda: self.bucket.head(key))
         under_way: set[asyncio.Future[Buffer]] = set()
-        return await self._ask(lambda: self._get_beside(key, under_way), stat.size)
+        return await self._read(key, lambda: self._get_beside(key, under_way), stat.size)
 
     async def _get_beside(self, key: str, under_way: set[asyncio.Future[Buffer]]) -> Buffer:
         """A GET that has begun outlives the deletion of its object: a later copy that finds nothing must not end it."""
@@ -170,6 +176,19 @@ class RetryingBucket:
 
     async def _ask(self, call: Callable[[], Awaitable[T]], size_bytes: int = 0) -> T:
         return await self._retries.until_answered(lambda: self._line.ask(call, size_bytes))
+
+    async def _read(self, key: str, call: Callable[[], Awaitable[T]], size_bytes: int = 0) -> T:
+        failures = itertools.count(1)
+
+        async def attempt() -> T:
+            try:
+                return await self._line.ask(call, size_bytes)
+            except (BucketUnavailable, BucketDenied) as error:
+                if self.on_withheld and (isinstance(error, BucketDenied) or next(failures) % _FAILURES_TOLD == 0):
+                    await self.on_withheld(key, error)
+                raise
+
+        return await self._retries.until_answered(attempt)
 
     def _judge(self, error: AutomqError | None) -> None:
         if isinstance(error, BucketDenied) and self.is_starting:
