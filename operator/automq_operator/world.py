@@ -110,10 +110,14 @@ class Instance:
     """It ended, and the platform starts it again by itself where it is, at growing intervals."""
     cannot_start: str = ""
     """Why it did not even begin to run, in the platform's own words, reason first: its image is missing, for one."""
+    initializing_since: float | None = None
+    """Since when it waits for an init container; if that fails, `cannot_start` says so."""
     reachable_since: float | None = None
     """Since when the platform sends clients to it; None while it does not."""
     unready_since: float | None = None
     """Since when it runs without being ready, and is not about to go; None otherwise."""
+    unready_beside: str = ""
+    """What else keeps it unready while the broker itself is ready, in the platform's words."""
     was_ready: bool = False
     """It is not ready, but was since its start: it may still have clients."""
     retried_since: float | None = None
@@ -244,6 +248,7 @@ class Adopter:
     """No machine would take it even with its volume free, and some for want of the CPU that it asks for."""
     cannot_start: str = ""
     """As of an instance: it has a machine, and does not even begin to run."""
+    initializing_since: float | None = None
     revision: str = ""
     """Form of the brokers that it was made from."""
     detail: str = ""

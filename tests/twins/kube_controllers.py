@@ -58,6 +58,10 @@ class Controllers:
     drained nor end in order; others end at each start."""
     dead_endpoints: dict[str, float] = field(default_factory=dict)
     """Host names at which no bucket answers, and since when. Brokers that ran by then stay ready; later ones wait for it."""
+    injected: Object | None = None
+    """The state in which an init container stays that a webhook adds to new pods."""
+    admitted: set[str] = field(default_factory=set)
+    """Uids of pods that it has seen."""
     missing_secrets: set[str] = field(default_factory=set)
     """Secrets that nobody made."""
     missing_classes: set[str] = field(default_factory=set)
@@ -146,6 +150,7 @@ class Controllers:
         self._detach()
         self._collect_garbage()
         for pod in self.api.of("Pod"):
+            self._inject(pod)
             self._kubelet(pod)
         for claim in self.api.of("PersistentVolumeClaim"):
             self._expand(claim)
@@ -448,6 +453,12 @@ class Controllers:
             elif self.detach_s:
                 metadata["finalizers"] = ["external-attacher/ebs-csi-aws-com"]
 
+    def _inject(self, pod: Object) -> None:
+        if pod["metadata"]["uid"] not in self.admitted and self.injected:
+            pod["spec"]["initContainers"] = [{"name": "mesh"}]
+            pod["status"]["initContainerStatuses"] = [{"name": "mesh", "state": self.injected}]
+        self.admitted.add(pod["metadata"]["uid"])
+
     # --- kubelets
 
     def _kubelet(self, pod: Object) -> None:
@@ -466,6 +477,10 @@ class Controllers:
         if status.get("phase") in ("Succeeded", "Failed"):
             return
         image, name = (pod["spec"]["containers"][0][key] for key in ("image", "name"))
+        if pod["spec"].get("initContainers"):
+            status.setdefault("startTime", self.api.stamp())
+            status["containerStatuses"] = [{"name": name, "state": {"waiting": {"reason": "PodInitializing"}}}]
+            return
         if image in self.missing_images and not running:
             message = f'Back-off pulling image "{image}": not found'
             waiting = {"waiting": {"reason": "ImagePullBackOff", "message": message}}

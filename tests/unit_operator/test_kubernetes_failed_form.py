@@ -95,3 +95,13 @@ def test_no_other_broker_is_drained_while_the_one_that_is_not_ready_stops():
     for _ in range(10):
         world.run(reconciler, 1)
         assert not world.brokers[0].cordoned
+
+
+def test_a_restarted_broker_that_never_registers_is_told_as_a_halt():
+    world, reconciler = running()
+    world.controllers.hanging_images = {TYPO}
+    world.change(image=TYPO)
+    world.run(reconciler, 30, seconds=5)
+    assert world.condition("RolloutHalted") == {}
+    world.run(reconciler, 20, seconds=5)
+    assert "restarted last, is not well" in world.condition("RolloutHalted")["message"]

@@ -41,10 +41,17 @@ async def _start(step: StartBroker, context: StepContext) -> None:
         return
     if instance.proof is not None and instance.proof in PROOFS_ABOUT_HOSTS:
         await take_from_dead_host(kube.POD, pod, instance.proof, context)
-    elif instance.proof is not None and pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
+    elif _needs_only_a_new_pod(instance, pod, context):
         await _delete(pod, context)
     elif _does_not_serve(instance) and instance.revision != context.world.revision:
         await _restart(step.node_id, pod, context)
+
+
+def _needs_only_a_new_pod(instance: Instance, pod: Object, context: StepContext) -> bool:
+    """Its pod has ended for good, or does not get past an init container."""
+    if instance.initializing_since is not None:
+        return not context.world.has_other_form(instance.revision)
+    return instance.proof is not None and pod.get("status", {}).get("phase") in ("Failed", "Succeeded")
 
 
 def _does_not_serve(instance: Instance) -> bool:

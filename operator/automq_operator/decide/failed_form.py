@@ -17,12 +17,13 @@ _START_MAX_S: Final = 180.0
 def with_failed_form(world: World, memory: Memory, now: float) -> Memory:
     """Remembered until another form is wanted, or a broker serves in this one."""
     renewed = [each for each in world.instances if each.revision == world.revision]
-    has_failed = memory.failed_revision == world.revision or any(_fails(each, now) for each in renewed)
+    has_failed = memory.failed_revision == world.revision or any(fails_to_start(each, now) for each in renewed)
     is_proven = any(each.is_working for each in renewed)
     return replace(memory, failed_revision=world.revision if has_failed and not is_proven else "")
 
 
-def _fails(instance: Instance, now: float) -> bool:
+def fails_to_start(instance: Instance, now: float) -> bool:
+    """Whether it cannot run, or takes far longer to become ready than an emptied broker does."""
     is_late = instance.starting_since is not None and elapsed(instance.starting_since, now) >= _START_MAX_S
     return instance.is_stuck or is_late
 
@@ -37,4 +38,4 @@ def why_form_is_withheld(world: World, memory: Memory, target: Instance) -> str:
     )
 
 
-__all__ = ["why_form_is_withheld", "with_failed_form"]
+__all__ = ["fails_to_start", "why_form_is_withheld", "with_failed_form"]

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from automq_operator.decide.cases import Case, case_of
+from automq_operator.decide.init_containers import renew_uninitialized
 from automq_operator.decide.progress import progress_of, remembered
 from automq_operator.decide.proof import is_well
 from automq_operator.decide.rounds import Outcome, Round, round_of
@@ -160,7 +161,7 @@ def _judge(case: Case, this_round: Round) -> tuple[Stage | None, Outcome]:
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_round)
     if outcome.step is None:
-        outcome = renew_unready(case, this_round) or outcome
+        outcome = renew_unready(case, this_round) or renew_uninitialized(case, this_round) or outcome
     if stage is Stage.DRAINING and case.adopter is not None and case.adopter.state is AdopterState.PENDING:
         stage = Stage.ADOPTER_WAITING
     if stage is Stage.PROVEN and outcome.gate == "restart grace":

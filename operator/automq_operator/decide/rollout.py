@@ -5,7 +5,7 @@ from dataclasses import replace
 from automq_operator.decide.configs import why_retention_is_at_stake
 from automq_operator.decide.cordons import is_ours, uncordon
 from automq_operator.decide.drain import is_anybody_else_there
-from automq_operator.decide.failed_form import why_form_is_withheld, with_failed_form
+from automq_operator.decide.failed_form import fails_to_start, why_form_is_withheld, with_failed_form
 from automq_operator.decide.proof import is_well
 from automq_operator.decide.values import Deferral, Plan, Policy, Window
 from automq_operator.decide.waits import elapsed
@@ -100,7 +100,7 @@ def _restart_order(world: World, memory: Memory, instance: Instance) -> tuple[in
         return not is_begun, node_id == world.controller, node_id
     zones = {slot.node_id: slot.zone for slot in world.slots}
     is_controller_zone = world.controller is not None and zones.get(node_id) == zones.get(world.controller)
-    unready_zones = {zones.get(each.node_id) for each in world.instances if each.starting_since is not None}
+    unready_zones = {zones.get(each.node_id) for each in world.instances if each.unready_since is not None}
     return not is_begun, zones.get(node_id) not in unready_zones, is_controller_zone, -node_id
 
 
@@ -163,11 +163,11 @@ def _why_halted(
     world: World, memory: Memory, now: float, policy: Policy, target: Instance | None, busy: str | None
 ) -> tuple[str, str]:
     """Gate and reason why no broker is restarted now; "" and "" if one may be. What was begun waits for no window."""
-    unwell, is_expected = _why_not_well(world, memory)
+    unwell, is_expected = _why_not_well(world, memory, now)
     is_begun, windows = memory.rolling is not None, policy.rollout.windows
     changes_form = any(each.revision != world.revision for each in _wanted_instances(world))
     if changes_form and not unwell:
-        unwell, is_expected = _why_not_ready(world, now)
+        unwell, is_expected = _why_not_ready(world, target, now)
     found = (
         ("not well", "" if is_expected else unwell),
         ("busy", busy or unwell),
@@ -225,13 +225,13 @@ def _why_closed(windows: tuple[Window, ...], now: float) -> str:
     return f"the next maintenance window opens in {opens_in(windows, now) / 60:.0f} minutes"
 
 
-def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
+def _why_not_well(world: World, memory: Memory, now: float) -> tuple[str, bool]:
     """A broker that is not well, since nothing more is risked then; and whether that is the restart itself."""
     for slot in world.slots:
         if _serves(world, slot.node_id):
             continue
         instance = world.instance(slot.node_id)
-        has_failed = instance is not None and instance.state is InstanceState.ENDED and not instance.is_clean_end
+        has_failed = instance is not None and _has_failed(instance, now)
         detail = f" ({instance.detail})" if instance is not None and instance.detail else ""
         is_newest = slot.node_id == memory.rolling
         newest = ", which was restarted last," if is_newest else ""
@@ -239,13 +239,21 @@ def _why_not_well(world: World, memory: Memory) -> tuple[str, bool]:
     return "", True
 
 
-def _why_not_ready(world: World, now: float) -> tuple[str, bool]:
-    """A renewed broker that serves though no Service names it; and whether that is a usual start or stop."""
+def _has_failed(instance: Instance, now: float) -> bool:
+    return not instance.is_clean_end if instance.state is InstanceState.ENDED else fails_to_start(instance, now)
+
+
+def _why_not_ready(world: World, target: Instance | None, now: float) -> tuple[str, bool]:
+    """A renewed broker that serves though no Service names it; and whether that is a usual start or stop.
+
+    A target that has long been unready itself does not wait for it: the Services lose nothing by its restart.
+    """
+    is_spare = target is not None and elapsed(target.unready_since or now, now) >= _READY_MAX_S
     renewed = [each for each in _wanted_instances(world) if each.revision == world.revision]
     for each in renewed:
-        if each.starting_since is not None:
-            why = f"broker {each.node_id} has not become ready in the new form"
-            return why, elapsed(each.starting_since, now) < _READY_MAX_S
+        if each.unready_since is not None and not is_spare:
+            why = f"broker {each.node_id} has not {'stayed' if each.was_ready else 'become'} ready in the new form"
+            return why, elapsed(each.starting_since or each.unready_since, now) < _READY_MAX_S
     return next((f"broker {each.node_id} is stopping" for each in renewed if each.is_stopping), ""), True
 
 

@@ -3,6 +3,7 @@
 from typing import Final
 
 from automq_operator.decide.cases import Case, is_without_machine, survivors, without_adopter_s
+from automq_operator.decide.init_containers import judge_init
 from automq_operator.decide.proof import proof_of_lost_adopter
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.starting import (
@@ -167,6 +168,10 @@ def _hand_volume_over(case: Case, adopter: Adopter, this_round: Round) -> Outcom
             ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=reason),
             reason=reason,
         )
+    if adopter.initializing_since is not None and not _is_form_to_blame(case, adopter, this_round):
+        judged = judge_init(case, adopter, this_round.now)
+        reason = f"the adopter has not started: {judged.reason}"
+        return Outcome(gate=judged.gate, reason=reason) if judged.gate else _delete(case, adopter, reason)
     if adopter.cannot_start:
         return _leave_to_kubelet(case, adopter)
     if adopter.is_placed and _is_form_to_blame(case, adopter, this_round):

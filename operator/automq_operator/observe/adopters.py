@@ -4,7 +4,13 @@ from collections.abc import Mapping
 
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.containers import cannot_start, container_status, terminated
+from automq_operator.observe.containers import (
+    cannot_start,
+    container_status,
+    initializing_since,
+    terminated,
+    why_init_fails,
+)
 from automq_operator.observe.fields import condition, is_ready, node_name, seconds
 from automq_operator.observe.nodes import NO_PROOFS, proof_of
 from automq_operator.shapes.adopter import read_about
@@ -20,6 +26,7 @@ def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str
     host = node_name(pod)
     state, since, detail = _adopter_state(pod)
     node = None if nodes is None else nodes.get(host)
+    is_reported = nodes is None or is_ready(node)
     return Adopter(
         key=key,
         uid=pod["metadata"]["uid"],
@@ -32,7 +39,8 @@ def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str
         is_placed=bool(host),
         # The scheduler names one obstacle for each node, and the claim only where there is room.
         lacks_cpu=not host and "Insufficient cpu" in detail and "ReadWriteOncePod" not in detail,
-        cannot_start=cannot_start(pod) if nodes is None or is_ready(node) else "",
+        cannot_start=cannot_start(pod) if is_reported else "",
+        initializing_since=initializing_since(pod) if is_reported else None,
         revision=pod["metadata"].get("annotations", {}).get(names.REVISION, ""),
         proof=proof_of(node, host, proofs),
         detail=detail,
@@ -56,7 +64,7 @@ def _adopter_state(pod: Object) -> tuple[AdopterState, float, str]:
             return AdopterState.SUCCEEDED, seconds(last.get("finishedAt")) or created, ""
         case "Failed":
             why = str(last.get("message") or status.get("message") or status.get("reason") or last.get("reason", ""))
-            return AdopterState.FAILED, seconds(last.get("finishedAt")) or created, why[:500]
+            return AdopterState.FAILED, seconds(last.get("finishedAt")) or created, why[:500] or why_init_fails(pod)
         case "Running":
             running = container_status(pod).get("state", {}).get("running", {})
             return AdopterState.RUNNING, seconds(running.get("startedAt")) or created, ""

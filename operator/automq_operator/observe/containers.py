@@ -69,12 +69,56 @@ def memory_limit(pod: Object) -> str:
 def cannot_start(pod: Object) -> str:
     """Why its container did not begin to run; a pull that fails and the pause before the next are told as the same."""
     waiting = container_status(pod).get("state", {}).get("waiting", {})
-    reason = str(waiting.get("reason", ""))
-    if reason not in _CANNOT_START or not is_restarted(pod):
+    if not is_restarted(pod):
         return ""
-    reason = {"ErrImagePull": "ImagePullBackOff"}.get(reason, reason)
+    return _worded(waiting) if waiting.get("reason") in _CANNOT_START else why_init_fails(pod)
+
+
+def _worded(waiting: Object) -> str:
+    reason = str({"ErrImagePull": "ImagePullBackOff"}.get(waiting["reason"], waiting["reason"]))
     message = " ".join(str(waiting.get("message", "")).split())[:500]
     return f"{reason}: {message}" if message else reason
+
+
+def why_init_fails(pod: Object) -> str:
+    """What is wrong with the init container that its container waits for; "" if nothing is known to be."""
+    status = _awaited_init(pod)
+    waiting = status.get("state", {}).get("waiting", {})
+    if waiting.get("reason") in _CANNOT_START:
+        return f"InitContainerFails: {status['name']}: {_worded(waiting)}"
+    if waiting.get("reason") == "CrashLoopBackOff" or "terminated" in status.get("state", {}):
+        return f"InitContainerFails: {status['name']} has ended with an error, see its log"
+    return ""
+
+
+def initializing_since(pod: Object) -> float | None:
+    """Since when its container waits for an init container that runs or fails; None if it does not."""
+    if not is_restarted(pod):
+        return None
+    if why_init_fails(pod):
+        return seconds(pod["status"].get("startTime") or pod["metadata"].get("creationTimestamp"))
+    return seconds(_awaited_init(pod).get("state", {}).get("running", {}).get("startedAt")) or None
+
+
+def _awaited_init(pod: Object) -> Object:
+    """Only webhooks add any. They run in turn; one that stays as a sidecar is waited for until it has started."""
+    if container_status(pod).get("state", {}).get("waiting", {}).get("reason") != "PodInitializing":
+        return {}
+    sidecars = {
+        each["name"] for each in pod["spec"].get("initContainers") or () if each.get("restartPolicy") == "Always"
+    }
+    statuses: list[Object] = pod["status"].get("initContainerStatuses") or []
+    for each in statuses:
+        has_ended_well = each.get("state", {}).get("terminated", {}).get("exitCode") == 0
+        if not (each.get("started") if each["name"] in sidecars else has_ended_well):
+            return each
+    return {}
+
+
+def why_unready_beside(pod: Object) -> str:
+    """The sidecar or readiness gate that keeps a pod unready whose own container is ready; "" otherwise."""
+    is_held_back = container_status(pod).get("ready") and not is_ready(pod)
+    return str(condition(pod, "Ready").get("message", ""))[:500] if is_held_back else ""
 
 
 def is_restarted(pod: Object) -> bool:
@@ -132,10 +176,13 @@ __all__ = [
     "container_state",
     "container_status",
     "ended_in_order",
+    "initializing_since",
     "is_restarted",
     "last_line",
     "memory_limit",
     "quick_ends",
     "terminated",
     "was_ready_since_its_end",
+    "why_init_fails",
+    "why_unready_beside",
 ]

@@ -8,9 +8,11 @@ from automq_operator.observe.containers import (
     cannot_start,
     container_state,
     ended_in_order,
+    initializing_since,
     is_restarted,
     quick_ends,
     terminated,
+    why_unready_beside,
 )
 from automq_operator.observe.fields import condition, node_name, seconds
 from automq_operator.observe.nodes import NO_PROOFS, proof_of
@@ -59,9 +61,11 @@ def instance(
         is_stopping="deletionTimestamp" in pod["metadata"],
         restarts_in_place=proof is Proof.CONTAINERS_TERMINATED and is_restarted(pod),
         cannot_start=cannot_start(pod) if is_ready else "",
+        initializing_since=initializing_since(pod) if is_ready else None,
         leaving=_leaving(pod),
         reachable_since=_reachable_since(pod) if is_ready else None,
         unready_since=unready_since,
+        unready_beside=why_unready_beside(pod),
         was_ready=unready_since is not None and unready_since > since and is_reported,
         retried_since=_unready_since(pod, 0.0) if last and unready_since is not None else None,
     )

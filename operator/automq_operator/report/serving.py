@@ -14,6 +14,8 @@ REACHABLE_S: Final = 3.0
 _START_S: Final = 20.0
 """A broker with nothing to recover is ready within seconds."""
 
+_OWN_CAUSE: Final = "its log says what it waits for, often the bucket: look at storage.s3 and the credentials"
+
 _WAITS: Final = {
     "no proof": "FencingPending",
     "zone without survivor": "NoSurvivor",
@@ -49,8 +51,8 @@ def why_not(world: World, planned: Plan, down: list[int], now: float) -> tuple[s
         for reason, why in _causes(world, planned, node_id):
             return reason, f"broker {node_id}: {why}"
     for node_id in down:
-        if _stays_unready(world.instance(node_id), now):
-            hint = "its log says what it waits for, often the bucket: look at storage.s3 and the credentials"
+        if (instance := world.instance(node_id)) is not None and _stays_unready(instance, now):
+            hint = instance.unready_beside or _OWN_CAUSE
             return "BrokerNotReady", f"broker {node_id}: it runs and is not ready; {hint}"
     for each in world.instances:
         if each.node_id in down and each.stranded_since is not None:
@@ -67,9 +69,9 @@ def _why_unserved(planned: Plan, node_id: int) -> str:
     return f"it is no longer wanted, and its partitions are not served: {why}"
 
 
-def _stays_unready(instance: Instance | None, now: float) -> bool:
+def _stays_unready(instance: Instance, now: float) -> bool:
     """One with a detail is still being started, and has no log yet."""
-    if instance is None or instance.unready_since is None or instance.detail:
+    if instance.unready_since is None or instance.detail:
         return False
     return elapsed(instance.unready_since, now) >= _START_S
 
