@@ -172,3 +172,12 @@ async def test_without_a_controller_a_start_is_refused_with_the_denied_key() -> 
     world.kill(controller)
     with pytest.raises(Refused, match="refuses access: meta/snapshot/"):
         await asyncio.wait_for(world.started(1, faults=withhold(world, "snapshot", BucketDenied)), 10)
+
+
+@story
+async def test_a_start_beside_withheld_metadata_turns_to_the_next_controller() -> None:
+    world, (controller, _) = await filled(2)
+    faults = withhold(world, "snapshot", BucketUnavailable)
+    world.kill(controller)
+    third = await asyncio.wait_for(world.joined(2, faults=faults), 90)
+    assert len(list(third.node.state.topics())) == TOPICS

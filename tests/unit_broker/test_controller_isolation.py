@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from automq_broker.metadata.rows import NodeStatus
 from twins.cluster_world import ClusterWorld
+from twins.control_world import ControlWorld, register
 from twins.group_broker import story
 
 
@@ -93,3 +94,40 @@ async def test_three_zones_that_are_cut_from_each_other_change_the_controller_ev
     world.network.heal()
     await asyncio.sleep(15)
     assert await serving(world) == set(range(6))
+
+
+@story
+async def test_trouble_that_is_over_does_not_put_off_the_next_offer() -> None:
+    world = ClusterWorld()
+    first, *others = await world.cluster(3)
+    for member in others:
+        world.kill(member)
+    await asyncio.sleep(240)
+    for member in others:
+        await world.joined(member.node_id)
+    await asyncio.sleep(30)
+    assert first.node.is_active_controller
+    cut(world, [first])
+    await asyncio.sleep(40)
+    assert await serving(world) == {1, 2}
+
+
+@story
+async def test_offers_are_no_more_than_sixteen_minutes_apart() -> None:
+    world = ClusterWorld()
+    _, other = await world.cluster(2)
+    world.kill(other)
+    await asyncio.sleep(2000)
+    before = world.heads()[-1].epoch
+    await asyncio.sleep(16 * 60)
+    assert world.heads()[-1].epoch == before + 1
+
+
+@story
+async def test_a_broker_without_peers_keeps_leadership_beside_the_dead() -> None:
+    world = ControlWorld()
+    control = await world.started()
+    for node_id in range(3):
+        await register(control, node_id)
+    await asyncio.sleep(120)
+    assert world.heads()[-1].epoch == 1
