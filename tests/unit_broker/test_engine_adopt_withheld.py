@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from automq_broker.kernel.errors import NotMine, Retry
-from automq_broker.metadata.commands import AssignStreams
+from automq_broker.metadata.commands import AssignStreams, FenceNode
 from twins.engine_world import Fate
 from twins.group_broker import story
 from twins.moves_world import Cluster
@@ -99,3 +99,16 @@ async def test_an_assignment_that_is_refused_is_made_again(refusal, monkeypatch)
         monkeypatch.setattr(cluster.control, "submit", refusing)
         await check_others_go_first(cluster, died, *adopting(cluster, await cluster.take_over(1), keys))
         assert not refusals
+
+
+@story
+async def test_nothing_is_passed_on_early_to_a_silent_broker() -> None:
+    async with Cluster().running() as cluster:
+        died, keys = await a_broker_dies(cluster)
+        await died.survivor.die()
+        await cluster.control.submit(FenceNode(node_id=2, broker_epoch=cluster.control.state.nodes[2].broker_epoch))
+        adopter, work = adopting(cluster, await cluster.take_over(1), keys)
+        await asyncio.sleep(SOON_S)
+        assert {cluster.control.state.stream_head(stream).assigned for stream in died.streams} == {1}
+        died.survivor = await cluster.start(3)
+        await check_others_go_first(cluster, died, adopter, work)
