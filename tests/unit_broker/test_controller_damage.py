@@ -181,3 +181,11 @@ async def test_a_start_beside_withheld_metadata_turns_to_the_next_controller() -
     world.kill(controller)
     third = await asyncio.wait_for(world.joined(2, faults=faults), 90)
     assert len(list(third.node.state.topics())) == TOPICS
+
+
+@story
+async def test_a_start_that_alone_is_denied_the_snapshot_is_refused_after_a_minute() -> None:
+    world, _ = await filled(1)
+    faults = Faults(withheld=frozenset({world.heads()[-1].snapshot}))
+    with pytest.raises(Refused, match="refuses access: meta/snapshot/"):
+        await asyncio.wait_for(world.started(1, faults=faults), 70)

@@ -131,3 +131,43 @@ async def test_a_broker_without_peers_keeps_leadership_beside_the_dead() -> None
         await register(control, node_id)
     await asyncio.sleep(120)
     assert world.heads()[-1].epoch == 1
+
+
+@pytest.mark.parametrize(("dead", "sides"), [((3, 4), [[2]]), ((), [[2], [3], [4]]), ((4,), [[2, 3]])])
+@story
+async def test_fenced_brokers_that_reach_no_more_than_serve_leave_the_offer(dead, sides) -> None:
+    world = ClusterWorld()
+    members = await world.cluster(5)
+    for node_id in dead:
+        world.kill(members[node_id])
+    for side in sides:
+        cut(world, [members[node_id] for node_id in side])
+    await asyncio.sleep(300)
+    assert world.heads()[-1].epoch > 2
+    assert {head.controller.node_id for head in world.heads()} <= {0, 1}
+
+
+@story
+async def test_one_against_one_is_tried_once_in_each_cut() -> None:
+    world = ClusterWorld()
+    _, second = await world.cluster(2)
+    for cuts in (1, 2):
+        cut(world, [second])
+        await asyncio.sleep(300)
+        assert len({head.epoch for head in world.heads() if head.controller.node_id == 1}) == cuts
+        assert await serving(world) == {0}
+        world.network.heal()
+        await asyncio.sleep(30)
+
+
+@story
+async def test_a_cut_off_broker_gives_way_soon_however_often_it_wins() -> None:
+    world = ClusterWorld()
+    *others, last = await world.cluster(3)
+    cut(world, [last])
+    await asyncio.sleep(20)
+    for _ in range(4):
+        await without_bucket(others, 20)
+        assert last.node.is_active_controller
+        await asyncio.sleep(40)
+        assert await serving(world) == {0, 1}

@@ -17,10 +17,10 @@ from uuid import UUID
 
 from automq_broker.controller.head import Confirmed, MetadataLost, RetryingBucket
 from automq_broker.controller.image import MetadataImage, RecentBatches
-from automq_broker.controller.isolation import is_outnumbered
 from automq_broker.controller.leadership import ControllerLeadership
 from automq_broker.controller.link import ControllerLink
 from automq_broker.controller.loading import load_batches, load_state
+from automq_broker.controller.precedence import Precedence
 from automq_broker.controller.values import NOT_LOADED, ClusterConfig, Identity
 from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.kernel.ids import NodeId
@@ -41,8 +41,8 @@ _LOOKS_PATIENCE = 3
 _RELEASED_JITTER_S = 0.2
 """Followers do not all try released leadership in the same instant: a store answers contention slowly."""
 
-_GIVING_WAY_LOOKS = 5
-"""How often brokers behind a cut may look at a released head before the side that gave way stands again."""
+_REPLACEMENT_S = 60.0
+"""Metadata that are still withheld so long after the controller heard of it are not mended by writing them anew."""
 
 _PROOF_TRIES = 2
 """The dead controller's last write may still be on its way, and win against the first."""
@@ -84,6 +84,8 @@ class Candidate:
         self._proof_tries = 0
         self._wake = asyncio.Event()
         self.is_leaving = False
+        self.precedence = Precedence(identity, copy, link, config)
+        self._asks_until = math.inf
         self.ousted: NodeId | None = None
         """The node that was succeeded because it stood still; None if it was free."""
         bucket.on_withheld = self._have_replaced
@@ -161,7 +163,12 @@ class Candidate:
         head = (await self._look()).head
         self._leadership.see(head)
         self._link.learn(head.epoch, head.controller.endpoint)
-        if not head.references(key) or (await self._ask_for_snapshot(head, error) and isinstance(error, BucketDenied)):
+        now = self._clock.monotonic()
+        is_replaced = not head.references(key)
+        if not is_replaced and now < self._asks_until and await self._ask_for_snapshot(head, error):
+            self._asks_until = min(self._asks_until, now + _REPLACEMENT_S)
+            is_replaced = isinstance(error, BucketDenied)  # other failures may pass sooner
+        if is_replaced:
             raise NotFound(f"{key}: {error}") from error
 
     def discard(self) -> None:
@@ -209,7 +216,7 @@ class Candidate:
             is_current = await self._unless_linked(self._is_caught_up(found.head))
             if is_current is None:
                 return False
-            if is_current and self._stands(found.head, now - since):
+            if is_current and await self._stands(found.head, now - since):
                 if found.head.is_released:
                     await asyncio.sleep(self._rng.uniform(0, _RELEASED_JITTER_S))
                 if await self._take(found):
@@ -219,13 +226,11 @@ class Candidate:
                 return False
             await self._pause()
 
-    def _stands(self, head: Head, unchanged_s: float) -> bool:
-        """Whether to try for leadership now. An isolated controller and its followers let the others go first."""
-        is_on_offer = head.is_released and unchanged_s < _GIVING_WAY_LOOKS * self._config.control.watch_interval_s
-        if is_on_offer and not self.is_leaving:
-            gave_way = head.controller.incarnation == self._identity.incarnation
-            if gave_way or is_outnumbered(self._copy.state, self._identity.node_id):
-                return False
+    async def _stands(self, head: Head, unchanged_s: float) -> bool:
+        """Whether to try for leadership now."""
+        takes_turn = head.is_released and self._identity.is_candidate and not self.is_leaving
+        if takes_turn and unchanged_s < await self.precedence.wait_s(head):
+            return False
         is_dead = self._proof_tries > 0 and head.controller.incarnation == self._proven_dead
         return self._leadership.may_stand(head, math.inf if is_dead else unchanged_s)
 
@@ -303,7 +308,8 @@ class Candidate:
         for batch in split_batches(bytes(response.batches)):
             self._copy.add_batch(batch)
         self._copy.advance(response.seq)
-        self._was_linked = True
+        self._was_linked, self._asks_until = True, math.inf
+        self.precedence.had_company()
         return self._is_moving(response.controller_epoch, response.seq)
 
     def _is_moving(self, epoch: int, seq: int) -> bool:

@@ -21,9 +21,12 @@ _MAY_BE_ALIVE = (NodeStatus.ACTIVE, NodeStatus.FENCED)
 def is_outnumbered(state: State, node_id: NodeId) -> bool:
     """Whether more brokers are fenced than serve, and this one is not among the fenced."""
     counts = Counter(node.status for node in state.nodes.values())
-    own = state.nodes.get(node_id)
-    is_fenced = own is not None and own.status is NodeStatus.FENCED
-    return not is_fenced and counts[NodeStatus.FENCED] > counts[NodeStatus.ACTIVE]
+    return not _is_fenced(state, node_id) and counts[NodeStatus.FENCED] > counts[NodeStatus.ACTIVE]
+
+
+def _is_fenced(state: State, node_id: NodeId) -> bool:
+    node = state.nodes.get(node_id)
+    return node is not None and node.status is NodeStatus.FENCED
 
 
 class Isolation:
@@ -39,7 +42,9 @@ class Isolation:
     def begin_term(self, state: State, now: float) -> None:
         """An election that the fenced did not win counts as an offer: else the few would pass leadership round."""
         self._began_at = self._had_enough_at = now
-        if is_outnumbered(state, self._node_id) and now >= self._next_offer_at:
+        if _is_fenced(state, self._node_id):  # those that it has displaced may be more
+            self._begin_anew()
+        elif is_outnumbered(state, self._node_id) and now >= self._next_offer_at:
             self._put_off(now)
 
     def why_give_way(self, state: State, sessions: Sessions, now: float) -> str:
@@ -47,7 +52,7 @@ class Isolation:
         if not is_outnumbered(state, self._node_id):
             self._had_enough_at = now
             if not sessions.is_alone(now) and now - self._began_at >= self._settling_s and sessions.has_heard_others:
-                self._next_offer_at, self._pause_s = -math.inf, _FIRST_PAUSE_S
+                self._begin_anew()
         reason = self._trouble(state, sessions, now) if now >= self._next_offer_at else ""
         if reason:
             self._put_off(now)
@@ -58,6 +63,9 @@ class Isolation:
         if sessions.is_alone(now) and any(node.status in _MAY_BE_ALIVE for node in others):
             return "no other broker gets through"
         return "most brokers do not get through" if now - self._had_enough_at >= self._settling_s else ""
+
+    def _begin_anew(self) -> None:
+        self._next_offer_at, self._pause_s = -math.inf, _FIRST_PAUSE_S
 
     def _put_off(self, now: float) -> None:
         self._next_offer_at = now + self._pause_s

@@ -286,6 +286,8 @@ class MetadataNode:
             await asyncio.sleep(min(self.config.session_s / _LOOKS_PER_SESSION, _LOOK_S_MAX))
 
     def _give_way_if_isolated(self, term: Term, now: float) -> None:
+        if self.service.sessions.has_heard_others:
+            self._candidate.precedence.had_company()
         if self._is_alone or self._candidate.is_leaving:
             return
         if reason := self._isolation.why_give_way(self.state, self.service.sessions, now):
