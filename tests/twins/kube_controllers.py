@@ -478,8 +478,8 @@ class Controllers:
             return
         image, name = (pod["spec"]["containers"][0][key] for key in ("image", "name"))
         if pod["spec"].get("initContainers"):
-            status.setdefault("startTime", self.api.stamp())
-            status["containerStatuses"] = [{"name": name, "state": {"waiting": {"reason": "PodInitializing"}}}]
+            waiting = {"waiting": {"reason": "PodInitializing"}}
+            status["containerStatuses"] = containers or [{"name": name, "state": waiting}]
             return
         if image in self.missing_images and not running:
             message = f'Back-off pulling image "{image}": not found'

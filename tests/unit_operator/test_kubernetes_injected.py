@@ -11,7 +11,7 @@ NO_IMAGE = {"waiting": {"reason": "ImagePullBackOff", "message": "mesh:typo not 
 CRASHING = {"waiting": {"reason": "CrashLoopBackOff"}}
 ENDED = {"terminated": {"exitCode": 1}}
 DONE = {"terminated": {"exitCode": 0}}
-RUNS = {"running": {"startedAt": "2026-01-01T00:00:00Z"}}
+RUNS = {"running": {"startedAt": "2000-01-01T00:00:00Z"}}
 
 
 def restarted_behind(world, reconciler, state):
@@ -44,6 +44,21 @@ def test_an_init_container_may_run_for_ten_minutes():
     until_settled(world, reconciler, 40)
 
 
+@pytest.mark.parametrize(("state", "limit_s"), [(CRASHING, 120), (RUNS, 600)])
+def test_after_a_reboot_an_init_container_gets_its_time_anew_and_no_more(state, limit_s):
+    world, reconciler = running(brokers={"replicas": 1})
+    world.run(reconciler, 2, seconds=1000)
+    pod, before = world.pod(0), uids(world)
+    world.controllers._end(pod, 255)
+    pod["spec"]["initContainers"] = [{"name": "mesh"}]
+    pod["status"]["initContainerStatuses"] = [{"name": "mesh", "state": state}]
+    world.run(reconciler, 10, seconds=limit_s / 11)
+    assert uids(world) == before
+    world.run(reconciler, 30, seconds=3)
+    assert uids(world) != before
+    assert world.condition("Ready")["status"] == "True"
+
+
 @pytest.mark.parametrize("broken_s", [10, 200, 600])
 def test_a_takeover_goes_on_once_the_webhook_is_corrected(broken_s):
     world, reconciler = running()
@@ -52,7 +67,7 @@ def test_a_takeover_goes_on_once_the_webhook_is_corrected(broken_s):
     assert "adopter of broker 1: InitContainerFails" in world.condition("PodsCannotStart")["message"]
     world.run(reconciler, broken_s // 10, seconds=10)
     world.controllers.injected = None
-    world.run(reconciler, 52, seconds=5)
+    world.run(reconciler, 24, seconds=5)
     until_settled(world, reconciler, 40)
     assert world.harmed == []
 
@@ -74,8 +89,9 @@ def test_a_pod_stays_whose_deleted_claim_may_hold_records():
         ({"state": RUNS, "started": False}, True, "PodInitializing", "runs"),
         ({"state": {"waiting": {"reason": "PodInitializing"}}}, False, "PodInitializing", ""),
         ({"state": CRASHING}, True, "CrashLoopBackOff", ""),
+        ({"state": {"terminated": {"exitCode": 255, "reason": "Unknown"}}}, True, "PodInitializing", ""),
     ],
-    ids=["done", "sidecar", "running", "sidecar starts", "volume not attached", "the broker has run"],
+    ids=["done", "sidecar", "running", "sidecar starts", "volume not attached", "the broker has run", "rebooted"],
 )
 def test_only_the_init_container_counts_that_the_broker_waits_for(first, is_sidecar, own, awaited):
     pod = {

@@ -50,7 +50,7 @@ async def _start(step: StartBroker, context: StepContext) -> None:
 def _needs_only_a_new_pod(instance: Instance, pod: Object, context: StepContext) -> bool:
     """Its pod has ended for good, or does not get past an init container."""
     if instance.initializing_since is not None:
-        return not context.world.has_other_form(instance.revision)
+        return not (_does_not_serve(instance) and context.world.has_other_form(instance.revision))
     return instance.proof is not None and pod.get("status", {}).get("phase") in ("Failed", "Succeeded")
 
 

@@ -160,12 +160,12 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
 def _judge(case: Case, this_round: Round) -> tuple[Stage | None, Outcome]:
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_round)
+    if stage is Stage.PROVEN and outcome.gate == "restart grace":
+        stage = Stage.RESTART_GRACE
     if outcome.step is None:
         outcome = renew_unready(case, this_round) or renew_uninitialized(case, this_round) or outcome
     if stage is Stage.DRAINING and case.adopter is not None and case.adopter.state is AdopterState.PENDING:
         stage = Stage.ADOPTER_WAITING
-    if stage is Stage.PROVEN and outcome.gate == "restart grace":
-        stage = Stage.RESTART_GRACE
     if stage is Stage.REPLACEMENT and case.stale and case.broker is not None and case.broker.status is Status.STOPPED:
         stage = Stage.ADOPTER_DONE
     return stage, outcome

@@ -4,6 +4,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from automq_operator.decide.cases import Case
+from automq_operator.decide.init_containers import renew_uninitialized
 from automq_operator.decide.rounds import Outcome, Round, zone_name
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import ReleaseVolume, StartBroker
@@ -73,7 +74,8 @@ def start(case: Case, this_round: Round, reason: str) -> Outcome:
     pause = _pause(instance, this_round) if instance is not None else None
     if pause is None and instance is not None and instance.quick_ends and instance.detail:
         reason = f"{reason} ({instance.detail})"  # a busy machine looks only when the pause is over
-    return pause or Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)
+    step = StartBroker(node_id=case.node_id, reason=reason)
+    return renew_uninitialized(case, this_round) or pause or Outcome(step, reason=reason)
 
 
 def _why_after_adopter(case: Case) -> str:

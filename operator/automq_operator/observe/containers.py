@@ -24,6 +24,8 @@ _CANNOT_START: Final = frozenset(
 )
 """Why a container waits that did not begin to run, in the kubelet's own words (the last two: observe.complaints)."""
 _NEVER_RAN: Final = _CANNOT_START | {"CrashLoopBackOff"}
+_NO_END_OF_ITS_OWN: Final = frozenset({"Unknown", "ContainerStatusUnknown"})
+"""Its machine was rebooted, or its pod deleted."""
 _QUICK_END_S: Final = 60.0
 _BACKOFF_RESET_S: Final = 600.0
 """After a run of this length the kubelet's pauses start over."""
@@ -86,7 +88,8 @@ def why_init_fails(pod: Object) -> str:
     waiting = status.get("state", {}).get("waiting", {})
     if waiting.get("reason") in _CANNOT_START:
         return f"InitContainerFails: {status['name']}: {_worded(waiting)}"
-    if waiting.get("reason") == "CrashLoopBackOff" or "terminated" in status.get("state", {}):
+    end = status.get("state", {}).get("terminated")
+    if waiting.get("reason") == "CrashLoopBackOff" or (end and end.get("reason") not in _NO_END_OF_ITS_OWN):
         return f"InitContainerFails: {status['name']} has ended with an error, see its log"
     return ""
 
@@ -95,14 +98,17 @@ def initializing_since(pod: Object) -> float | None:
     """Since when its container waits for an init container that runs or fails; None if it does not."""
     if not is_restarted(pod):
         return None
-    if why_init_fails(pod):
-        return seconds(pod["status"].get("startTime") or pod["metadata"].get("creationTimestamp"))
-    return seconds(_awaited_init(pod).get("state", {}).get("running", {}).get("startedAt")) or None
+    idle_since = seconds(terminated(pod).get("finishedAt") or pod["metadata"].get("creationTimestamp"))
+    if running := _awaited_init(pod).get("state", {}).get("running"):
+        return max(idle_since, seconds(running.get("startedAt")))
+    return idle_since if why_init_fails(pod) else None
 
 
 def _awaited_init(pod: Object) -> Object:
     """Only webhooks add any. They run in turn; one that stays as a sidecar is waited for until it has started."""
-    if container_status(pod).get("state", {}).get("waiting", {}).get("reason") != "PodInitializing":
+    own = container_status(pod).get("state", {})
+    # After a reboot they run again, while the container stays at its last end.
+    if "terminated" not in own and own.get("waiting", {}).get("reason") != "PodInitializing":
         return {}
     sidecars = {
         each["name"] for each in pod["spec"].get("initContainers") or () if each.get("restartPolicy") == "Always"
