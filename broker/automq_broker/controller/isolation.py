@@ -48,7 +48,10 @@ class Isolation:
             self._put_off(now)
 
     def why_give_way(self, state: State, sessions: Sessions, now: float) -> str:
-        """Why leadership is to be released now; "" if it is not. To be asked several times per session."""
+        """Why leadership is to be released now; "" if it is not. To be asked several times per session.
+
+        A reason counts as an offer made, and puts the next one off.
+        """
         if not is_outnumbered(state, self._node_id):
             self._had_enough_at = now
             if not sessions.is_alone(now) and now - self._began_at >= self._settling_s and sessions.has_heard_others:

@@ -33,7 +33,7 @@ class Precedence:
         self._has_tied = False
 
     async def wait_s(self, released: Head) -> float:
-        """How long this head is left to others."""
+        """How long this head is left to others. It may call the fenced brokers, or use up the one try of a tie."""
         return await self._rank(released) * _LOOKS_PER_RANK * self._config.control.watch_interval_s
 
     async def _rank(self, released: Head) -> int:
