@@ -81,6 +81,12 @@ def _causes(world: World, planned: Plan, node_id: int) -> Iterator[tuple[str, st
     instance, unplaced = world.instance(node_id), dict(world.unplaced).get(node_id)
     if instance is not None and instance.cannot_start:
         yield _word(instance.cannot_start), instance.cannot_start
+    # ORDER: before the scheduler's words, which only say that the volume is in use while an adopter has it.
+    for adopter in world.adopters:
+        if adopter.key.node_id == node_id and adopter.cannot_start:
+            yield _word(adopter.cannot_start), f"its adopter cannot start: {adopter.cannot_start}"
+        elif adopter.key.node_id == node_id and adopter.initializing_since is not None:
+            yield "PodInitializing", "an init container of its adopter still runs"
     if unplaced:
         yield _word(unplaced), unplaced
     for each in planned.deferrals:
