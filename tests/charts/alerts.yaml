@@ -119,6 +119,20 @@ AutoMQClusterNotLookedAfter:
   silent:
     at: 10m
     series: {'automq_operator_last_turn_timestamp_seconds{pod="o0",resource="kafka/orders"}': "0 60 120x20", 'automq_operator_last_turn_timestamp_seconds{pod="o1",resource="kafka/orders"}': "0+60x20"}
+AutoMQClusterNotReady:
+  fires:
+    at: 35m
+    series:
+      'automq_operator_condition{pod="o0",resource="kafka/orders",type="Ready"}': "1 0x60"
+      'automq_operator_condition{pod="o0",resource="kafka/orders",type="ReconciliationPaused"}': "0x60"
+      'automq_operator_condition{pod="o0",resource="kafka/paused",type="ReconciliationPaused"}': "1x60"
+    with: {resource: kafka/orders}
+  silent:
+    at: 35m
+    series:
+      'automq_operator_condition{pod="o0",resource="kafka/orders",type="Ready"}': "0x20 1 0x40"
+      'automq_operator_condition{pod="o0",resource="kafka/paused",type="Ready"}': "0x60"
+      'automq_operator_condition{pod="o0",resource="kafka/paused",type="ReconciliationPaused"}': "1x60"
 AutoMQOperatorStepsFail:
   fires: {at: 30m, series: {'automq_operator_actions_total{pod="o0",kind="ApplyObject",result="failed"}': "0+1x40"}, with: {kind: ApplyObject}}
   silent: {at: 30m, series: {'automq_operator_actions_total{pod="o0",kind="ApplyObject",result="failed"}': "0 1x40", 'automq_operator_actions_total{pod="o0",kind="ApplyObject",result="done"}': "0+1x40"}}
@@ -154,11 +168,12 @@ AutoMQDisruptionBlocked:
   fires: {at: 12m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}, with: {resource: kafka/orders}}
   silent: {at: 8m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}}
 AutoMQRolloutHalted:
-  fires:  # neither gate lasts long enough by itself
+  fires:  # no gate lasts long enough by itself
     at: 12m
     series:
       'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="not well"}': "1x5 0x54"
-      'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="retention"}': "0x5 1x54"
+      'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="retention"}': "0x5 1x2 0x50"
+      'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="failed form"}': "0x8 1x50"
     with: {resource: kafka/orders}
   silent: {at: 50m, series: {'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="window"}': "1x60"}}
 AutoMQReconciliationPaused:

@@ -145,6 +145,7 @@ def test_a_healthy_broker_raises_no_alert_and_a_silent_node_does(prometheus: Pro
     wait_until(lambda: "AutoMQFencingPending" in alerts(), 20, "it is pending")
     # The cluster of the operator lives in a time of its own, long ago.
     assert alerts() - {"AutoMQClusterNotLookedAfter"} == {
+        "AutoMQClusterNotReady",
         "AutoMQFencingPending",
         "AutoMQOperatorDown",
         "AutoMQRecoveryStuck",

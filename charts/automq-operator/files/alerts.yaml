@@ -28,6 +28,16 @@ groups:
           summary: No operator looks after {{ $labels.resource }}
           description: Its last complete reconcile was {{ $value | humanizeDuration }} ago. Nothing of it is scaled or taken over.
           runbook_url: RUNBOOKS/AutoMQClusterNotLookedAfter.md
+      - alert: AutoMQClusterNotReady
+        expr: >-
+          max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="Ready"}) == 0
+          unless max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="ReconciliationPaused"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Not all brokers of {{ $labels.resource }} serve
+          description: Its condition Ready has been False for half an hour; the message names the broker and the cause.
+          runbook_url: RUNBOOKS/AutoMQClusterNotReady.md
       - alert: AutoMQOperatorStepsFail
         expr: sum by (kind) (rate(automq_operator_actions_total{job="NAMESPACE/NAME",result="failed"}[10m])) > 0
         for: 15m
@@ -115,7 +125,7 @@ groups:
           description: A node is to go, and a broker that was moved already has found no other one.
           runbook_url: RUNBOOKS/AutoMQDisruptionBlocked.md
       - alert: AutoMQRolloutHalted
-        expr: max by (resource) (automq_operator_waiting{job="NAMESPACE/NAME",gate=~"not well|retention"}) > 0
+        expr: max by (resource) (automq_operator_waiting{job="NAMESPACE/NAME",gate=~"not well|failed form|retention"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
