@@ -1,12 +1,20 @@
 """The network is cut between brokers that all reach the bucket: the larger side serves, whoever wins an election."""
 
 import asyncio
+from random import Random
 
 import pytest
+from automq_broker.controller.head import RetryingBucket
+from automq_broker.controller.values import ControllerConfig
+from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.rows import NodeStatus
+from automq_broker.offline.rebuild import watch_head
+from automq_broker.offline.survey import SeenHead
+from automq_broker.offline.wal_copy import state_without
 from twins.cluster_world import ClusterWorld
 from twins.control_world import ControlWorld, register
 from twins.group_broker import story
+from twins.memory_bucket import MemoryBucket
 
 
 def cut(world, few):
@@ -171,3 +179,29 @@ async def test_a_cut_off_broker_gives_way_soon_however_often_it_wins() -> None:
         assert last.node.is_active_controller
         await asyncio.sleep(40)
         assert await serving(world) == {0, 1}
+
+
+async def during_an_offer():
+    world = ClusterWorld()
+    for member in (await world.cluster(5))[2:]:
+        world.kill(member)
+    for _ in range(600):
+        await asyncio.sleep(0.1)
+        if world.heads()[-1].is_released:
+            return MemoryBucket(world.store)
+    raise AssertionError("no offer was made")
+
+
+@pytest.mark.parametrize("node_id", [0, 1])
+@story
+async def test_the_copy_of_a_living_brokers_log_is_refused_during_an_offer(node_id) -> None:
+    with pytest.raises(Refused, match=f"broker {node_id} is alive"):
+        await state_without(await during_an_offer(), node_id, Random(1))
+
+
+@story
+async def test_a_rescue_is_refused_during_an_offer() -> None:
+    bucket = await during_an_offer()
+    found = await RetryingBucket(bucket, Random(1), ControllerConfig()).read_head()
+    with pytest.raises(Refused, match="a controller is at work"):
+        await watch_head(bucket, SeenHead(etag=found.etag, head=found.head, trouble=""), lambda _: None)

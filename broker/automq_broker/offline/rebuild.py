@@ -54,8 +54,9 @@ from automq_broker.wire.batches import empty_batch
 _CLOCKS_APART_MS = 3_600_000
 """The last controller, whose producer ids no checkpoint may know, can have been ahead of this machine."""
 
-_WATCH_S = 10
-"""A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s."""
+_WATCH_S = 12
+"""A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s, and the
+last candidate takes a released one after 10 s."""
 
 _BATCH_OFFSETS_MAX = 1 << 31
 
@@ -73,8 +74,11 @@ def watch_seconds(seen: SeenHead) -> int:
 
 
 async def watch_head(bucket: Bucket, seen: SeenHead, waited: Callable[[float], None]) -> None:
-    """Make sure that no controller renews the head. Raises Refused if one does."""
-    if seen.head is not None and seen.head.is_released:
+    """Make sure that no controller renews the head. Raises Refused if one does.
+
+    SAFETY: one that a broker has released is watched too. Between two controllers it is so for seconds, and brokers serve.
+    """
+    if seen.head is not None and seen.head.controller.node_id == NO_NODE:  # no broker has led since the last rescue
         return
     for _ in range(watch_seconds(seen)):
         await asyncio.sleep(1.0)

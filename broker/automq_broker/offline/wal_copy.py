@@ -31,6 +31,7 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
     """The metadata, once nothing says that the node lives. Raises Refused if it does, or if there are none.
 
     A controller renews the head; the other brokers are known by the controller, which fences the silent ones.
+    SAFETY: a released head proves nothing until it stands still. It is also released between two controllers.
     """
     config = ControllerConfig()
     retrying = RetryingBucket(bucket, rng, config)
@@ -49,13 +50,13 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
         if has_moved and is_controller:
             raise Refused(f"broker {node_id} is alive: it is the controller, and writes to the bucket. Stop it first")
         is_still = still_s >= max(config.session_s, head.patience_s)
-        if head.is_released or is_still or not is_controller:
+        if is_still or not is_controller:
             try:
                 state = (await load_state(retrying, head, config)).state
             except NotFound:  # it has moved on
                 continue
             node = state.nodes.get(node_id)
-            if head.is_released or is_still or node is None or node.status is not NodeStatus.ACTIVE:
+            if is_still or node is None or node.status is not NodeStatus.ACTIVE:
                 return state
         if total_s >= max(_PATIENCE_S, head.patience_s):
             raise Refused(f"broker {node_id} is alive: the controller hears from it. Stop it first")
