@@ -239,6 +239,29 @@ def test_a_pass_reads_nothing_while_a_filling_wal_slows_producers() -> None:
     play(scenario)
 
 
+@pytest.mark.parametrize("configs", [{}, {"max_compaction_lag_ms": "1000"}])
+def test_uploads_that_stand_still_hold_the_cleaner_up_for_two_minutes_each_time(configs: dict[str, str]) -> None:
+    """On a full disk they wait for the room that it makes."""
+
+    async def scenario(life: Life, partition: Partition) -> None:
+        engine = life.running.engine
+        for _ in range(2):
+            await store(life, partition, b"old", b"new")
+            passes = engine.cleaner.passes_total
+            async with engine.uploader.alone():
+                while not engine.admission.is_slowing:
+                    await put(life, partition, {b"k": random.Random(1).randbytes(50_000)})
+                await asyncio.sleep(110)
+                assert engine.cleaner.passes_total == passes
+                await asyncio.sleep(70)
+                assert engine.cleaner.passes_total > passes
+            await store(life, partition, b"calm")
+            await asyncio.sleep(60)
+
+    cleaning = dataclasses.replace(SMALL.cleaning, interval_s=15.0, is_enabled=True)
+    play(scenario, dataclasses.replace(SMALL, upload_interval_s=60.0, cleaning=cleaning), **configs)
+
+
 @pytest.mark.parametrize(("last_keys", "objects"), [(4, 1), (8, 2)])
 def test_a_pass_holds_no_more_than_one_object_may_have(last_keys: int, objects: int) -> None:
     async def scenario() -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from automq_broker.engine.cleaner import Cleaner
+from automq_broker.engine.cleaner_uploads import upload_before_look
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.trim import Trimmer
 from automq_broker.engine.upload import Uploader
@@ -90,7 +91,7 @@ class InternalCleaner:
             >= min(self._config.dirty_bytes_max, internal_policy(progress.partition).segment_bytes)
         )
         if busy:
-            await self._trimmer.upload_with_others(*busy)
+            await upload_before_look(self._trimmer, busy)
 
 
 __all__ = ["ROUND", "InternalCleaner", "internal_policy", "is_coordinators"]

@@ -38,7 +38,7 @@ from automq_broker.ports import Clock, Helper, Metadata, NotFound, Workers
 
 T = TypeVar("T")
 
-_PRESSED_S = 1.0
+_PRESSED_S, _PRESSED_S_MAX = 1.0, 120.0
 _THROTTLE_STEP_S = 1.0
 _SMALL_PIECES = 4
 """COST: beside producers a piece is so much smaller. Reading it and freeing it are steps that give no way."""
@@ -98,6 +98,7 @@ class CleanerPass:
         self._aborted = aborted
         self._policy_of = policy_of
         self._is_pressed = is_pressed
+        self._yielded_s = 0.0
         self.rests = rests
         self._workers = workers
         self._limits = config
@@ -282,11 +283,19 @@ class CleanerPass:
     async def _piece(self, span: RangeRow, entries: Sequence[IndexEntry]) -> Piece:
         position = entries[0].position
         length = entries[-1].position + entries[-1].length - position
-        while self._is_pressed():  # uploads need the bucket more
-            await asyncio.sleep(_PRESSED_S)
+        await self._yield_to_uploads()
         await self._throttle(length)
         data = await self._reads.get(PlannedRead(object_id=span.object_id, position=position, length=length))
         return Piece(entries, memoryview(data), position)
+
+    async def _yield_to_uploads(self) -> None:
+        """They need the bucket more, for the length of a burst. Beyond that they may wait for the room that a pass makes."""
+        while self._is_pressed():
+            if self._yielded_s >= _PRESSED_S_MAX:
+                return
+            await asyncio.sleep(_PRESSED_S)
+            self._yielded_s += _PRESSED_S
+        self._yielded_s = 0.0
 
     async def _throttle(self, size: float) -> None:
         """In steps, so that a new limit counts at once."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections.abc import Iterable
 
 from automq_broker.engine.cleaner_survey import CleanerSurvey
 from automq_broker.engine.trim import Trimmer
@@ -14,6 +15,15 @@ _LOOKED_AT_ONCE = 100
 
 _REST_S_MAX = 1.0
 """New objects rest for the lag before a pass. Those with a longer one are left to a later look."""
+
+_UPLOAD_S_MAX = 30.0
+
+
+async def upload_before_look(trimmer: Trimmer, streams: Iterable[StreamId]) -> None:
+    """A late upload goes on by itself: it may wait for the room that only the look makes."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_UPLOAD_S_MAX):
+            await trimmer.upload_with_others(*streams)
 
 
 class CleanerUploads:
@@ -28,7 +38,7 @@ class CleanerUploads:
     async def upload_short_lags(self) -> None:
         """Bring new records into the bucket whose topic's maximum lag is shorter than the interval of uploads."""
         if lags_s := await self._short_lags_s():
-            await self._trimmer.upload_with_others(*lags_s)
+            await upload_before_look(self._trimmer, lags_s)
             await asyncio.sleep(min(max(lags_s.values()), _REST_S_MAX))
 
     async def _short_lags_s(self) -> dict[StreamId, float]:
@@ -44,4 +54,4 @@ class CleanerUploads:
         return found
 
 
-__all__ = ["CleanerUploads"]
+__all__ = ["CleanerUploads", "upload_before_look"]
