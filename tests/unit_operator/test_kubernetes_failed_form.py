@@ -6,6 +6,7 @@ from automq_operator.observe.frame import MEMORY
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_failover import running
 from unit_operator.test_kubernetes_mid_roll import image_of
+from unit_operator.test_kubernetes_ports import CLOSED
 
 TYPO = "broker:typo"
 
@@ -105,3 +106,16 @@ def test_a_restarted_broker_that_never_registers_is_told_as_a_halt():
     assert world.condition("RolloutHalted") == {}
     world.run(reconciler, 20, seconds=5)
     assert "restarted last, is not well" in world.condition("RolloutHalted")["message"]
+
+
+def test_the_turn_of_a_broker_that_was_scaled_away_opens_no_window_for_the_next():
+    world, reconciler = running()
+    world.controllers.missing_images = {TYPO}
+    world.change(image=TYPO)
+    world.run(reconciler, 20)
+    assert image_of(world, 2) == TYPO
+    world.change(maintenanceWindows=CLOSED, brokers={"replicas": 2})
+    world.run(reconciler, 30, seconds=20)
+    assert image_of(world, 1) != TYPO
+    assert world.condition("RolloutHalted")["reason"] == "OutsideWindow"
+    assert MEMORY.validate_python(world.status["memory"]).rolling is None, "it would hold up the watermark"

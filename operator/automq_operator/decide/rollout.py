@@ -40,7 +40,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
     if gate in ("retention", "growing") and memory.rolling is not None and _may_be_put_off(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
-    if gate == "failed form":
+    if gate in ("failed form", "window"):
         memory = replace(memory, rolling=None)  # the turn of a broker that is gone would hold up the watermark
     if gate or target is None:
         count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
@@ -164,7 +164,7 @@ def _why_halted(
 ) -> tuple[str, str]:
     """Gate and reason why no broker is restarted now; "" and "" if one may be. What was begun waits for no window."""
     unwell, is_expected = _why_not_well(world, memory, now)
-    is_begun, windows = memory.rolling is not None, policy.rollout.windows
+    is_begun, windows = target is not None and target.node_id == memory.rolling, policy.rollout.windows
     changes_form = any(each.revision != world.revision for each in _wanted_instances(world))
     if changes_form and not unwell:
         unwell, is_expected = _why_not_ready(world, target, now)
