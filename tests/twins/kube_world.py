@@ -60,7 +60,8 @@ class Node:
     process: str = ""
     """Pod and container that it registered from."""
     advertised: str = "INTERNAL://elsewhere.example:9091"
-    """As its file had it when it started."""
+    protocols: str = ""
+    """Both as its file had them when it started."""
     moved: float = 0.0
     """What its traffic came to, bytes."""
 
@@ -335,6 +336,7 @@ class KubeWorld:
             broker.process, broker.clean = process, False
             broker.rack = pod["metadata"]["labels"].get(names.ZONE_LABEL, "")
             broker.advertised = self._advertised(pod)
+            broker.protocols = self.file_of(pod).partition("listener.security.protocol.map=")[2].partition("\n")[0]
         elif (
             broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED)
             and pod["spec"]["nodeName"] not in self.controllers.frozen
@@ -535,7 +537,7 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         status=broker.status,
         broker_epoch=broker.epoch,
         rack=broker.rack,
-        endpoints=_endpoints(broker.advertised),
+        endpoints=_endpoints(broker.advertised, broker.protocols),
         volume_uuid=uuid5(_VOLUMES, str(node_id)),
         volume_handle="",
         is_clean=broker.clean,
@@ -547,11 +549,14 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
     )
 
 
-def _endpoints(advertised: str) -> tuple[admin.Endpoint, ...]:
+def _endpoints(advertised: str, protocols: str) -> tuple[admin.Endpoint, ...]:
     """Read by the broker's own code."""
     found = parse_addresses("advertised.listeners", [each for each in advertised.split(",") if each])
+    spoken = dict(each.split(":") for each in protocols.split(",") if each)
     return tuple(
-        admin.Endpoint(listener=each.name, host=each.host, port=each.port, security_protocol="PLAINTEXT")
+        admin.Endpoint(
+            listener=each.name, host=each.host, port=each.port, security_protocol=spoken.get(each.name, "PLAINTEXT")
+        )
         for each in found
     )
 

@@ -201,6 +201,15 @@ def names_of(certificate: x509.Certificate) -> tuple[frozenset[str], frozenset[s
     return frozenset(found.get_values_for_type(x509.DNSName)), frozenset(addresses)
 
 
+def names_in(secret: Object | None) -> set[str]:
+    """The same of the brokers' certificate in this Secret; none where it cannot be read."""
+    try:
+        dns, addresses = names_of(_certificates(secret or {}, names.TLS_KEY, 1)[0])
+    except BadSecretError:
+        return set()
+    return {*dns, *addresses}
+
+
 def key_id(authority: x509.Certificate) -> bytes:
     """Names an authority's key."""
     return authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
@@ -249,6 +258,7 @@ __all__ = [
     "due",
     "key_id",
     "key_of",
+    "names_in",
     "names_of",
     "passed",
     "pem",

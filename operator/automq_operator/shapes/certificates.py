@@ -21,7 +21,7 @@ def subject(cluster: Cluster) -> Subject:
     found = [bootstrap, f"{bootstrap}.{cluster.namespace}", f"{bootstrap}.{inside}"]
     found.append(f"*.{names.headless_service(cluster.name)}.{inside}")
     found += [name for template in _templates(cluster) for name in _of_template(cluster, template)]
-    found += _reported(cluster)
+    found += [*_reported(cluster), *cluster.names_in_use]
     addresses = [each for each in found if _is_address(each)]
     dns = [each for each in found if each not in addresses]
     return Subject(dns=tuple(dict.fromkeys(dns)), addresses=tuple(dict.fromkeys(addresses)))

@@ -67,6 +67,8 @@ class Cluster:
     """Over how many ConfigMaps the brokers' files are spread."""
     authorities: str = ""
     """PEM of the authorities of its own that clients trust; "" where there are none yet."""
+    names_in_use: tuple[str, ...] = ()
+    """Names in the present certificate that clients are still sent to."""
     cluster_id: str = ""
     """The Kafka cluster that starting brokers must find in the bucket; "" where they are not told."""
 
