@@ -3,12 +3,17 @@
 import asyncio
 
 import pytest
+from automq_broker.cluster.sessions import Sessions
+from automq_broker.controller.values import ClusterConfig
 from automq_broker.kernel.errors import NotMine, Retry
-from automq_broker.metadata.commands import AssignStreams, FenceNode
+from automq_broker.metadata.commands import AssignStreams, DeleteTopic, FenceNode
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from twins.engine_world import Fate
 from twins.group_broker import story
-from twins.moves_world import Cluster
+from twins.moves_world import Cluster, one_batch
+from twins.transactions import marker, transactional
 from unit_broker.test_engine_adopt import TOPIC, Died, check_replacement, check_served, produce
+from unit_broker.test_engine_transactions import committed
 
 WITHHELD, SOUND, EMPTY = range(3)
 SOON_S = 5
@@ -32,6 +37,8 @@ async def a_broker_dies(cluster):
 
 
 def adopting(cluster, epoch, keys, fate=None):
+    # The twin's controller has no peers, so it would pass closed partitions on by itself at once.
+    cluster.control.service.returns = Sessions(ClusterConfig().return_s)
     adopter = cluster.node(1, fate)
     adopter.bucket.faults.withheld = keys
     return adopter, adopter.run(adopter.adopt(epoch))
@@ -112,3 +119,62 @@ async def test_nothing_is_passed_on_early_to_a_silent_broker() -> None:
         assert {cluster.control.state.stream_head(stream).assigned for stream in died.streams} == {1}
         died.survivor = await cluster.start(3)
         await check_others_go_first(cluster, died, adopter, work)
+
+
+@story
+async def test_deleting_the_withheld_topic_ends_the_wait() -> None:
+    async with Cluster().running() as cluster:
+        _, keys = await a_broker_dies(cluster)
+        adopter, work = adopting(cluster, await cluster.take_over(1), keys)
+        await asyncio.sleep(SOON_S)
+        assert not work.done()
+        await cluster.control.submit(DeleteTopic(topic_id=cluster.control.state.topic(TOPIC).topic_id, now_ms=0))
+        assert await asyncio.wait_for(adopter.lives_or_dies(work), SOON_S)
+        await adopter.die()
+        await check_replacement(cluster)
+
+
+@story
+async def test_all_survivors_get_their_shares_together() -> None:
+    async with Cluster().running() as cluster:
+        died, keys = await a_broker_dies(cluster)
+        await cluster.start(3)
+        adopting(cluster, await cluster.take_over(1), keys)
+        async with asyncio.timeout(SOON_S):
+            while not cluster.owners(died.streams) & {2, 3}:
+                await asyncio.sleep(0.1)
+        await asyncio.sleep(1)
+        assert cluster.owners(died.streams) == {1, 2, 3}
+
+
+@pytest.mark.parametrize("is_commit", [False, True], ids=["abort", "commit"])
+@story
+async def test_a_transaction_stays_open_in_partitions_that_go_early_and_late(is_commit) -> None:
+    async def check_ends_by_its_marker(index):
+        await asyncio.wait_for(survivor.serves([streams[index]]), 2 * SOON_S)
+        engine = survivor.running.engine
+        partition = engine.partition(TOPIC, index)
+        await partition.append(one_batch(b"plain"))
+        assert await committed(engine, partition, 0, 1) == []
+        await partition.append(marker(1, 0, is_commit=is_commit))
+        assert await committed(engine, partition, 0, 1) == [b"uploaded", b"in the log"] * is_commit + [b"plain"]
+
+    async with Cluster().running() as cluster:
+        first, survivor = await cluster.start(1), await cluster.start(2)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=2)
+        streams = await cluster.make_topic(TOPIC, 2, owner=1)
+        await first.serves(streams)
+        partitions = [first.running.engine.partition(TOPIC, index) for index in (WITHHELD, SOUND)]
+        keys = frozenset()
+        for partition in partitions:
+            await partition.append(transactional(1, 0, 0, b"uploaded"))
+            await first.running.engine.uploader.upload_round()
+            keys = keys or frozenset(cluster.store.keys("data/"))
+        for partition in partitions:
+            await partition.append(transactional(1, 0, 1, b"in the log"))
+        await first.die()
+        adopter, work = adopting(cluster, await cluster.take_over(1), keys)
+        await check_ends_by_its_marker(SOUND)
+        assert not work.done()
+        adopter.bucket.faults.withheld = frozenset()
+        await check_ends_by_its_marker(WITHHELD)

@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -9,6 +10,7 @@ from automq_broker.engine.ring_reads import RingReads
 from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
 from automq_broker.wire import records
 from twins.engine_world import ENGINE_CONFIG
+from twins.moves_world import in_cluster
 from twins.producing import NOW, partitions
 from twins.virtual_time import run_virtual
 from unit_broker.test_engine_upload_backlog import fill, large_world
@@ -142,3 +144,21 @@ def test_a_calm_upload_rests_between_its_reads_of_the_ring(monkeypatch):
             assert all(after - before > 0.002 for before, after in pairwise(later))
 
     run_virtual(scenario())
+
+
+def test_a_takeover_does_not_rest():
+    """The twins take no time, so more records take longer only by rests."""
+
+    async def drain_s(cluster, batches):
+        node = await cluster.start(1)
+        await node.serves(await cluster.make_topic("t", 1, owner=1))
+        for _ in range(batches):
+            await node.running.engine.partition("t", 0).append(LARGE)
+        await node.die()
+        adopter = cluster.node(1)
+        report = await adopter.run(adopter.adopt(await cluster.take_over(1)))
+        assert report.batches == batches
+        return report.seconds["drain"]
+
+    few_s, many_s = (run_virtual(in_cluster(partial(drain_s, batches=batches))) for batches in (1, 5))
+    assert many_s == few_s
