@@ -7,6 +7,7 @@ import pytest
 from automq_broker.controller.head import RetryingBucket
 from automq_broker.controller.values import ControllerConfig
 from automq_broker.kernel.errors import Refused
+from automq_broker.metadata.commands import NodeStopped
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.offline.rebuild import watch_head
 from automq_broker.offline.survey import SeenHead
@@ -205,3 +206,31 @@ async def test_a_rescue_is_refused_during_an_offer() -> None:
     found = await RetryingBucket(bucket, Random(1), ControllerConfig()).read_head()
     with pytest.raises(Refused, match="a controller is at work"):
         await watch_head(bucket, SeenHead(etag=found.etag, head=found.head, trouble=""), lambda _: None)
+
+
+@story
+async def test_brokers_that_deny_each_other_leave_the_offer_and_come_back() -> None:
+    world = ClusterWorld()
+    members = await world.cluster(5)
+    world.network.denied.update(member.endpoint for member in members[2:])
+    await asyncio.sleep(50)
+    assert world.heads()[-1].epoch == 2
+    assert await serving(world) == {0, 1}
+    world.network.denied.clear()
+    await asyncio.sleep(15)
+    assert await serving(world) == set(range(5))
+    await world.settle()
+
+
+@story
+async def test_a_fenced_broker_follows_the_last_serving_one_at_once_when_that_stops() -> None:
+    world = ClusterWorld()
+    first, second = await world.cluster(2)
+    del world.network.handlers[first.endpoint]
+    await asyncio.sleep(13)
+    assert await serving(world) == {0}
+    first.beats.cancel()
+    await first.node.submit(NodeStopped(node_id=0, broker_epoch=first.broker_epoch, clean=True))
+    await first.node.stop()
+    await asyncio.sleep(3)
+    assert second.node.is_active_controller
