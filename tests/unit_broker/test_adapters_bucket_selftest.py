@@ -1,12 +1,14 @@
 """adapters/bucket_selftest.py: stores that break a promise are refused, each with its own line."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from automq_broker.adapters.bucket_selftest import check_bucket
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import BucketUnavailable, PreconditionFailed
 from twins.memory_bucket import Faults, MemoryBucket
+from twins.virtual_time import run_virtual
 
 
 class IgnoresIfNoneMatch(MemoryBucket):
@@ -87,3 +89,13 @@ def test_a_store_that_cannot_be_reached_is_worth_another_try():
     bucket.faults.outage = False
     asyncio.run(check_bucket(bucket, "n2"))
     assert bucket.store.keys() == []
+
+
+def test_a_store_that_fails_every_third_request_passes_within_a_few_checks_and_is_never_refused() -> None:
+    bucket = MemoryBucket(faults=Faults(unavailable=0.3, timeout_applied=0.1))
+    passed = 0
+    for attempt in range(100):
+        with suppress(BucketUnavailable):
+            run_virtual(check_bucket(bucket, f"n{attempt:03}"))
+            passed += 1
+    assert passed >= 25
