@@ -104,8 +104,8 @@ def _why_busy(world: World, failover: Plan, overdue: set[int]) -> str | None:
 def _why_rolling(world: World, rollout: Plan) -> str | None:
     if rollout.memory.rolling is not None:
         return f"broker {rollout.memory.rolling} is being rolled"
-    if lacks_only_machines(world):
-        # None may ever come, and then it is a scale-in that lets the rollout go on.
+    if lacks_only_machines(world) and any(each.gate == "not well" for each in rollout.deferrals):
+        # None may ever come, and then it is a scale-in that lets the rollout go on. Or all serve, and one stays unready.
         return None
     # What waits for a person, a time or another broker may wait for long.
     lasting = ("window", "paused", "volume deleted", "retention", "growing", "form", "failed form")

@@ -258,9 +258,9 @@ def _why_not_ready(world: World, target: Instance | None, now: float) -> tuple[s
 
 
 def lacks_only_machines(world: World) -> bool:
-    """Whether some brokers do not serve, which halts a rollout, and each of them waits for a machine or an address."""
+    """Whether each broker that does not serve, if there is any, waits for a machine or an address."""
     away = {slot.node_id for slot in world.slots if not _serves(world, slot.node_id)}
-    return bool(away) and away <= dict(world.unplaced).keys() | world.unaddressed
+    return away <= dict(world.unplaced).keys() | world.unaddressed
 
 
 def _next_steps(world: World, target: Instance, left: int) -> tuple[Step, ...]:
