@@ -36,6 +36,7 @@ _READ = (
     metrics.WAL_CAPACITY,
     metrics.BUCKET_BYTES,
     metrics.BUCKET_TROUBLE,
+    metrics.WAL_DENIED,
     metrics.INTER_BROKER_SECRETS,
 )
 _SAMPLES = {
@@ -70,6 +71,7 @@ class Figures:
     secrets: float = 0.0
     """How many inter-broker secrets it accepts; 0 for a release that reads its secret only at the start."""
     is_bucket_failing: bool = False
+    is_wal_denied: bool = False
 
     @property
     def network_in(self) -> float:
@@ -188,6 +190,7 @@ class BrokerApi:
             found.get((metrics.BUCKET_BYTES.name, "out"), 0.0),
             found.get((metrics.INTER_BROKER_SECRETS.name, ""), 0.0),
             bool(found.get((metrics.BUCKET_TROUBLE.name, ""))),
+            bool(found.get((metrics.WAL_DENIED.name, ""))),
         )
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: admin.Question) -> A:

@@ -123,7 +123,7 @@ class Instance:
     retried_since: float | None = None
     """As `unready_since`, but with the earlier starts that the platform has ended; None at its first start."""
     stranded_since: float | None = None
-    """Since when it is ready while its bucket fails, or holds another cluster, at an address that is not wanted any more."""
+    """Since when it is ready and lacks its bucket, with an address or key that is not wanted any more (observe.stranded)."""
 
     @property
     def stalled_since(self) -> float | None:

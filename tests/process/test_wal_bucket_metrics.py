@@ -20,9 +20,11 @@ def test_trouble_with_the_logs_own_bucket_is_told_while_it_lasts(tmp_path: Path)
             wait_until(lambda: "\nautomq_bucket_trouble 1" in broker.metrics(), 20, "the alert's gauge rises")
             assert broker.status()["bucket"]["trouble"].startswith("write-ahead log: ")
             assert broker.is_ready()  # consumers are still served
+            wait_until(lambda: "\nautomq_wal_denied 1" in broker.metrics(), 20, "the operator can know")
             s3.refuse = None
             assert produce(broker.bootstrap, "orders", [b"1"]) == [b"1"]
             wait_until(lambda: "\nautomq_bucket_trouble 0" in broker.metrics(), 30, "the gauge falls")
+            assert "\nautomq_wal_denied 0" in broker.metrics()
         finally:
             broker.stop()
 

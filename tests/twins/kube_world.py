@@ -111,6 +111,8 @@ class KubeWorld:
     """Brokers of the cluster "stray", which they have founded in such a store."""
     elsewhere_epoch: int = 1
     """Its controller epoch."""
+    wal_denied_images: set[str] = field(default_factory=set)
+    """Their brokers are ready, though the bucket of their logs denies them."""
     old_images: set[str] = field(default_factory=set)
     """Images of release 0.1.0."""
     refusals: list[str] = field(default_factory=list)
@@ -456,7 +458,10 @@ class Brokers:
             return None
         moved, secrets = self.world.brokers[node_id].moved, self.world.secrets.get(node_id, 1)
         is_failing = self.world.controllers.lacks_bucket(self.world.pod(node_id))
-        return Figures(moved, moved, 0.0, 1.0, secrets=secrets, is_bucket_failing=is_failing)
+        is_denied = self.world.pod(node_id)["spec"]["containers"][0]["image"] in self.world.wal_denied_images
+        return Figures(
+            moved, moved, 0.0, 1.0, secrets=secrets, is_bucket_failing=is_failing or is_denied, is_wal_denied=is_denied
+        )
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: Any) -> A:
         """As the controller does it."""

@@ -127,3 +127,16 @@ def test_the_admin_token_rotates_and_brokers_one_step_behind_still_admit_the_ope
         behind, broker = broker, mounted(tmp_path / str(step))
         assert (behind.admits(sent()), broker.admits(sent()), broker.admits(first)) == (True, True, step == 0)
     assert world.condition("SecretRotationPending") == {}
+
+
+def test_a_pod_without_a_node_holds_up_no_rotation() -> None:
+    world, reconciler = running()
+    world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
+    world.change(brokers={"replicas": 4})
+    world.run(reconciler, 10)
+    old = held(world, "orders-internal")[names.TOKEN_KEY]
+    annotate(world, names.ROTATE_TOKEN, "today")
+    for accepted in (1, 2):
+        world.secrets = dict.fromkeys(range(3), accepted)
+        world.run(reconciler, 3)
+    assert old not in held(world, "orders-internal").values()

@@ -101,6 +101,11 @@ class MeteredBucket:
         found = (f"{kind}: {error}" for kind, error in self._troubles.items() if isinstance(error, BucketDenied))
         return next(found, None)
 
+    @property
+    def denies_writes(self) -> bool:
+        """Whether a `denial` keeps objects from being stored."""
+        return any(isinstance(self._troubles.get(kind), BucketDenied) for kind in ("put", "put_if_match"))
+
     def calls(self) -> dict[str, int]:
         """Calls so far as "kind result" -> count; result is ok or the error's name."""
         return {f"{kind} {result}": count for (kind, result), count in sorted(self._calls.items())}
@@ -120,6 +125,7 @@ class MeteredBucket:
         yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_in for each in both), ("in",))
         yield Sample(metrics.BUCKET_BYTES, sum(each.bytes_out for each in both), ("out",))
         yield Sample(metrics.BUCKET_TROUBLE, int(self.trouble is not None))
+        yield Sample(metrics.WAL_DENIED, int(self.wal_bucket is not None and self.wal_bucket.denies_writes))
 
     async def _count(self, kind: str, call: Awaitable[T], *, keys: int = 1) -> T:
         started = time.monotonic()

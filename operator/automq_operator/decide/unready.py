@@ -35,7 +35,7 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
         why_not = (
             "its volume was deleted and may hold the only copy of records: let it reach its bucket, or delete its pod"
         )
-    former = "its bucket has failed at the former address, or held another cluster,"
+    former = "its bucket has failed at the former address, denied its key, or held another cluster,"
     trouble = former if is_stranded else "it has not been ready"
     seen = f"{trouble} for {PATIENCE_S:.0f} s, and another form of it is wanted"
     if why_not:

@@ -53,7 +53,7 @@ class Look:
     secrets_accepted: Mapping[str, float | None] = field(default_factory=dict)
     """During a rotation, how many inter-broker secrets each live pod accepts, by its name; None if it does not say."""
     stranded: Mapping[str, float] = field(default_factory=dict)
-    """Since when brokers' buckets fail at an address that the resource names no more, by their pods' uids."""
+    """Since when brokers' buckets fail with an address or key that the resource names no more, by their pods' uids."""
     astray: Mapping[int, str] = field(default_factory=dict)
     """Ids of other clusters than the one that is meant, by the node ids of brokers that were heard to serve them."""
     unflushed: Mapping[int, str] = field(default_factory=dict)

@@ -1,19 +1,43 @@
 """Brokers whose bucket fails while the resource names another address for it: the store has moved.
 
 They stay ready, as in any outage, and cannot be drained, so no rollout gets to them: `decide.unready` does. The same holds for
-those that serve another cluster at the former address.
+those that serve another cluster at the former address, and those whose log's bucket denies them while another form is wanted.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from automq_operator import names
+from automq_operator.broker_api import Figures
 from automq_operator.observe.look import Look
-from automq_operator.observe.pods import node_id_of
+from automq_operator.observe.pods import node_id_of, revision_of
 from automq_operator.shapes import config
 from automq_operator.shapes.cluster import Cluster
+from automq_operator.shapes.pods import revision
 
 _ADDRESSES: Final = ("s3.data.buckets=", "s3.wal.path=")
+
+
+def may_be_stranded(look: Look, cluster: Cluster) -> dict[int, str]:
+    """Uid by node id of the brokers' pods whose figures tell."""
+    return at_other_address(look, cluster) | ({} if cluster.has_volumes else _in_other_form(look, cluster))
+
+
+def stranded_pods(look: Look, cluster: Cluster, figures: Mapping[int, Figures | None]) -> list[str]:
+    """Uids of those that are, among the brokers that were asked."""
+    told = {node_id: each for node_id, each in figures.items() if each is not None}
+    failing = {node_id for node_id, each in told.items() if each.is_bucket_failing} | (
+        look.astray.keys() & figures.keys()
+    )
+    denied = {node_id for node_id, each in told.items() if each.is_wal_denied}
+    found = denied | (failing & at_other_address(look, cluster).keys())
+    return [uid for node_id, uid in may_be_stranded(look, cluster).items() if node_id in found]
+
+
+def _in_other_form(look: Look, cluster: Cluster) -> dict[int, str]:
+    wanted = revision(cluster)
+    others = (pod for pod in look.pods if revision_of(pod) != wanted)
+    return {node_id: pod["metadata"]["uid"] for pod in others if (node_id := node_id_of(pod)) is not None}
 
 
 def at_other_address(look: Look, cluster: Cluster) -> dict[int, str]:
@@ -44,4 +68,4 @@ class Stranded:
         return self._since
 
 
-__all__ = ["Stranded", "at_other_address"]
+__all__ = ["Stranded", "at_other_address", "may_be_stranded", "stranded_pods"]

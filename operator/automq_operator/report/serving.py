@@ -56,7 +56,10 @@ def why_not(world: World, planned: Plan, down: list[int], now: float) -> tuple[s
             return "BrokerNotReady", f"broker {node_id}: it runs and is not ready; {hint}"
     for each in world.instances:
         if each.node_id in down and each.stranded_since is not None:
-            return "BucketMoved", f"broker {each.node_id}: its bucket fails, and it has not got the new address yet"
+            return (
+                "BucketMoved",
+                f"broker {each.node_id}: its bucket fails, and it has not got the new address or key yet",
+            )
     for node_id in down:
         if not world.is_wanted(node_id):
             return "PartitionsUnserved", f"broker {node_id}: {_why_unserved(planned, node_id)}"

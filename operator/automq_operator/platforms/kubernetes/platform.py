@@ -21,13 +21,13 @@ from automq_operator.memory import Memory
 from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
 from automq_operator.observe.certified_names import with_names_in_use
-from automq_operator.observe.fields import is_ready
+from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.internal_secret import token_of
 from automq_operator.observe.look import Look, Shared, look, pods_left
 from automq_operator.observe.machines import Provider, Verdicts
 from automq_operator.observe.objects import stale_objects, wanted_objects
 from automq_operator.observe.rates import MBPS, Rates
-from automq_operator.observe.stranded import Stranded, at_other_address
+from automq_operator.observe.stranded import Stranded, may_be_stranded, stranded_pods
 from automq_operator.observe.unflushed import unflushed
 from automq_operator.observe.used import Used
 from automq_operator.observe.waiting import Waiting
@@ -235,18 +235,18 @@ class KubernetesPlatform:
         figures = dict(zip(answering, await asyncio.gather(*map(brokers.figures, answering)), strict=True))
         accepted: dict[str, float | None] = {}
         for pod in seen.pods:
-            if pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"):
+            # One without a node has not read the Secret yet.
+            if node_name(pod) and pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"):
                 node_id = pods.node_id_of(pod)
                 told = None if node_id is None else figures.get(node_id)
                 accepted[pod["metadata"]["name"]] = None if told is None else told.secrets
         return replace(seen, secrets_accepted=accepted)
 
     async def _with_stranded(self, seen: Look, cluster: Cluster, brokers: Brokers, answering: tuple[int, ...]) -> Look:
-        """Brokers that are to get another address of their bucket are asked whether the one they have still works."""
-        asked = {node_id: uid for node_id, uid in at_other_address(seen, cluster).items() if node_id in answering}
-        told = zip(asked.values(), await asyncio.gather(*map(brokers.figures, asked)), strict=True)
-        failing = [uid for uid, figures in told if figures is not None and figures.is_bucket_failing]
-        failing += [uid for node_id, uid in asked.items() if node_id in seen.astray]
+        """Brokers that are to get another address or key of a bucket are asked whether the one they have still works."""
+        asked = [each for each in may_be_stranded(seen, cluster) if each in answering]
+        figures = dict(zip(asked, await asyncio.gather(*map(brokers.figures, asked)), strict=True))
+        failing = stranded_pods(seen, cluster, figures) if asked else []
         return replace(seen, stranded=self._stranded.since(failing, self._now()))
 
     async def _ask(

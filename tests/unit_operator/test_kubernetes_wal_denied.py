@@ -1,0 +1,39 @@
+"""Only the logs' bucket denies the key: brokers stay ready, acknowledge nothing, and cannot be drained."""
+
+from unit_operator.test_kubernetes_cannot_start import BAD, FIRST, GOOD, uids
+from unit_operator.test_kubernetes_ports import CLOSED
+from unit_operator.test_kubernetes_unready import at, cluster, images, renewed
+
+
+def serving(**spec):
+    world, reconciler = cluster(
+        image=FIRST, wal={"type": "S3", "s3": {"bucket": "logs"}}, maintenanceWindows=CLOSED, **spec
+    )
+    world.settle(reconciler)
+    return world, reconciler, uids(world)
+
+
+def test_a_correction_reaches_them_without_a_rollout():
+    world, reconciler, before = serving()
+    world.wal_denied_images = {FIRST}
+    world.run(reconciler, 10, seconds=30)
+    assert renewed(world, before) == []
+    world.change(image=GOOD)
+    world.run(reconciler, 60, seconds=5)
+    assert (images(world), world.condition("Ready")["status"]) == ({GOOD}, "True")
+
+
+def test_a_correction_that_fails_costs_one_broker():
+    world, reconciler, before = serving()
+    world.wal_denied_images = {FIRST}
+    world.change(image=BAD)
+    world.run(reconciler, 60, seconds=5)
+    assert len(renewed(world, before)) == 1
+
+
+def test_an_outage_is_no_denial():
+    world, reconciler, before = serving(storage=at("store.example"))
+    world.controllers.dead_endpoints = {"store.example": world.api.now}
+    world.change(image=GOOD)
+    world.run(reconciler, 30, seconds=10)
+    assert renewed(world, before) == []
