@@ -99,3 +99,19 @@ def test_a_store_that_fails_every_third_request_passes_within_a_few_checks_and_i
             run_virtual(check_bucket(bucket, f"n{attempt:03}"))
             passed += 1
     assert passed >= 25
+
+
+def test_a_check_outlasts_a_second_of_throttling() -> None:
+    async def scenario() -> None:
+        bucket = MemoryBucket(faults=Faults(latency_s=(0.01, 0.01)))
+        check = asyncio.ensure_future(check_bucket(bucket, "n1"))
+        while not bucket.requests["list"]:
+            await asyncio.sleep(0.001)
+        bucket.faults.outage = True
+        await asyncio.sleep(1)
+        assert not check.done()
+        bucket.faults.outage = False
+        await check
+        assert bucket.store.keys() == []
+
+    run_virtual(scenario())

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from automq_broker.adapters.metered_bucket import MeteredBucket
-from automq_broker.ports import BucketDenied
+from automq_broker.contract.metrics import WAL_DENIED, Sample
+from automq_broker.ports import BucketDenied, BucketUnavailable
 from twins.cluster_world import ClusterWorld
 from twins.memory_bucket import Faults, MemoryBucket
 from twins.virtual_time import run_virtual
@@ -45,5 +46,26 @@ def test_a_trouble_stays_while_its_call_hangs_and_between_two_rounds_of_deletion
         hanging.cancel()
         await asyncio.sleep(20)
         assert (reads.trouble, deletions.trouble) == (None, None)
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("fault", ["denied", "outage"])
+@pytest.mark.parametrize("call", ["bulk", "claim", "trim", "upload"])
+def test_a_log_counts_as_denied_for_its_writes_and_not_for_an_outage_or_deletions(call: str, fault: str) -> None:
+    """The operator restarts such a broker without a drain."""
+
+    async def scenario() -> None:
+        objects, log = (MeteredBucket(MemoryBucket(faults=Faults(**{fault: True}))) for _ in range(2))
+        objects.wal_bucket = log
+        calls = {
+            "bulk": lambda: log.put("a", [b"1"], if_absent=True),
+            "claim": lambda: log.put_if_match("a", b"1", "etag"),
+            "trim": lambda: log.delete_many(["a"]),
+            "upload": lambda: objects.put("a", [b"1"]),
+        }
+        with pytest.raises((BucketDenied, BucketUnavailable)):
+            await calls[call]()
+        assert Sample(WAL_DENIED, int(fault == "denied" and call in ("bulk", "claim"))) in objects.samples()
 
     run_virtual(scenario())

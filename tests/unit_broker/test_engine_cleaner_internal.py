@@ -143,3 +143,17 @@ async def test_share_state_is_compacted_at_8_mib_and_as_much_transaction_state_i
         assert [each.removed_records() for each in partitions] == [59, 0]
         await asyncio.sleep(600)
         assert [each.removed_records() for each in partitions] == [59, 59]
+
+
+@story
+async def test_what_the_bucket_holds_is_compacted_while_uploads_stand_still() -> None:
+    """On a full disk they wait for the room that this makes."""
+    async with World().life(config=BUSY) as life:
+        (partition,) = await opened(life, name=GROUPS_TOPIC)
+        await asyncio.sleep(20)
+        await asyncio.gather(partition.append(LARGE), partition.append(LARGE))
+        await upload(life)
+        async with life.running.engine.uploader.alone():
+            await partition.append(LARGE)
+            await asyncio.sleep(60)
+            assert partition.removed_records() == 1
