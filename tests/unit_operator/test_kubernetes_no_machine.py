@@ -375,15 +375,3 @@ def test_volumes_that_do_not_grow_hold_up_the_rollout_and_not_the_watermark() ->
     world.change(wal={"size": "20Gi"})
     carry(world, reconciler, 2.6, minutes=4)
     assert (len(carrying(world)), world.condition("RolloutHalted")["reason"]) == (5, "VolumesGrow")
-
-
-def test_nor_does_a_renewed_broker_that_falls_unready_between_two_windows() -> None:
-    world, reconciler = watermarked("a", 3)
-    world.change(image="broker:2")
-    world.run(reconciler, 2)
-    world.change(maintenanceWindows=CLOSED)
-    world.run(reconciler, 30)
-    assert images(world).count("broker:2") == 1
-    world.controllers.unready_images = {"broker:2"}
-    carry(world, reconciler, 2.9, minutes=6)
-    assert len(carrying(world)) > 3

@@ -40,7 +40,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
     if gate in ("retention", "growing") and memory.rolling is not None and _may_be_put_off(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
-    if gate in ("failed form", "window"):
+    if gate and memory.rolling is not None and not world.is_wanted(memory.rolling):
         memory = replace(memory, rolling=None)  # the turn of a broker that is gone would hold up the watermark
     if gate or target is None:
         count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"

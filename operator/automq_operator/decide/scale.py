@@ -175,6 +175,8 @@ def _scale_in(
     after = _with_one_less(world, plan.memory, mean)
     if after is None:
         return _defer(plan, "simulation", f"{seen}, but only one broker serves")
+    if [each.node_id for each in world.instances if each.is_working] == [world.first_to_go]:
+        return _defer(plan, "simulation", f"{seen}, but broker {world.first_to_go} is the only one that is ready")
     if after >= policy.high * policy.in_margin:
         return _defer(plan, "simulation", f"{seen}, but {count - 1} brokers would be at {after:.0%}")
     if since_s < policy.in_pause_s:
