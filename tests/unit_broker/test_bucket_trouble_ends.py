@@ -51,7 +51,7 @@ def test_a_trouble_stays_while_its_call_hangs_and_between_two_rounds_of_deletion
 
 
 @pytest.mark.parametrize("fault", ["denied", "outage"])
-@pytest.mark.parametrize("call", ["bulk", "claim", "trim", "upload"])
+@pytest.mark.parametrize("call", ["bulk", "claim", "read back", "trim", "upload"])
 def test_a_log_counts_as_denied_for_its_writes_and_not_for_an_outage_or_deletions(call: str, fault: str) -> None:
     """The operator restarts such a broker without a drain."""
 
@@ -61,11 +61,14 @@ def test_a_log_counts_as_denied_for_its_writes_and_not_for_an_outage_or_deletion
         calls = {
             "bulk": lambda: log.put("a", [b"1"], if_absent=True),
             "claim": lambda: log.put_if_match("a", b"1", "etag"),
+            "read back": lambda: log.get_with_etag("a"),
             "trim": lambda: log.delete_many(["a"]),
             "upload": lambda: objects.put("a", [b"1"]),
         }
         with pytest.raises((BucketDenied, BucketUnavailable)):
             await calls[call]()
-        assert Sample(WAL_DENIED, int(fault == "denied" and call in ("bulk", "claim"))) in objects.samples()
+        assert (
+            Sample(WAL_DENIED, int(fault == "denied" and call in ("bulk", "claim", "read back"))) in objects.samples()
+        )
 
     run_virtual(scenario())

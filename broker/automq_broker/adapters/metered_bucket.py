@@ -103,8 +103,8 @@ class MeteredBucket:
 
     @property
     def denies_writes(self) -> bool:
-        """Whether a `denial` keeps objects from being stored."""
-        return any(isinstance(self._troubles.get(kind), BucketDenied) for kind in ("put", "put_if_match"))
+        """Whether a `denial` keeps objects from being stored. A swap that failed goes on only once it was read back."""
+        return any(isinstance(self._troubles.get(kind), BucketDenied) for kind in ("put", "put_if_match", "get"))
 
     def calls(self) -> dict[str, int]:
         """Calls so far as "kind result" -> count; result is ok or the error's name."""
