@@ -4,17 +4,14 @@ A store that answers 200 to a conditional write whose condition fails would let 
 object, win at once. Such stores exist, so nothing is taken on trust.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol, TypeVar, runtime_checkable
+from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
 
 from automq_broker.kernel.errors import Refused
-from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, NotFound, PreconditionFailed
-
-T = TypeVar("T")
+from automq_broker.ports import Bucket, BucketDenied, NotFound, PreconditionFailed
+from automq_broker.store.retries import retry_briefly
 
 _PREFIX = "selftest/"
-_PAUSES_S = (0.1, 0.2, 0.4, 0.8)
 
 
 @runtime_checkable
@@ -35,14 +32,15 @@ async def check_bucket(bucket: Bucket, nonce: str) -> None:
 
     `nonce` makes the key this call's own: letters and digits, never used before. About ten requests.
     Raises Refused with one clear line when the bucket breaks a promise or denies access. Raises BucketUnavailable when
-    it cannot be reached; the whole check may then be repeated with another nonce.
+    it cannot be reached; the whole check may then be repeated with another nonce. The two writes that are to succeed are
+    tried once: after a lost answer, their repetition would look like a broken promise.
     """
     key = f"{_PREFIX}{nonce}"
     try:
         await _check_create(bucket, key)
         await _check_replace(bucket, key)
         await _check_listing(bucket, key)
-        await _repeated(lambda: bucket.delete_many([key]))
+        await retry_briefly(lambda: bucket.delete_many([key]))
         await _check_gone(bucket, key)
     except BucketDenied as error:
         raise Refused(f"the bucket denies access: {error}") from error
@@ -54,7 +52,7 @@ async def _check_create(bucket: Bucket, key: str) -> None:
     except PreconditionFailed:
         raise Refused("the bucket says that a key exists which was never written (If-None-Match: *)") from None
     try:
-        await _repeated(lambda: bucket.put(key, [b"second"], if_absent=True))
+        await retry_briefly(lambda: bucket.put(key, [b"second"], if_absent=True))
     except PreconditionFailed:
         pass
     else:
@@ -62,17 +60,17 @@ async def _check_create(bucket: Bucket, key: str) -> None:
             "this store ignores If-None-Match on PUT: two writers could both create one object. "
             "Use a store with conditional writes (AWS S3, SeaweedFS, MinIO, Cloudflare R2)"
         )
-    if bytes(await _repeated(lambda: bucket.get(key))) != b"first":
+    if bytes(await retry_briefly(lambda: bucket.get(key))) != b"first":
         raise Refused("the bucket answered 412 to a conditional write and stored it all the same")
 
 
 async def _check_replace(bucket: Bucket, key: str) -> None:
-    data, first = await _repeated(lambda: bucket.get_with_etag(key))
+    data, first = await retry_briefly(lambda: bucket.get_with_etag(key))
     second = await bucket.put_if_match(key, b"third", first)
     if second == first or data != b"first":
         raise Refused("the bucket's ETag did not change with the bytes of the object")
     try:
-        await _repeated(lambda: bucket.put_if_match(key, b"fourth", first))
+        await retry_briefly(lambda: bucket.put_if_match(key, b"fourth", first))
     except PreconditionFailed:
         pass
     else:
@@ -80,38 +78,25 @@ async def _check_replace(bucket: Bucket, key: str) -> None:
             "this store ignores If-Match on PUT: two controllers could both win the metadata. "
             "Use a store with conditional writes (AWS S3, SeaweedFS, MinIO, Cloudflare R2)"
         )
-    if await _repeated(lambda: bucket.get_with_etag(key)) != (b"third", second):
+    if await retry_briefly(lambda: bucket.get_with_etag(key)) != (b"third", second):
         raise Refused("the bucket does not return what was written last: it is not strongly consistent")
-    if bytes(await _repeated(lambda: bucket.get(key, 1, 3))) != b"hi":
+    if bytes(await retry_briefly(lambda: bucket.get(key, 1, 3))) != b"hi":
         raise Refused("the bucket does not honour ranged reads")
 
 
 async def _check_listing(bucket: Bucket, key: str) -> None:
-    if [found.key for found in await _repeated(lambda: bucket.list(key))] != [key]:
+    if [found.key for found in await retry_briefly(lambda: bucket.list(key))] != [key]:
         raise Refused("the bucket does not list a key that was just written: its listings are not consistent")
-    if await _repeated(lambda: bucket.list(key, key)):
+    if await retry_briefly(lambda: bucket.list(key, key)):
         raise Refused("the bucket lists from the beginning when it is told to start after a key: no listing would end")
 
 
 async def _check_gone(bucket: Bucket, key: str) -> None:
     try:
-        await _repeated(lambda: bucket.head(key))
+        await retry_briefly(lambda: bucket.head(key))
     except NotFound:
         return
     raise Refused("the bucket still shows a key that was deleted")
-
-
-async def _repeated(call: Callable[[], Awaitable[T]]) -> T:
-    """A store that throttles hardly ever answers all requests of a check in a row.
-
-    Not for the two writes that are to succeed: after a lost answer, their repetition would look like a broken promise.
-    """
-    for pause_s in _PAUSES_S:
-        try:
-            return await call()
-        except BucketUnavailable:
-            await asyncio.sleep(pause_s)
-    return await call()
 
 
 __all__ = ["Learning", "check_bucket", "learn_about"]

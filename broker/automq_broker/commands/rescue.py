@@ -202,8 +202,9 @@ async def _check(bucket: "Bucket") -> None:
     import uuid  # noqa: PLC0415
 
     from automq_broker.adapters.bucket_selftest import check_bucket  # noqa: PLC0415
+    from automq_broker.store.retries import retry_briefly  # noqa: PLC0415
 
-    await check_bucket(bucket, uuid.uuid4().hex)
+    await retry_briefly(lambda: check_bucket(bucket, uuid.uuid4().hex))
 
 
 def _print_plan(plan: "RescuePlan", survey: "Survey", wal_note: str) -> None:

@@ -23,6 +23,7 @@ from automq_broker.log.checkpoint_set import Valid, decode_set, encode_set
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Clock, Metadata, NotFound, ObjectStat
 from automq_broker.store.damage import Damage
+from automq_broker.store.retries import retry_briefly
 from automq_broker.wire.codes import ErrorCode
 
 R = TypeVar("R")
@@ -148,7 +149,7 @@ class ProducerArchive:
 
     async def _get(self, key: str, failures: list[Exception]) -> dict[StreamId, Valid]:
         try:
-            return await self._get_intact(key)
+            return await retry_briefly(lambda: self._get_intact(key))
         except NotFound:
             pass  # deleted since it was listed
         except (BucketUnavailable, BucketDenied, TimeoutError) as failure:

@@ -66,4 +66,14 @@ class Retries:
             await backoff.wait()
 
 
-__all__ = ["DELAY_S_MAX", "FIRST_DELAY_S", "Backoff", "Retries"]
+async def retry_briefly(call: Callable[[], Awaitable[T]]) -> T:
+    """For one of many calls that fail as a whole: a store that throttles hardly ever answers all of them at the first try."""
+    for pause_s in (0.1, 0.2, 0.4, 0.8):
+        try:
+            return await call()
+        except BucketUnavailable:
+            await asyncio.sleep(pause_s)
+    return await call()
+
+
+__all__ = ["DELAY_S_MAX", "FIRST_DELAY_S", "Backoff", "Retries", "retry_briefly"]

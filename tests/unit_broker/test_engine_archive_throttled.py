@@ -1,0 +1,28 @@
+"""An emptied partition reads the producer archives of all brokers, on a store that fails some of the requests."""
+
+import asyncio
+
+from automq_broker.log.checkpoint_set import encode_set
+from automq_broker.objects.keys import producers_key
+from automq_broker.wire.records import Record, encode_batch
+from twins.engine_world import World
+from twins.group_broker import story
+from unit_broker.test_engine_cleaner import opened
+from unit_broker.test_engine_cleaner_safety import store
+
+
+@story
+async def test_an_idempotent_producer_is_served_within_seconds():
+    world = World()
+    async with world.life() as life:
+        (partition,) = await opened(life, cleanup_policy="delete")
+        await store(life, partition, b"gone")
+        await life.running.engine.trimmer.advance_start(partition, 1)
+    for node_id in range(2, 102):
+        world.store.plant(producers_key(node_id, 1), bytes(encode_set({})))
+    async with world.life() as life:
+        life.bucket.faults.unavailable = 0.2
+        (partition,) = await opened(life)
+        batch = encode_batch([Record(value=b"v")], producer_id=8, producer_epoch=0, base_sequence=0)
+        await asyncio.wait_for(partition.append(bytearray(batch)), 20)
+        assert partition.log.high_watermark == 2
