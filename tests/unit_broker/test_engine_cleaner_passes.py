@@ -262,6 +262,23 @@ def test_uploads_that_stand_still_hold_the_cleaner_up_for_two_minutes_each_time(
     play(scenario, dataclasses.replace(SMALL, upload_interval_s=60.0, cleaning=cleaning), **configs)
 
 
+def test_a_later_burst_is_yielded_to_though_no_pass_saw_the_calm() -> None:
+    async def scenario(life: Life, partition: Partition) -> None:
+        engine = life.running.engine
+        for _ in range(2):
+            await store(life, partition, b"old", b"new")
+            async with engine.uploader.alone():
+                while not engine.admission.is_slowing:
+                    await put(life, partition, {b"k": random.Random(1).randbytes(50_000)})
+                look = asyncio.ensure_future(engine.cleaner.look())
+                await asyncio.sleep(100)
+                assert not look.done()
+                assert await look == 1
+            await asyncio.sleep(300)
+
+    play(scenario)
+
+
 @pytest.mark.parametrize(("last_keys", "objects"), [(4, 1), (8, 2)])
 def test_a_pass_holds_no_more_than_one_object_may_have(last_keys: int, objects: int) -> None:
     async def scenario() -> None:

@@ -72,7 +72,7 @@ class _Written:
 
 
 class CleanerPass:
-    """Raises NotMine when the partition or its objects changed meanwhile, Unreadable, HelperLost."""
+    """Raises NotMine when the partition or its objects changed meanwhile, Unreadable, HelperLost, TimeoutError."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class CleanerPass:
         self._aborted = aborted
         self._policy_of = policy_of
         self._is_pressed = is_pressed
-        self._yielded_s = 0.0
+        self._yielded_s, self._read_at = 0.0, clock.monotonic()
         self.rests = rests
         self._workers = workers
         self._limits = config
@@ -290,12 +290,12 @@ class CleanerPass:
 
     async def _yield_to_uploads(self) -> None:
         """They need the bucket more, for the length of a burst. Beyond that they may wait for the room that a pass makes."""
-        while self._is_pressed():
-            if self._yielded_s >= _PRESSED_S_MAX:
-                return
+        if not self._is_pressed() or self._clock.monotonic() - self._read_at > _PRESSED_S_MAX:
+            self._yielded_s = 0.0
+        while self._is_pressed() and self._yielded_s < _PRESSED_S_MAX:
             await asyncio.sleep(_PRESSED_S)
             self._yielded_s += _PRESSED_S
-        self._yielded_s = 0.0
+        self._read_at = self._clock.monotonic()
 
     async def _throttle(self, size: float) -> None:
         """In steps, so that a new limit counts at once."""

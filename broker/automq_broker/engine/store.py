@@ -7,6 +7,8 @@ for again on another connection where one says nothing (`hedging`).
 """
 
 import asyncio
+import itertools
+import math
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
@@ -34,7 +36,7 @@ _LEFT_MAX = 2
 
 
 class Store:
-    """A Bucket for the engine's loops. Raises only NotFound, PreconditionFailed and Corrupt; never gives up otherwise."""
+    """A Bucket for the engine's loops. Raises only NotFound, PreconditionFailed and Corrupt; never gives up unasked."""
 
     def __init__(self, bucket: Bucket, rng: random.Random) -> None:
         self._bucket = bucket
@@ -58,15 +60,26 @@ class Store:
         """Repeat an attempt that takes and gives back what others need, too: a store may withhold one object for ever."""
         return await self._retries.until_answered(attempt)
 
-    async def put_new(self, key: str, encoded: EncodedObject, *, is_hedged: bool = True) -> None:
-        """Store a new object durably; success also if an earlier attempt of ours had arrived after all."""
+    async def put_new(
+        self, key: str, encoded: EncodedObject, *, is_hedged: bool = True, tries_max: float = math.inf
+    ) -> None:
+        """Store a new object durably; success also if an earlier attempt of ours had arrived after all.
+
+        Raises TimeoutError after `tries_max`. They are counted and not timed, so that a slow line is no failure.
+        """
+        tries = itertools.count()
 
         def put() -> Awaitable[str]:
             return self._bucket.put(key, encoded.segments, if_absent=True)
 
+        def attempt() -> Awaitable[str]:
+            if next(tries) >= tries_max:
+                raise TimeoutError(f"the bucket does not take an object of {encoded.size} bytes")
+            return self._writes.ask(put, encoded.size, is_hedged=is_hedged)
+
         while True:
             try:
-                await self._retries.until_answered(lambda: self._writes.ask(put, encoded.size, is_hedged=is_hedged))
+                await self._retries.until_answered(attempt)
             except PreconditionFailed:
                 try:
                     await self._compare(key, encoded)

@@ -16,6 +16,9 @@ from automq_broker.metadata.commands import AdvanceStart
 from automq_broker.ports import Clock, Metadata
 from automq_broker.wire.codes import ErrorCode
 
+_LATE_S = 10.0
+"""Then what the bucket holds is dropped ahead of the rest: on a full disk the upload waits for that room."""
+
 
 class Trimmer:
     """Each partition is answered for itself; who stops waiting takes nothing from the others."""
@@ -55,7 +58,11 @@ class Trimmer:
         while (head := self._metadata.state.stream_head(stream_id)) and head.committed_end < needed:
             if not partition.is_held:
                 raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            await self.upload_with_others(stream_id)
+            try:
+                async with asyncio.timeout(_LATE_S if stored_end is None else None):
+                    await self.upload_with_others(stream_id)
+            except TimeoutError:
+                await self.advance_start(partition, head.committed_end)
         await self._keep_producers(partition, start_offset)
         command = AdvanceStart(stream_id=stream_id, start_offset=start_offset, now_ms=self._clock.now_ms())
         try:

@@ -8,6 +8,7 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -33,6 +34,8 @@ from automq_broker.ports import Clock, Metadata, Workers
 _PASSES_MAX = 20
 """Over the outputs of one plan; each writes less than the one before, unless ranges expire faster than they are written."""
 
+_RUN_TRIES_MAX = 40
+"""About two minutes. A full disk refuses an object for ever, while the next partition's pass may make room."""
 _LOOK_AGAIN_S = 30.0
 
 _PUTS = 2
@@ -200,12 +203,12 @@ class CompactionWork:
         """One object with `batches` in the place of those that hold `spans`, which follow each other, and nothing else.
 
         `date_ms` is its date in the metadata, if not now. Its header keeps the true one, by which a rescue finds the later
-        of two objects. Raises NotMine if they do not hold them any more.
+        of two objects. Raises NotMine if they do not hold them any more, TimeoutError if the bucket keeps refusing it.
         """
         run = self._run(slice_of(spans), batches, checkpoint)
         (object_id,) = await self._ids.take(1)
         header = self._header(objects.ObjectKind.STREAM, object_id)
-        row = await self._put(header, await workers.run(self._encode, header, [run]))
+        row = await self._put(header, await workers.run(self._encode, header, [run]), _RUN_TRIES_MAX)
         if date_ms is not None:
             row = replace(row, created_ms=date_ms)
         try:
@@ -232,8 +235,11 @@ class CompactionWork:
     def _encode(self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice]) -> objects.EncodedObject:
         return objects.encode_object(header, slices, block_bytes=self._config.block_size_bytes)
 
-    async def _put(self, header: objects.ObjectHeader, encoded: objects.EncodedObject) -> ObjectRow:
-        await self._store.put_new(keys.data_key(header.object_id), encoded, is_hedged=encoded.size < HEDGED_BYTES_MAX)
+    async def _put(
+        self, header: objects.ObjectHeader, encoded: objects.EncodedObject, tries_max: float = math.inf
+    ) -> ObjectRow:
+        key, is_hedged = keys.data_key(header.object_id), encoded.size < HEDGED_BYTES_MAX
+        await self._store.put_new(key, encoded, is_hedged=is_hedged, tries_max=tries_max)
         return object_row(header, encoded)
 
     async def _slice(self, planned: PlannedSlice, pieces: Pieces) -> objects.StreamSlice:

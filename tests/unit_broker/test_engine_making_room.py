@@ -1,0 +1,63 @@
+"""The bucket's disk is full: what makes room does not wait for what needs it."""
+
+import asyncio
+from random import Random
+
+from automq_broker.ports import BucketUnavailable
+from twins.engine_world import World
+from twins.group_broker import story
+from unit_broker.test_engine_cleaner import SMALL, opened, put, upload
+
+
+def leave_room(life, monkeypatch, size_bytes):
+    store = life.bucket.put
+
+    async def unless_full(key, segments, **options):
+        if key.startswith("data/") and sum(map(len, segments)) > size_bytes:
+            raise BucketUnavailable("no space left on device")
+        return await store(key, segments, **options)
+
+    monkeypatch.setattr(life.bucket, "put", unless_full)
+
+
+@story
+async def test_a_pass_whose_output_does_not_fit_lets_the_next_one_go_first(monkeypatch):
+    async with World().life(config=SMALL) as life:
+        (table,), (counter,) = await opened(life, name="table"), await opened(life, name="counter")
+        for partition, keys in ((table, 39), (counter, 1)):
+            for number in range(40):
+                await put(life, partition, {b"%d" % (number % keys): Random(number).randbytes(5000)})
+            await upload(life)
+        leave_room(life, monkeypatch, 50_000)
+        await asyncio.wait_for(life.running.engine.cleaner.look(), 300)
+        assert (table.removed_records(), counter.removed_records()) == (0, 39)
+        monkeypatch.undo()
+        await asyncio.sleep(61)
+        await life.running.engine.cleaner.look()
+        assert table.removed_records() == 1
+
+
+async def starts_before_and_after_room(monkeypatch, **options):
+    async with World().life(config=SMALL) as life:
+        (partition,) = await opened(life, cleanup_policy="delete")
+        await put(life, partition, {b"k": b"uploaded"})
+        await upload(life)
+        leave_room(life, monkeypatch, 0)
+        await put(life, partition, {b"k": b"waiting"})
+        deletion = asyncio.ensure_future(life.running.engine.trimmer.advance_start(partition, 2, **options))
+        await asyncio.sleep(25)
+        before = partition.log.start_offset
+        assert not deletion.done()
+        monkeypatch.undo()
+        await deletion
+        return before, partition.log.start_offset
+
+
+@story
+async def test_deleting_all_records_drops_the_uploaded_ones_first(monkeypatch):
+    assert await starts_before_and_after_room(monkeypatch) == (1, 2)
+
+
+@story
+async def test_records_that_are_replaced_stay_until_their_replacement_is_stored(monkeypatch):
+    assert await starts_before_and_after_room(monkeypatch, stored_end=2) == (0, 2)
