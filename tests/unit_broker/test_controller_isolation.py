@@ -234,3 +234,12 @@ async def test_a_fenced_broker_follows_the_last_serving_one_at_once_when_that_st
     await first.node.stop()
     await asyncio.sleep(3)
     assert second.node.is_active_controller
+
+
+@pytest.mark.parametrize("seed", range(5))
+@story
+async def test_the_copy_of_a_living_brokers_log_is_refused_while_a_dead_controller_is_succeeded(seed) -> None:
+    world = ClusterWorld(seed)
+    world.kill((await world.cluster(2))[0])
+    with pytest.raises(Refused, match="broker 1 is alive"):
+        await state_without(MemoryBucket(world.store), 1, Random(1))

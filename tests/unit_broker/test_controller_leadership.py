@@ -8,7 +8,7 @@ from uuid import UUID
 
 import pytest
 from automq_broker.controller.head import RetryingBucket
-from automq_broker.controller.values import ControllerConfig, Role
+from automq_broker.controller.values import ELECTION_S, ControllerConfig, Role
 from automq_broker.kernel.errors import NotMine, Refused, Retry
 from automq_broker.metadata.commands import AllocateProducerIds
 from automq_broker.metadata.snapshots import state_as_data
@@ -81,7 +81,7 @@ def test_a_repair_finds_a_dead_controller_dead_whatever_its_session(config):
         first = await world.started(0)
         await register(first, 0)
         kill(first)
-        await asyncio.wait_for(state_without(MemoryBucket(world.store), 0, Random(1)), 92)
+        await asyncio.wait_for(state_without(MemoryBucket(world.store), 0, Random(1)), 92 + ELECTION_S)
 
     run_virtual(scenario())
 

@@ -34,7 +34,8 @@ def accept_copy(settings: Settings, node_id: int | None, yes: bool, as_json: boo
 
     A broker refuses a log that was copied (a new disk, a restored backup), since a copy may lack what was acknowledged
     after it was made. This compares the copy with the metadata and refuses one that is behind them, or whose broker
-    lives. What was acknowledged and not uploaded after a copy was made is known to the original alone: so only a copy
+    the cluster hears from; one that is cut off may still be serving.
+    What was acknowledged and not uploaded after a copy was made is known to the original alone: so only a copy
     made after the broker's process had ended is whole. Exit codes: 0 the broker may start on it, 1 refused.
     """
     settings = broker_settings(node_id, settings)

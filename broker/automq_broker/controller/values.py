@@ -24,6 +24,9 @@ from automq_broker.metadata.head import ActiveController, Head
 
 MIB = 1 << 20
 
+ELECTION_S = 4.0
+"""From the end of a dead controller's session until a broker that lives has changed the head."""
+
 NOT_LOADED = -1
 """In the place of a commit: a broker asks for the tail that cannot load the metadata from the bucket."""
 
@@ -219,6 +222,7 @@ class Quorum:
 
 
 __all__ = [
+    "ELECTION_S",
     "NOT_LOADED",
     "OWN_SPEECH",
     "ClusterConfig",

@@ -11,7 +11,7 @@ from itertools import count
 from random import Random
 
 from automq_broker.controller.head import Confirmed, Overtaken, RetryingBucket
-from automq_broker.controller.values import ControllerConfig
+from automq_broker.controller.values import ELECTION_S, ControllerConfig
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
 from automq_broker.log import checkpoint
@@ -54,9 +54,8 @@ from automq_broker.wire.batches import empty_batch
 _CLOCKS_APART_MS = 3_600_000
 """The last controller, whose producer ids no checkpoint may know, can have been ahead of this machine."""
 
-_WATCH_S = 12
-"""A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s, and the
-last candidate takes a released one after 10 s."""
+_WATCH_S = 10
+"""A head that must be replaced is watched at least this long: by default a controller at work renews it every 3 s."""
 
 _BATCH_OFFSETS_MAX = 1 << 31
 
@@ -70,7 +69,7 @@ class _Filled:
 
 def watch_seconds(seen: SeenHead) -> int:
     """How long `watch_head` takes at most."""
-    return _WATCH_S if seen.head is None else max(_WATCH_S, round(seen.head.patience_s))
+    return _WATCH_S if seen.head is None else max(_WATCH_S, round(seen.head.patience_s + ELECTION_S))
 
 
 async def watch_head(bucket: Bucket, seen: SeenHead, waited: Callable[[float], None]) -> None:

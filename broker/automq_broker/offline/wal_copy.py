@@ -10,7 +10,7 @@ from random import Random
 
 from automq_broker.controller.head import Confirmed, RetryingBucket
 from automq_broker.controller.loading import load_state
-from automq_broker.controller.values import ControllerConfig
+from automq_broker.controller.values import ELECTION_S, ControllerConfig
 from automq_broker.engine.wal_rollback import first_of_epoch
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, StreamId
@@ -49,7 +49,7 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
         is_controller = head.controller.node_id == node_id and not head.is_released
         if has_moved and is_controller:
             raise Refused(f"broker {node_id} is alive: it is the controller, and writes to the bucket. Stop it first")
-        is_still = still_s >= max(config.session_s, head.patience_s)
+        is_still = still_s >= max(config.session_s, head.patience_s) + ELECTION_S
         if is_still or not is_controller:
             try:
                 state = (await load_state(retrying, head, config)).state
@@ -58,7 +58,7 @@ async def state_without(bucket: Bucket, node_id: NodeId, rng: Random) -> State:
             node = state.nodes.get(node_id)
             if is_still or node is None or node.status is not NodeStatus.ACTIVE:
                 return state
-        if total_s >= max(_PATIENCE_S, head.patience_s):
+        if total_s >= max(_PATIENCE_S, head.patience_s + ELECTION_S):
             raise Refused(f"broker {node_id} is alive: the controller hears from it. Stop it first")
         await asyncio.sleep(_LOOK_S)
         still_s += _LOOK_S
