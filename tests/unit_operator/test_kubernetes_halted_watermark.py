@@ -44,3 +44,20 @@ def test_the_turn_of_a_broker_that_is_gone_does_not_last_as_long_as_a_pause():
     world.change(autoscaling=scaling)
     carry(world, reconciler, 1.9, minutes=8)
     assert len(carrying(world)) > 2
+
+
+def test_the_last_broker_that_is_spared_in_its_turn_gets_company():
+    world, reconciler = watermarked("ab", 3, low=0.2)
+    world.controllers.missing_images = {"broker:2"}
+    world.change(image="broker:2", brokers={"replicas": 3, "paused": [1000]})
+    world.run(reconciler, 15)
+    scaling = world.resource["spec"]["autoscaling"] | {"minReplicas": 1}
+    world.change(autoscaling=scaling | {"maxReplicas": 2})
+    while not world.brokers[0].cordoned:
+        world.run(reconciler, 1, seconds=10)
+    world.change(autoscaling=scaling | {"maxReplicas": 1}, brokers={"replicas": 3, "paused": []})
+    world.run(reconciler, 20, seconds=10)
+    world.controllers.missing_images = set()
+    world.change(autoscaling=scaling)
+    carry(world, reconciler, 0.95, minutes=15)
+    assert len(carrying(world)) == 2

@@ -40,8 +40,9 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
     memory = replace(memory, moving_since=(memory.moving_since or now) if gate == "moving" else None)
     if gate in ("retention", "growing") and memory.rolling is not None and _may_be_put_off(world, memory.rolling):
         return _give_back(world, memory, memory.rolling)
-    if gate and memory.rolling is not None and not world.is_wanted(memory.rolling):
-        memory = replace(memory, rolling=None)  # the turn of a broker that is gone would hold up the watermark
+    is_gone = memory.rolling is not None and not world.is_wanted(memory.rolling)
+    if gate in ("failed form", "window") or (gate and is_gone):
+        memory = replace(memory, rolling=None)  # a turn that cannot go on would hold up the watermark
     if gate or target is None:
         count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
         reason = f"{count} to be restarted, but {why}"
