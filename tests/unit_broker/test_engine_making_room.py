@@ -31,6 +31,9 @@ async def test_a_pass_whose_output_does_not_fit_lets_the_next_one_go_first(monke
         leave_room(life, monkeypatch, 50_000)
         await asyncio.wait_for(life.running.engine.cleaner.look(), 300)
         assert (table.removed_records(), counter.removed_records()) == (0, 39)
+        for _ in range(3):
+            await asyncio.sleep(61)
+            assert await life.running.engine.cleaner.look() == 0
         monkeypatch.undo()
         await asyncio.sleep(61)
         await life.running.engine.cleaner.look()

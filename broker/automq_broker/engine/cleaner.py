@@ -17,6 +17,7 @@ from automq_broker.engine.cleaner_survey import CleanerSurvey
 from automq_broker.engine.cleaner_uploads import CleanerUploads
 from automq_broker.engine.object_compaction.reads import Unreadable
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.store import NotTaken
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.objects.cleaning import Cleaning
@@ -124,7 +125,7 @@ class Cleaner:
         # SAFETY: a broker that was cut off or frozen judged by old configs. Each pass compares them with those of the copy.
         if found and not await self._survey.catch_up():
             return 0
-        due = deque(sorted(found, key=lambda each: each.dirt.ratio, reverse=True))
+        due = deque(sorted(found, key=lambda each: (not each.is_failing, each.dirt.ratio), reverse=True))
         nearly_due = {key for key, each in self.progress.items() if each.dirt.is_nearly_due and not each.is_failing}
         stayed_bytes = await self._shared.split({each.partition.stream_id: each.dirt.end for each in due}, nearly_due)
         if now >= self._next_split_at:  # splits that could not wait do not prolong the rest of those that do
@@ -215,7 +216,8 @@ class Cleaner:
             log.error("a partition cannot be compacted by key", extra=told)
         progress.is_failing, progress.unreadable_below = True, below
         progress.not_before = self._clock.monotonic() + progress.wait_s
-        progress.wait_s = min(2 * progress.wait_s, _WAIT_S_MAX)
+        if not isinstance(trouble, NotTaken):  # an outage or a full disk may end at any time
+            progress.wait_s = min(2 * progress.wait_s, _WAIT_S_MAX)
 
 
 def _named(partition: Partition) -> dict[str, object]:

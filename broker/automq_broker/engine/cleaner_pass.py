@@ -39,6 +39,8 @@ from automq_broker.ports import Clock, Helper, Metadata, NotFound, Workers
 T = TypeVar("T")
 
 _PRESSED_S, _PRESSED_S_MAX = 1.0, 120.0
+_BURSTS_APART_S = 240.0
+"""After so long without a read, pressure counts as a new burst. A refused PUT takes less."""
 _THROTTLE_STEP_S = 1.0
 _SMALL_PIECES = 4
 """COST: beside producers a piece is so much smaller. Reading it and freeing it are steps that give no way."""
@@ -290,7 +292,7 @@ class CleanerPass:
 
     async def _yield_to_uploads(self) -> None:
         """They need the bucket more, for the length of a burst. Beyond that they may wait for the room that a pass makes."""
-        if not self._is_pressed() or self._clock.monotonic() - self._read_at > _PRESSED_S_MAX:
+        if not self._is_pressed() or self._clock.monotonic() - self._read_at > _BURSTS_APART_S:
             self._yielded_s = 0.0
         while self._is_pressed() and self._yielded_s < _PRESSED_S_MAX:
             await asyncio.sleep(_PRESSED_S)

@@ -23,7 +23,6 @@ from automq_broker.log.checkpoint_set import Valid, decode_set, encode_set
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Clock, Metadata, NotFound, ObjectStat
 from automq_broker.store.damage import Damage
-from automq_broker.store.retries import retry_briefly
 from automq_broker.wire.codes import ErrorCode
 
 R = TypeVar("R")
@@ -131,29 +130,40 @@ class ProducerArchive:
         """What was found, and why an archive that may hold the rest was not read."""
         wanted, self._wanted = self._wanted, {}
         found: dict[StreamId, Buffer] = {}
-        failures: list[Exception] = []
+        failure: Exception | None = None
         last = ""
         while page := await self._list(last):
             last = page[-1].key
-            for first in range(0, len(page), _READS_AT_ONCE):
-                names = [stat.key for stat in page[first : first + _READS_AT_ONCE]]
-                for checkpoints in await asyncio.gather(*(self._get(name, failures) for name in names)):
-                    for stream_id, (offset, data) in checkpoints.items():
-                        if wanted.get(stream_id) == offset:
-                            found[stream_id] = bytes(data)
-        return found, next(iter(failures), None)
+            failure = await self._search([stat.key for stat in page], wanted, found) or failure
+        return found, failure
+
+    async def _search(
+        self, names: list[str], wanted: Mapping[StreamId, Offset], found: dict[StreamId, Buffer]
+    ) -> Exception | None:
+        """Adds to `found`. Failed reads are repeated while they get fewer: a store that throttles never gives all."""
+        while True:
+            failures: dict[str, Exception] = {}
+            for first in range(0, len(names), _READS_AT_ONCE):
+                some = names[first : first + _READS_AT_ONCE]
+                for checkpoints in await asyncio.gather(*(self._get(name, failures) for name in some)):
+                    found |= {
+                        each: bytes(data) for each, (offset, data) in checkpoints.items() if wanted.get(each) == offset
+                    }
+            if len(failures) in (0, len(names)) or len(found) == len(wanted):
+                return next(iter(failures.values()), None)
+            names = sorted(failures)
 
     async def _list(self, last: str) -> list[ObjectStat]:
         async with asyncio.timeout(_READ_S_MAX):
             return await self._bucket.list(keys.PRODUCERS_PREFIX, last)
 
-    async def _get(self, key: str, failures: list[Exception]) -> dict[StreamId, Valid]:
+    async def _get(self, key: str, failures: dict[str, Exception]) -> dict[StreamId, Valid]:
         try:
-            return await retry_briefly(lambda: self._get_intact(key))
+            return await self._get_intact(key)
         except NotFound:
             pass  # deleted since it was listed
         except (BucketUnavailable, BucketDenied, TimeoutError) as failure:
-            failures.append(failure)
+            failures[key] = failure
         except (Corrupt, Refused) as damage:
             log.error("kept producer state cannot be read", extra={"object": key, "reason": str(damage)})
         return {}

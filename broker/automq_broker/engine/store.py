@@ -35,6 +35,10 @@ _LEFT_MAX = 2
 """Objects that a silent connection may keep in memory although they are stored."""
 
 
+class NotTaken(TimeoutError):
+    """The bucket has refused an object as often as its writer allows."""
+
+
 class Store:
     """A Bucket for the engine's loops. Raises only NotFound, PreconditionFailed and Corrupt; never gives up unasked."""
 
@@ -65,7 +69,7 @@ class Store:
     ) -> None:
         """Store a new object durably; success also if an earlier attempt of ours had arrived after all.
 
-        Raises TimeoutError after `tries_max`. They are counted and not timed, so that a slow line is no failure.
+        Raises NotTaken after `tries_max`. They are counted and not timed, so that a slow line is no failure.
         """
         tries = itertools.count()
 
@@ -74,7 +78,7 @@ class Store:
 
         def attempt() -> Awaitable[str]:
             if next(tries) >= tries_max:
-                raise TimeoutError(f"the bucket does not take an object of {encoded.size} bytes")
+                raise NotTaken(f"the bucket does not take an object of {encoded.size} bytes")
             return self._writes.ask(put, encoded.size, is_hedged=is_hedged)
 
         while True:
@@ -117,4 +121,4 @@ class Store:
         )
 
 
-__all__ = ["Store"]
+__all__ = ["NotTaken", "Store"]

@@ -203,7 +203,7 @@ class CompactionWork:
         """One object with `batches` in the place of those that hold `spans`, which follow each other, and nothing else.
 
         `date_ms` is its date in the metadata, if not now. Its header keeps the true one, by which a rescue finds the later
-        of two objects. Raises NotMine if they do not hold them any more, TimeoutError if the bucket keeps refusing it.
+        of two objects. Raises NotMine if they do not hold them any more, NotTaken if the bucket keeps refusing it.
         """
         run = self._run(slice_of(spans), batches, checkpoint)
         (object_id,) = await self._ids.take(1)
