@@ -37,3 +37,17 @@ def test_an_outage_is_no_denial():
     world.change(image=GOOD)
     world.run(reconciler, 30, seconds=10)
     assert renewed(world, before) == []
+
+
+def test_each_further_correction_is_tried_on_the_broker_that_is_down_already():
+    world, reconciler, before = serving()
+    world.wal_denied_images = {FIRST}
+    for image in ("broker:2", "broker:3", "broker:4"):
+        world.controllers.hanging_images.add(image)
+        world.change(image=image)
+        world.run(reconciler, 30, seconds=8)
+        assert image in images(world)
+        assert len(renewed(world, before)) == 1
+    world.change(image=GOOD)
+    world.run(reconciler, 60, seconds=5)
+    assert images(world) == {GOOD}

@@ -74,10 +74,17 @@ def _way_past(case: Case, away: list[int]) -> str:
 
 def _is_settled(world: World, instance: Instance | None) -> bool:
     """Whether it is ready, waits for its own turn, or fell silent before it: none of these speaks against the wanted form."""
-    if instance is None:
+    if instance is None or _goes_first(world, instance):
         return False
     is_waiting = instance.stalled_since is not None or instance.state is InstanceState.SILENT
     return instance.is_working or (is_waiting and instance.revision != world.revision)
+
+
+def _goes_first(world: World, instance: Instance) -> bool:
+    """It is down already and waits for no turn, so trying the wanted form on it costs nothing."""
+    broker, volume = world.broker(instance.node_id), world.volume(instance.node_id)
+    is_registered = broker is not None and broker.status in (Status.ACTIVE, Status.RECOVERING)
+    return instance.starting_since is not None and not is_registered and not (volume is not None and volume.is_going)
 
 
 def _why_in_doubt(world: World, unready_s: float) -> str:
