@@ -82,6 +82,7 @@ RARE = {
     "automq_balancer_under_way": "the same",
     "automq_transaction_markers_unconfirmed": "the same",
     "automq_balancer_uneven": "while no move helps",
+    "automq_wal_denied": "with a log in a bucket that denies it: test_wal_bucket_metrics.py",
 }
 """Not worth minutes of load here; the unit tests of their rooms show them."""
 
