@@ -51,3 +51,15 @@ def test_each_further_correction_is_tried_on_the_broker_that_is_down_already():
     world.change(image=GOOD)
     world.run(reconciler, 60, seconds=5)
     assert images(world) == {GOOD}
+
+
+def test_a_paused_broker_that_hangs_keeps_no_correction_from_the_others():
+    world, reconciler, before = serving()
+    world.wal_denied_images = {FIRST}
+    world.controllers.hanging_images.add("broker:2")
+    world.change(image="broker:2")
+    world.run(reconciler, 30, seconds=8)
+    (hanging,) = renewed(world, before)
+    world.change(image=GOOD, brokers={"replicas": 3, "paused": [hanging]})
+    world.run(reconciler, 60, seconds=5)
+    assert images(world) == {GOOD, "broker:2"}

@@ -35,7 +35,7 @@ Action = Callable[[Case, Round], Outcome]
 def plan_failover(world: World, now: float, policy: FailoverPolicy, paused: frozenset[int] = frozenset()) -> Plan:
     """Steps and deferrals for every node that is not well, and the progress to remember; none about paused ones."""
     cases = [case_of(world, node_id) for node_id in world.node_ids()]
-    this_round = round_of(cases, now, policy)
+    this_round = round_of(cases, now, policy, paused)
     steps: list[Step] = []
     deferrals: list[Deferral] = []
     progress: list[Recovery] = []

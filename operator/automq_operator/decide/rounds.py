@@ -18,6 +18,7 @@ class Round:
     """Zone of every node whose log is being drained."""
     busy_survivors: frozenset[int]
     braked: str | None
+    paused: frozenset[int]
     has_restart: bool = False
     """A broker that has served is given another form without a drain."""
 
@@ -40,7 +41,7 @@ class Outcome:
     reason: str = ""
 
 
-def round_of(cases: list[Case], now: float, policy: FailoverPolicy) -> Round:
+def round_of(cases: list[Case], now: float, policy: FailoverPolicy, paused: frozenset[int]) -> Round:
     """At the beginning of a pass."""
     at_work = [case for case in cases if _drains(case, now, policy)]
     return Round(
@@ -49,6 +50,7 @@ def round_of(cases: list[Case], now: float, policy: FailoverPolicy) -> Round:
         at_work={case.node_id: case.zone for case in at_work},
         busy_survivors=frozenset(case.adopter.beside for case in at_work if case.adopter is not None),
         braked=_brake(cases, now, policy),
+        paused=paused,
     )
 
 

@@ -58,7 +58,7 @@ def is_form_ready(world: World, revision: str) -> bool:
 def _why_not_its_turn(case: Case, this_round: Round) -> str:
     """Its clients may still get answers, so a form that fails must cost one such broker and no more."""
     world = case.world
-    away = [slot.node_id for slot in world.slots if not _is_settled(world, world.instance(slot.node_id))]
+    away = [slot.node_id for slot in world.slots if not _is_settled(world, slot.node_id, this_round.paused)]
     if away:
         return f"it may still serve its clients, and broker {away[0]} has to be ready first{_way_past(case, away)}"
     return "it may still serve its clients, and another one is restarted first" if this_round.has_restart else ""
@@ -72,9 +72,10 @@ def _way_past(case: Case, away: list[int]) -> str:
     return f"; if the new form is not why that one fails, delete the pod of broker {case.node_id}"
 
 
-def _is_settled(world: World, instance: Instance | None) -> bool:
+def _is_settled(world: World, node_id: int, paused: frozenset[int]) -> bool:
     """Whether it is ready, waits for its own turn, or fell silent before it: none of these speaks against the wanted form."""
-    if instance is None or _goes_first(world, instance):
+    instance = world.instance(node_id)
+    if instance is None or (node_id not in paused and _goes_first(world, instance)):
         return False
     is_waiting = instance.stalled_since is not None or instance.state is InstanceState.SILENT
     return instance.is_working or (is_waiting and instance.revision != world.revision)
