@@ -67,6 +67,15 @@ class WirePeers:
             lane.calls -= 1
             self._close_surplus()
 
+    async def node_at(self, endpoint: str) -> int | None:
+        """The id of the broker that proves there to be one of this cluster; None if none does."""
+        try:
+            connection = await self._open(endpoint)
+        except (PeerUnavailable, PeerDenied):
+            return None
+        connection.close()
+        return connection.node_id
+
     def hang_up(self, endpoint: str) -> None:
         """End the connections to `endpoint` that carry no call; the next one connects anew."""
         for (called, _), lane in self._lanes.items():
@@ -134,6 +143,7 @@ class WirePeers:
         _check(connection.endpoint, answer)
         if not is_same(bytes(answer.proof), secret.called_proof(greeting)):
             raise PeerDenied(f"the broker at {connection.endpoint} does not know this cluster's inter-broker secret")
+        connection.node_id = greeting.called_id
 
 
 def _check(endpoint: str, answer: Any) -> None:
@@ -181,6 +191,8 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
+        self.node_id: int | None = None
+        """Who was called, once that is proven."""
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
         self._waiting: dict[int, tuple[int, asyncio.Future[Any]]] = {}

@@ -1,13 +1,18 @@
 """How commands reach a cluster's bucket without a broker: opened from the settings, and never waited for without end."""
 
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Coroutine, Iterable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
 
 from automq_broker.commands.wal_place import with_bucket_of_up
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import Bucket
 from automq_broker.settings import Settings
+
+if TYPE_CHECKING:
+    from automq_broker.metadata.rows import NodeRow
 
 T = TypeVar("T")
 
@@ -51,4 +56,14 @@ async def bucket_at(uri: str) -> AsyncIterator[Bucket]:
         await bucket.close()
 
 
-__all__ = ["PATIENCE_S", "bucket_at", "opened_bucket", "run_offline"]
+async def call_roll(settings: Settings, cluster_id: str, nodes: "Iterable[NodeRow]") -> None:
+    """Raises Refused if one of these brokers answers. A machine without their files can still repair."""
+    from automq_broker.assembly.roll_call import NoRollCall, refuse_living  # noqa: PLC0415
+
+    try:
+        await refuse_living(settings, cluster_id, nodes)
+    except NoRollCall as why:
+        click.echo(f"Warning: no broker was asked whether it lives: {why}", err=True)
+
+
+__all__ = ["PATIENCE_S", "bucket_at", "call_roll", "opened_bucket", "run_offline"]

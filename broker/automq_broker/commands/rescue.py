@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from automq_broker.commands.offline import opened_bucket, run_offline
+from automq_broker.commands.offline import call_roll, opened_bucket, run_offline
 from automq_broker.commands.output import Bar, print_json, print_table, progress
 from automq_broker.commands.rescue_logs import SeenLogs, see_logs
 from automq_broker.commands.settings_options import settings_options
@@ -193,6 +193,8 @@ async def _carry_out(settings: Settings, plan: "RescuePlan", seen: "SeenHead | N
         if seen is not None:
             bar.total(watch_seconds(seen))
             await watch_head(bucket, seen, bar.advance)
+        if plan.older is not None:
+            await call_roll(settings, plan.cluster_id, plan.older.nodes.values())
         head, _ = await carry_out(bucket, plan, seen, rng=Random(), now_ms=int(time.time() * 1000))
     return head
 

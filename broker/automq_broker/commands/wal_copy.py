@@ -34,7 +34,7 @@ def accept_copy(settings: Settings, node_id: int | None, yes: bool, as_json: boo
 
     A broker refuses a log that was copied (a new disk, a restored backup), since a copy may lack what was acknowledged
     after it was made. This compares the copy with the metadata and refuses one that is behind them, or whose broker
-    the cluster hears from; one that is cut off may still be serving.
+    the cluster or this command hears from; one that is cut off from both may still be serving.
     What was acknowledged and not uploaded after a copy was made is known to the original alone: so only a copy
     made after the broker's process had ended is whole. Exit codes: 0 the broker may start on it, 1 refused.
     """
@@ -96,13 +96,16 @@ def _checked(settings: Settings, device: "FileWal", bar: Bar) -> "Volume":
 async def _compared(settings: Settings, history: "History") -> "Volume":
     from random import Random  # noqa: PLC0415
 
-    from automq_broker.commands.offline import opened_bucket  # noqa: PLC0415
+    from automq_broker.commands.offline import call_roll, opened_bucket  # noqa: PLC0415
     from automq_broker.kernel.ids import NodeId  # noqa: PLC0415
     from automq_broker.offline.wal_copy import check_copy, state_without  # noqa: PLC0415
 
     node_id = NodeId(settings.node.node_id)
     async with opened_bucket(settings) as bucket:
-        return check_copy(await state_without(bucket, node_id, Random()), node_id, history)
+        state = await state_without(bucket, node_id, Random())
+    recorded = check_copy(state, node_id, history)
+    await call_roll(settings, state.cluster_id, [state.nodes[node_id]])
+    return recorded
 
 
 __all__ = ["accept_copy"]

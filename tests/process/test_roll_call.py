@@ -1,0 +1,41 @@
+"""Repairs ask brokers themselves: the head of one that has no bucket stands still while it acknowledges records."""
+
+import os
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+from process.load import make_topic, produce
+from twins import forked
+from twins.brokers import cluster_processes
+
+ACCEPT, RESCUE = ("wal", "accept-copy", "--yes"), ("rescue", "--replace-head")
+
+
+def test_a_broker_that_looks_dead_and_answers_refuses_repairs_of_its_own_cluster(tmp_path):
+    (broker,) = cluster_processes(tmp_path / "original", 1, settings={"s3.wal.upload.interval.ms": "600000"})
+    broker.start()
+    make_topic(broker.bootstrap, "orders")
+    produce(broker.bootstrap, "orders", [b"1"])
+    (tmp_path / "other").write_text("the secret of a clone, long enough\n")
+    cases = [(ACCEPT, "original/secret"), (RESCUE, "original/secret"), (RESCUE, "other"), (ACCEPT, "absent")]
+    os.kill(broker.process.pid, signal.SIGSTOP)
+    for number in range(len(cases)):
+        subprocess.run(["cp", "-a", tmp_path / "original", tmp_path / str(number)], check=True)
+    os.kill(broker.process.pid, signal.SIGCONT)
+
+    def repair(number):
+        (words, secret), copy = cases[number], tmp_path / str(number)
+        settings = {**broker.settings, "automq.inter.broker.secret.file": tmp_path / secret}
+        options = [f"--data={copy}/node-1/data", f"--bucket={copy}/bucket"]
+        options += [f"--set={key}={value}" for key, value in settings.items()]
+        done = forked.run([*forked.AUTOMQ, *words, *options], timeout_s=120)
+        return done.returncode, done.stderr.decode()
+
+    with ThreadPoolExecutor(len(cases)) as pool:  # each watches its head for a session
+        accepted, rescued, cloned, unasked = pool.map(repair, range(len(cases)))
+    broker.stop()
+    for code, said in (accepted, rescued):
+        assert (code, "broker 1 is alive: it answers at" in said) == (1, True), said
+    assert cloned[0] == 0, cloned
+    assert (unasked[0], "no broker was asked" in unasked[1]) == (0, True), unasked
