@@ -6,6 +6,7 @@ from random import Random
 from automq_broker.ports import BucketUnavailable
 from twins.engine_world import World
 from twins.group_broker import story
+from twins.producing import batch, partitions
 from unit_broker.test_engine_cleaner import SMALL, opened, put, upload
 
 
@@ -64,3 +65,55 @@ async def test_deleting_all_records_drops_the_uploaded_ones_first(monkeypatch):
 @story
 async def test_records_that_are_replaced_stay_until_their_replacement_is_stored(monkeypatch):
     assert await starts_before_and_after_room(monkeypatch, stored_end=2) == (0, 2)
+
+
+@story
+async def test_retries_are_known_after_a_crash_between_the_two_steps_of_a_deletion(monkeypatch):
+    world = World()
+    async with world.life() as life:
+        (partition,) = await partitions(life)
+        await partition.append(batch(0))
+        await upload(life)
+        leave_room(life, monkeypatch, 0)
+        await partition.append(batch(1))
+        deletion = asyncio.ensure_future(life.running.engine.trimmer.advance_start(partition, 2))
+        await asyncio.sleep(25)
+        assert not deletion.done()
+    async with world.life() as life:
+        (partition,) = await partitions(life)
+        assert [(await partition.append(batch(sequence))).base_offset for sequence in (0, 1)] == [0, 1]
+        assert (partition.log.start_offset, partition.log.end_offset) == (1, 2)
+
+
+@story
+async def test_a_late_deletion_spares_later_records_that_were_uploaded_meanwhile():
+    async with World().life() as life:
+        (partition,) = await partitions(life)
+        await partition.append(batch(0))
+        await partition.append(batch(1))
+        async with life.running.engine.uploader.alone() as upload_now:
+            deletion = asyncio.ensure_future(life.running.engine.trimmer.advance_start(partition, 1))
+            await asyncio.sleep(1)
+            await upload_now({partition.stream_id})
+            await asyncio.sleep(25)
+        await deletion
+        assert partition.log.start_offset == 1
+
+
+@story
+async def test_a_pass_that_was_refused_before_goes_last(monkeypatch):
+    async with World().life(config=SMALL) as life:
+        (table,), (counter,) = await opened(life, name="table"), await opened(life, name="counter")
+        for number in range(40):
+            await put(life, table, {b"%d" % (number % 39): Random(number).randbytes(5000)})
+        await upload(life)
+        leave_room(life, monkeypatch, 50_000)
+        assert await life.running.engine.cleaner.look() == 0
+        for number in range(2):
+            await put(life, counter, {b"k": Random(number).randbytes(5000)})
+        await upload(life)
+        await asyncio.sleep(61)
+        look = asyncio.ensure_future(life.running.engine.cleaner.look())
+        await asyncio.sleep(10)
+        assert counter.removed_records() == 1
+        assert not look.done()
