@@ -10,7 +10,7 @@ from automq_broker.handlers import delete_records
 from automq_broker.handlers.access import EverythingAllowed
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.metadata.commands import CreateTopic
+from automq_broker.metadata.commands import AdvanceStart, CreateTopic
 from automq_broker.wire import records
 from automq_broker.wire.apis.k21_delete_records import (
     DeleteRecordsPartition,
@@ -21,6 +21,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
+from twins.moves_world import in_cluster
 from twins.virtual_time import run_virtual
 
 BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=b"v" * 1000)])
@@ -150,3 +151,24 @@ def test_a_purge_that_no_controller_confirms_has_timed_out_and_can_be_repeated()
             assert await purged(life, wanted, 120_000) == {"orders": [(ErrorCode.NONE, 2)]}
 
     run_virtual(scenario())
+
+
+def test_a_purge_tells_the_new_start_though_the_partition_has_moved_meanwhile(monkeypatch) -> None:
+    async def scenario(cluster) -> None:
+        one, two = await cluster.start(1), await cluster.start(2)
+        streams = await cluster.make_topic("t", 1, 1)
+        await one.serves(streams)
+        engine = one.running.engine
+        await engine.partition("t", 0).append(BATCH)
+        submit = type(engine.metadata).submit
+
+        async def after_a_move(metadata, command, **options):
+            if isinstance(command, AdvanceStart):
+                await cluster.assign(streams, 2)
+                await two.serves(streams)
+            return await submit(metadata, command, **options)
+
+        monkeypatch.setattr(type(engine.metadata), "submit", after_a_move)
+        assert await purged(one, {"t": [(0, 1)]}, 30_000) == {"t": [(ErrorCode.NONE, 1)]}
+
+    run_virtual(in_cluster(scenario))

@@ -51,7 +51,7 @@ async def _delete(
     try:
         check_topic(Operation.DELETE, topic, context)
         partition = engine.partition(topic, want.partition_index)
-        start = partition.log.start_offset
+        start = end = partition.log.start_offset
         if partition.is_internal:
             async with asyncio.timeout(timeout_s):
                 await _accept_loss(partition, context.services)
@@ -63,7 +63,7 @@ async def _delete(
                 raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
             async with asyncio.timeout(timeout_s):
                 await engine.trimmer.advance_start(partition, end)
-        row.low_watermark = partition.log.start_offset
+        row.low_watermark = max(end, partition.log.start_offset)  # the log of one that has moved stays as it was
         if row.low_watermark > start:
             context.note("records deleted", topic=topic, partition=want.partition_index, before=row.low_watermark)
     except ClientFault as fault:
