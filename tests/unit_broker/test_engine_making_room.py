@@ -3,6 +3,7 @@
 import asyncio
 from random import Random
 
+import pytest
 from automq_broker.ports import BucketUnavailable
 from twins.engine_world import World
 from twins.group_broker import story
@@ -117,3 +118,55 @@ async def test_a_pass_that_was_refused_before_goes_last(monkeypatch):
         await asyncio.sleep(10)
         assert counter.removed_records() == 1
         assert not look.done()
+
+
+@story
+async def test_deletions_that_time_out_early_make_room_too(monkeypatch):
+    async with World().life() as life:
+        (partition,) = await partitions(life)
+        await partition.append(batch(0))
+        await upload(life)
+        leave_room(life, monkeypatch, 0)
+        await partition.append(batch(1))
+        for _ in range(5):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(life.running.engine.trimmer.advance_start(partition, 2), 3)
+        assert partition.log.start_offset == 1
+
+
+@story
+async def test_passes_behind_a_refused_one_are_tried_briefly(monkeypatch):
+    async with World().life(config=SMALL) as life:
+        tables, (counter,) = await opened(life, 10, name="table"), await opened(life, name="counter")
+        for partition in (*tables, counter):
+            for number in range(20):
+                key = b"k" if partition is counter else b"%d" % (number % 19)
+                await put(life, partition, {key: Random(number).randbytes(5000)})
+            await upload(life)
+        leave_room(life, monkeypatch, 50_000)
+        await asyncio.wait_for(life.running.engine.cleaner.look(), 300)
+        assert counter.removed_records() == 19
+
+
+@story
+async def test_a_join_that_does_not_fit_lets_a_hollow_object_go_and_ends_once_there_is_room(monkeypatch):
+    async with World().life(config=SMALL) as life:
+        *steady, big, tiny = await opened(life, 4, cleanup_policy="delete")
+        state = life.control.state
+        for number in range(20):
+            for partition in steady:
+                await put(life, partition, {b"k": Random(number).randbytes(100_000)})
+            await upload(life)
+        await put(life, big, {b"k": Random(1).randbytes(900_000)})
+        await put(life, tiny, {b"k": b"v"})
+        await upload(life)
+        shared = state.stream(big.stream_id).ranges[0].object_id
+        leave_room(life, monkeypatch, 50_000)
+        await asyncio.sleep(8000)
+        await big.trim(1)
+        await asyncio.sleep(600)
+        assert shared not in state.objects
+        assert len(state.stream(steady[0].stream_id).ranges) == 20
+        monkeypatch.undo()
+        await asyncio.sleep(600)
+        assert len(state.stream(steady[0].stream_id).ranges) == 1

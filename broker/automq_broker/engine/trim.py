@@ -40,6 +40,8 @@ class Trimmer:
         self._wanted: set[StreamId] = set()
         self._next_upload: asyncio.Task[None] | None = None
         """The upload that has not begun: it takes all that is wanted until it does."""
+        self._late_at: float | None = None
+        """For the uploads that wait. It outlasts requests, which may all time out before it."""
 
     async def advance_start(
         self, partition: Partition, start_offset: Offset, *, stored_end: Offset | None = None
@@ -55,13 +57,15 @@ class Trimmer:
         if start_offset <= partition.log.start_offset:
             return
         stream_id, needed = partition.stream_id, max(start_offset, stored_end or start_offset)
+        patience_s = _LATE_S if self._late_at is None else max(0.0, self._late_at - self._clock.monotonic())
         while (head := self._metadata.state.stream_head(stream_id)) and head.committed_end < needed:
             if not partition.is_held:
                 raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             try:
-                async with asyncio.timeout(_LATE_S if stored_end is None else None):
+                async with asyncio.timeout(patience_s if stored_end is None else None):
                     await self.upload_with_others(stream_id)
             except TimeoutError:
+                patience_s = _LATE_S
                 await self.advance_start(partition, head.committed_end)
         await self._keep_producers(partition, start_offset)
         command = AdvanceStart(stream_id=stream_id, start_offset=start_offset, now_ms=self._clock.now_ms())
@@ -73,6 +77,8 @@ class Trimmer:
     async def upload_with_others(self, *streams: StreamId) -> None:
         """Upload what these streams have now. A caller that is cancelled does not cut the upload short."""
         self._wanted.update(streams)
+        if self._late_at is None:
+            self._late_at = self._clock.monotonic() + _LATE_S
         if self._next_upload is None:
             self._next_upload = self._start_task("upload on demand", self._upload())
         await asyncio.shield(self._next_upload)
@@ -81,6 +87,7 @@ class Trimmer:
         async with self._uploader.alone() as upload:
             wanted, self._wanted, self._next_upload = frozenset(self._wanted), set(), None
             await upload(wanted)
+            self._late_at = None
 
 
 __all__ = ["Trimmer"]

@@ -44,7 +44,7 @@ from automq_broker.objects.compaction_plan import (
     renewed,
     slice_of,
 )
-from automq_broker.objects.compaction_sets import plan_apart, plan_crowded, plan_stream_sets
+from automq_broker.objects.compaction_sets import plan_apart, plan_crowded, plan_room, plan_stream_sets
 from automq_broker.objects.compaction_undated import find_undated
 
 __all__ = [
@@ -60,6 +60,7 @@ __all__ = [
     "plan_crowded",
     "plan_merges",
     "plan_reads",
+    "plan_room",
     "plan_stream_sets",
     "renewed",
     "slice_of",

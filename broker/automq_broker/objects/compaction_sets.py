@@ -87,6 +87,21 @@ def plan_stream_sets(
     return None
 
 
+def plan_room(
+    objects: Iterable[ObjectView],
+    streams: Sequence[StreamView],
+    *,
+    now_ms: int,
+    config: CompactionConfig,
+    alone: Container[StreamId],
+) -> Iterator[CompactionPlan]:
+    """For a full disk: independent plans that free more than they write, one per set; what fits most easily comes first."""
+    ordered = sorted(streams, key=lambda one: one.stream_id)
+    for one in sorted(_live_sets(objects, ordered, config.own_bytes), key=lambda one: one.live_bytes):
+        if plan := _plan_half_dead([one], ordered, now_ms, config, alone):
+            yield plan
+
+
 def plan_crowded(
     objects: Iterable[ObjectView],
     streams: Sequence[StreamView],
@@ -330,4 +345,4 @@ def _cut_own(run: Sequence[RangeView], config: CompactionConfig) -> tuple[list[P
     return [object_of([slice_of(cut)]) for cut in cuts], rest
 
 
-__all__ = ["plan_apart", "plan_crowded", "plan_stream_sets"]
+__all__ = ["plan_apart", "plan_crowded", "plan_room", "plan_stream_sets"]

@@ -5,7 +5,7 @@ import contextlib
 import logging
 import math
 import random
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
@@ -17,7 +17,7 @@ from automq_broker.engine.object_compaction.reads import CompactionReads, Unread
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_compaction.work import CompactionWork
 from automq_broker.engine.object_ids import ObjectIds
-from automq_broker.engine.store import Store
+from automq_broker.engine.store import NotTaken, Store
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
 from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
@@ -69,6 +69,7 @@ class Compactor:
         )
         self._taken: dict[ObjectId, asyncio.Event] = {}
         """The inputs of plans under way, each with the end of its plan."""
+        self._freeing = asyncio.Lock()
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
         self.reads = CompactionReads(
@@ -136,9 +137,19 @@ class Compactor:
 
     async def carry_out(self, plan: CompactionPlan) -> bool:
         """Whether it was committed; what was not is planned anew in the next round."""
+        async with self._holding(plan.inputs):
+            return await self._concluded(plan, self._timed(plan))
+
+    async def _free_disk(self) -> None:
+        """While a plan waits for the bucket. Its inputs are taken too, which ends it: it might keep them for ever."""
+        async with self._freeing:
+            with contextlib.suppress(NotTaken):  # the others are larger
+                async for plan in self._planner.for_room(*await self._own()):
+                    await self._concluded(plan, self.work.carry_out(plan))
+
+    async def _concluded(self, plan: CompactionPlan, work: Awaitable[int]) -> bool:
         try:
-            async with self._holding(plan.inputs):
-                written = await self._timed(plan)
+            written = await work
         except NotMine as refusal:
             self._ids.give_up()
             log.info("compaction dropped", extra={"plan": plan.reason, "reason": str(refusal)})
@@ -170,7 +181,7 @@ class Compactor:
             self._ids.give_up()
         began = self._clock.monotonic()
         try:
-            written = await self.work.carry_out(plan)
+            written = await self.work.carry_out(plan, self._free_disk)
         except NotMine:
             self._budget.dropped(plan.length, self._clock.monotonic() - began)
             raise

@@ -17,6 +17,7 @@ from automq_broker.objects.compaction import (
     find_undated,
     plan_crowded,
     plan_merges,
+    plan_room,
     plan_stream_sets,
 )
 from automq_broker.ports import Clock, Metadata, Workers
@@ -72,6 +73,13 @@ class Planner:
             plans = plan_crowded(some.values(), inside, config=self._config, alone=survey.alone, bytes_max=bytes_max)
             while plan := await self._workers.run(next, plans, None):
                 yield plan
+
+    async def for_room(self, own: _Objects, streams: Sequence[StreamRow]) -> AsyncIterator[CompactionPlan]:
+        """See `plan_room`."""
+        survey, now_ms = await self._survey(own, streams), self._clock.now_ms()
+        plans = plan_room(survey.own.values(), streams, now_ms=now_ms, config=self._config, alone=survey.alone)
+        while plan := await self._workers.run(next, plans, None):
+            yield plan
 
     async def _survey(self, own: _Objects, streams: Sequence[StreamRow]) -> _Survey:
         compacted = self._compacted.among(stream.stream_id for stream in streams)

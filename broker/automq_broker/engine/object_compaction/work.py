@@ -8,8 +8,8 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 import asyncio
-import math
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+import contextlib
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
@@ -21,7 +21,7 @@ from automq_broker.engine.object_compaction.reads import HEDGED_BYTES_MAX, Compa
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_compaction.side_by_side import all_of
 from automq_broker.engine.object_ids import ObjectIds
-from automq_broker.engine.store import Store
+from automq_broker.engine.store import NotTaken, Store
 from automq_broker.engine.upload_objects import object_row
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamId
@@ -34,8 +34,10 @@ from automq_broker.ports import Clock, Metadata, Workers
 _PASSES_MAX = 20
 """Over the outputs of one plan; each writes less than the one before, unless ranges expire faster than they are written."""
 
-_RUN_TRIES_MAX = 40
-"""About two minutes. A full disk refuses an object for ever, while the next partition's pass may make room."""
+_TRIES_MAX = 40
+"""About two minutes. A full disk refuses an object for ever, while another plan or pass may make room."""
+_TRIES_WHILE_FULL = 6
+"""Seconds, for a pass behind one that was refused: hundreds may wait, of which one fits."""
 _LOOK_AGAIN_S = 30.0
 
 _PUTS = 2
@@ -82,17 +84,29 @@ class CompactionWork:
         self._node_id = node_id
         self._broker_epoch = broker_epoch
         self._turn = asyncio.Lock()
+        self._run_tries = _TRIES_MAX
         self.memory_bytes = 0
         """Of the outputs that are being read or written now."""
 
-    async def carry_out(self, plan: CompactionPlan) -> int:
-        """Returns the bytes that were committed, 0 if nothing was left to do. Raises NotMine if the plan cannot be saved."""
+    async def carry_out(self, plan: CompactionPlan, on_refusal: Callable[[], Awaitable[None]] | None = None) -> int:
+        """Returns the bytes that were committed, 0 if nothing was left to do. Raises NotMine if the plan cannot be saved.
+
+        Where the bucket keeps refusing an output, it goes on after `on_refusal`; without that it raises NotTaken.
+        """
         outputs = [_Output(planned) for planned in plan.outputs]
         lost: set[ObjectId] = set()
+        while on_refusal is not None:
+            with contextlib.suppress(NotTaken):
+                return await self._complete(plan, outputs, lost)
+            await on_refusal()
+        return await self._complete(plan, outputs, lost)
+
+    async def _complete(self, plan: CompactionPlan, outputs: list[_Output], lost: set[ObjectId]) -> int:
+        """`outputs` and `lost` keep how far it came."""
         refusal: str | None = None  # COST: the error itself would keep what its frames have read
         for _ in range(_PASSES_MAX):
             count_before = len(outputs)
-            outputs = self._renewed(outputs, lost)
+            outputs[:] = self._renewed(outputs, lost)
             self._check_not_replaced(plan.inputs, outputs)
             missing = [output for output in outputs if output.row is None]
             if refusal is not None and not missing and len(outputs) == count_before:
@@ -169,6 +183,8 @@ class CompactionWork:
         try:
             async with limit:
                 return await self._write(planned, object_id, pieces)
+        except NotTaken:
+            raise
         except TimeoutError:
             raise NotMine("records were deleted while their object waited for the bucket") from None
         finally:
@@ -208,7 +224,12 @@ class CompactionWork:
         run = self._run(slice_of(spans), batches, checkpoint)
         (object_id,) = await self._ids.take(1)
         header = self._header(objects.ObjectKind.STREAM, object_id)
-        row = await self._put(header, await workers.run(self._encode, header, [run]), _RUN_TRIES_MAX)
+        try:
+            row = await self._put(header, await workers.run(self._encode, header, [run]), self._run_tries)
+        except NotTaken:
+            self._run_tries = _TRIES_WHILE_FULL
+            raise
+        self._run_tries = _TRIES_MAX
         if date_ms is not None:
             row = replace(row, created_ms=date_ms)
         try:
@@ -220,7 +241,7 @@ class CompactionWork:
     async def _write(self, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
         slices = [await self._slice(one, pieces) for one in planned.slices]
         header = self._header(planned.kind, object_id)
-        return await self._put(header, self._encode(header, slices))
+        return await self._put(header, self._encode(header, slices), _TRIES_MAX)
 
     def _header(self, kind: objects.ObjectKind, object_id: ObjectId) -> objects.ObjectHeader:
         return objects.ObjectHeader(
@@ -235,9 +256,7 @@ class CompactionWork:
     def _encode(self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice]) -> objects.EncodedObject:
         return objects.encode_object(header, slices, block_bytes=self._config.block_size_bytes)
 
-    async def _put(
-        self, header: objects.ObjectHeader, encoded: objects.EncodedObject, tries_max: float = math.inf
-    ) -> ObjectRow:
+    async def _put(self, header: objects.ObjectHeader, encoded: objects.EncodedObject, tries_max: int) -> ObjectRow:
         key, is_hedged = keys.data_key(header.object_id), encoded.size < HEDGED_BYTES_MAX
         await self._store.put_new(key, encoded, is_hedged=is_hedged, tries_max=tries_max)
         return object_row(header, encoded)
