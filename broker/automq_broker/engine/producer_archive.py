@@ -3,7 +3,7 @@
 That state lies beside the records, in the range that DeleteRecords or retention takes away, and the next owner would append
 a retried batch again: Kafka Streams empties its repartition topics twice a minute. So before the start of a partition moves
 to its end, its state goes into an object of this broker, `producers/<node>/<broker epoch>`, and the broker that opens the empty
-partition looks there. One object holds all that this broker emptied, since many partitions are emptied at the same moment.
+partition looks there. Partitions share objects (`archive_parts`), since many are emptied at the same moment.
 
 A partition that has records again has its state beside them, and its entry here is void. A release without this module
 leaves the objects alone, and opens an empty partition without state. The controller deletes them when no client can still
@@ -15,11 +15,12 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Generic, TypeVar
 
+from automq_broker.engine.archive_parts import ArchiveParts
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
-from automq_broker.log.checkpoint_set import Valid, decode_set, encode_set
+from automq_broker.log.checkpoint_set import Valid, decode_set
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Buffer, Clock, Metadata, NotFound, ObjectStat
 from automq_broker.store.damage import Damage
@@ -28,8 +29,6 @@ from automq_broker.wire.codes import ErrorCode
 R = TypeVar("R")
 log = logging.getLogger("automq.producers")
 
-BYTES_MAX = 4 << 20
-"""Of one broker's object; above it the partitions that were emptied first go."""
 ARCHIVE_KEPT_MS = 86_400_000
 """So long after its last change such an object is kept at least: as long as producers are known (producer.id.expiration.ms)."""
 _READS_AT_ONCE = 8
@@ -75,12 +74,11 @@ class ProducerArchive:
         broker_epoch: BrokerEpoch,
     ) -> None:
         self._bucket = bucket
-        self._store = store
         self._metadata = metadata
         self._load = load
         self._clock = clock
-        self._key = keys.producers_key(node_id, broker_epoch)
-        self._kept: dict[StreamId, Valid] = {}
+        self._parts = ArchiveParts(keys.producers_key(node_id, broker_epoch), store, metadata, clock)
+        self._unwritten: dict[StreamId, Valid] = {}
         self._writing = _Shared("keep producers of emptied partitions", self._write)
         self._wanted: dict[StreamId, Offset] = {}
         self._reading = _Shared("find producers of emptied partitions", self._read)
@@ -100,8 +98,7 @@ class ProducerArchive:
         producers = partition.log.producers
         producers.expire(self._clock.now_ms())
         if len(producers):
-            self._kept.pop(partition.stream_id, None)  # the newest last
-            self._kept[partition.stream_id] = head.committed_end, producers.snapshot(head.committed_end)
+            self._unwritten[partition.stream_id] = head.committed_end, producers.snapshot(head.committed_end)
             await self._writing.done()
 
     async def find(self, partition: Partition) -> Buffer | None:
@@ -116,15 +113,8 @@ class ProducerArchive:
         return found.get(partition.stream_id)
 
     async def _write(self) -> None:
-        for stream_id, (offset, _) in list(self._kept.items()):
-            head = self._metadata.state.stream_head(stream_id)
-            if head is None or head.committed_end != offset:
-                del self._kept[stream_id]
-        size = sum(len(data) for _, data in self._kept.values())
-        while size > BYTES_MAX and len(self._kept) > 1:
-            _, data = self._kept.pop(next(iter(self._kept)))
-            size -= len(data)
-        await self._store.put(self._key, encode_set(self._kept))
+        entries, self._unwritten = self._unwritten, {}
+        await self._parts.add(entries)
 
     async def _read(self) -> tuple[Mapping[StreamId, Buffer], Exception | None]:
         """What was found, and why an archive that may hold the rest was not read."""

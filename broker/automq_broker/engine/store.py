@@ -92,9 +92,16 @@ class Store:
                     continue
             return
 
-    async def put(self, key: str, data: Buffer) -> None:
-        """Store an object durably, or replace it."""
-        await self._retries.until_answered(lambda: self._bucket.put(key, [data]))
+    async def put(self, key: str, data: Buffer) -> int:
+        """Store an object durably, or replace it. Returns how many attempts failed: these may still arrive."""
+        tries = itertools.count()
+
+        async def attempt() -> int:
+            failed = next(tries)
+            await self._bucket.put(key, [data])
+            return failed
+
+        return await self._retries.until_answered(attempt)
 
     async def list(self, prefix: str, start_after: str = "") -> list[ObjectStat]:
         """One page of keys, in order; empty at the end."""

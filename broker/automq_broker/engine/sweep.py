@@ -166,7 +166,9 @@ class Sweeper:
         }
         listed = self._list(keys.PRODUCERS_PREFIX)
         old = [
-            each.key async for each in listed if each.modified_ms <= now_ms - ARCHIVE_KEPT_MS and each.key not in live
+            each.key
+            async for each in listed
+            if each.modified_ms <= now_ms - ARCHIVE_KEPT_MS and keys.first_producers_key(each.key) not in live
         ]
         for first in range(0, len(old), DELETE_PAGE):
             await self._delete(old[first : first + DELETE_PAGE])

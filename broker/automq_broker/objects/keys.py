@@ -80,6 +80,16 @@ def producers_key(node_id: NodeId, epoch: BrokerEpoch) -> str:
     return f"{PRODUCERS_PREFIX}{node_id:010d}/{epoch:020d}"
 
 
+def producers_part_key(first: str, number: int) -> str:
+    """Key of a part of what begins at that `producers_key`."""
+    return f"{first}-{number}" if number else first
+
+
+def first_producers_key(part: str) -> str:
+    """The `producers_key` that a part belongs to."""
+    return part.partition("-")[0]
+
+
 def wal_node_prefix(node_id: NodeId) -> str:
     """Prefix of everything that a node's WAL is when it lives in the bucket."""
     return f"{WAL_PREFIX}{node_id:010d}/"
@@ -123,11 +133,13 @@ __all__ = [
     "MetaKey",
     "data_key",
     "delta_key",
+    "first_producers_key",
     "parse_data_key",
     "parse_meta_key",
     "parse_wal_bulk_key",
     "parse_wal_claim_key",
     "producers_key",
+    "producers_part_key",
     "snapshot_key",
     "wal_bulk_key",
     "wal_claim_key",

@@ -1,0 +1,107 @@
+"""More producers of emptied partitions than one object of the archive holds."""
+
+import asyncio
+
+import pytest
+from automq_broker.engine import archive_parts, sweep
+from automq_broker.engine import start as engine_start
+from automq_broker.ports import BucketUnavailable
+from twins.engine_world import World
+from twins.group_broker import story
+from twins.producing import batch, partitions
+
+COUNT = 6
+
+
+@pytest.fixture(autouse=True)
+def one_partition_per_part(monkeypatch):
+    monkeypatch.setattr(archive_parts, "BYTES_MAX", 1)
+
+
+async def purge(some, sequence):
+    await asyncio.gather(*(each.append(batch(sequence)) for each in some))
+    await asyncio.gather(*(each.trim(sequence + 1) for each in some))
+
+
+async def known_after_restart(world, sequences):
+    async with world.life() as life:
+        pairs = zip(await partitions(life, COUNT), sequences, strict=True)
+        return [(await each.append(batch(sequence))).is_duplicate for each, sequence in pairs]
+
+
+@story
+async def test_all_know_their_retries_while_busy_ones_reuse_their_parts(monkeypatch):
+    monkeypatch.setattr(sweep, "ARCHIVE_KEPT_MS", 1000)
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT)
+        await purge(every, 0)
+        for sequence in range(1, 20):
+            await purge(every[3:], sequence)
+        await asyncio.sleep(2)
+        await life.running.engine.sweeper.sweep_orphans()
+        await engine_start.stop(life.running)
+    assert len(world.store.keys("producers/")) == COUNT
+    assert await known_after_restart(world, [0] * 3 + [19] * 3) == [True] * COUNT
+
+
+@story
+async def test_a_deletion_that_is_tried_again_takes_no_further_part():
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT)
+        await purge(every, 0)
+        await asyncio.gather(*(life.running.engine.producer_archive.keep(each, 1) for each in every))
+    assert len(world.store.keys("producers/")) == COUNT
+
+
+@story
+async def test_beyond_the_last_part_the_oldest_goes_with_a_warning(monkeypatch, caplog):
+    monkeypatch.setattr(archive_parts, "PARTS_MAX", COUNT - 1)
+    world = World()
+    async with world.life() as life:
+        for each in await partitions(life, COUNT):
+            await purge([each], 0)
+        await engine_start.stop(life.running)
+    assert await known_after_restart(world, [0] * COUNT) == [False] + [True] * (COUNT - 1)
+    assert "forget their producers" in caplog.text
+
+
+def fail_first_tries(life, monkeypatch):
+    """Returns the PUTs that failed, to be awaited if they arrive after all."""
+    put, failed = life.bucket.put, {}
+
+    async def unless_first(key, segments, **options):
+        if key.startswith("producers/") and (data := b"".join(segments)) not in failed:
+            failed[data] = lambda: put(key, [data])
+            raise BucketUnavailable("504 of a proxy")
+        return await put(key, segments, **options)
+
+    monkeypatch.setattr(archive_parts, "BYTES_MAX", 4 << 20)
+    monkeypatch.setattr(life.bucket, "put", unless_first)
+    return failed.values()
+
+
+@story
+async def test_a_failed_put_that_arrives_late_undoes_nothing(monkeypatch):
+    world = World()
+    async with world.life() as life:
+        every, failed = await partitions(life, COUNT), fail_first_tries(life, monkeypatch)
+        for sequence in range(3):
+            await purge(every, sequence)
+        for arrive in reversed(failed):
+            await arrive()
+        await engine_start.stop(life.running)
+    assert await known_after_restart(world, [2] * COUNT) == [True] * COUNT
+
+
+@story
+async def test_a_store_that_keeps_failing_pushes_nothing_out(monkeypatch):
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT)
+        fail_first_tries(life, monkeypatch)
+        for sequence in range(40):
+            await purge(every[3:] if sequence else every, sequence)
+        await engine_start.stop(life.running)
+    assert await known_after_restart(world, [0] * 3 + [39] * 3) == [True] * COUNT
