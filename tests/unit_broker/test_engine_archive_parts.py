@@ -105,3 +105,19 @@ async def test_a_store_that_keeps_failing_pushes_nothing_out(monkeypatch):
             await purge(every[3:] if sequence else every, sequence)
         await engine_start.stop(life.running)
     assert await known_after_restart(world, [0] * 3 + [39] * 3) == [True] * COUNT
+
+
+@story
+async def test_a_part_stays_while_one_of_its_partitions_is_idle(monkeypatch):
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT)
+        with monkeypatch.context() as roomy:
+            roomy.setattr(archive_parts, "BYTES_MAX", 4 << 20)
+            await purge(every, 0)
+        for sequence in (1, 2):
+            await purge(every[3:], sequence)
+        for sequence in (1, 2):
+            await purge(every[1:3], sequence)
+        await engine_start.stop(life.running)
+    assert await known_after_restart(world, [0] + [2] * 5) == [True] * COUNT

@@ -1,14 +1,18 @@
 """The bucket's disk is full: what makes room does not wait for what needs it."""
 
 import asyncio
+import dataclasses
 from random import Random
 
 import pytest
+from automq_broker.objects.compaction import CompactionConfig
 from automq_broker.ports import BucketUnavailable
 from twins.engine_world import World
 from twins.group_broker import story
 from twins.producing import batch, partitions
-from unit_broker.test_engine_cleaner import SMALL, opened, put, upload
+from unit_broker.test_engine_cleaner import SMALL, opened, put, read, upload
+
+ON_DEMAND = dataclasses.replace(SMALL, compaction_interval_s=1e6, compaction=CompactionConfig(own_bytes=20_000))
 
 
 def leave_room(life, monkeypatch, size_bytes):
@@ -170,3 +174,38 @@ async def test_a_join_that_does_not_fit_lets_a_hollow_object_go_and_ends_once_th
         monkeypatch.undo()
         await asyncio.sleep(600)
         assert len(state.stream(steady[0].stream_id).ranges) == 1
+
+
+@story
+async def test_a_refused_plan_stores_no_output_twice(monkeypatch):
+    world = World()
+    async with world.life(config=ON_DEMAND) as life:
+        small, large = await opened(life, 2, cleanup_policy="delete")
+        for partition, size in ((small, 30_000), (large, 90_000)):
+            await put(life, partition, {b"k": Random(1).randbytes(size)})
+        await upload(life)
+        leave_room(life, monkeypatch, 50_000)
+        compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
+        await asyncio.sleep(200)
+        monkeypatch.undo()
+        assert await compaction == 1
+        assert len(world.store.keys("data/")) == 3
+
+
+@story
+async def test_the_smallest_rest_makes_room_first_and_one_that_does_not_fit_waits(monkeypatch):
+    async with World().life(config=ON_DEMAND) as life:
+        big, kept = await opened(life, 2, cleanup_policy="delete")
+        for size in (10_000, 10):
+            await put(life, big, {b"k": Random(1).randbytes(900_000)})
+            await put(life, kept, {b"k": Random(1).randbytes(size)})
+            await upload(life)
+        state, compactor = life.control.state, life.running.engine.compactor
+        hollow = [span.object_id for span in state.stream(kept.stream_id).ranges]
+        await big.trim(2)
+        leave_room(life, monkeypatch, 5000)
+        await asyncio.wait_for(compactor.compact(), 400)
+        assert [each in state.objects for each in hollow] == [True, False]
+        monkeypatch.undo()
+        assert await compactor.compact() == 1
+        assert list(await read(kept)) == [0, 1]
