@@ -15,12 +15,15 @@ ACCEPT, RESCUE = ("wal", "accept-copy", "--yes"), ("rescue", "--replace-head")
 def test_a_broker_that_looks_dead_and_answers_refuses_repairs_of_its_own_cluster(tmp_path):
     (broker,) = cluster_processes(tmp_path / "original", 1, settings={"s3.wal.upload.interval.ms": "600000"})
     broker.start()
+    broker.stop()
+    subprocess.run(["cp", "-a", tmp_path / "original", tmp_path / "0"], check=True)  # a backup says that it has stopped
+    broker.start()
     make_topic(broker.bootstrap, "orders")
     produce(broker.bootstrap, "orders", [b"1"])
     (tmp_path / "other").write_text("the secret of a clone, long enough\n")
-    cases = [(ACCEPT, "original/secret"), (RESCUE, "original/secret"), (RESCUE, "other"), (ACCEPT, "absent")]
+    cases = [(RESCUE, "original/secret"), (ACCEPT, "original/secret"), (RESCUE, "other"), (ACCEPT, "absent")]
     os.kill(broker.process.pid, signal.SIGSTOP)
-    for number in range(len(cases)):
+    for number in range(1, len(cases)):
         subprocess.run(["cp", "-a", tmp_path / "original", tmp_path / str(number)], check=True)
     os.kill(broker.process.pid, signal.SIGCONT)
 
@@ -33,7 +36,7 @@ def test_a_broker_that_looks_dead_and_answers_refuses_repairs_of_its_own_cluster
         return done.returncode, done.stderr.decode()
 
     with ThreadPoolExecutor(len(cases)) as pool:  # each watches its head for a session
-        accepted, rescued, cloned, unasked = pool.map(repair, range(len(cases)))
+        rescued, accepted, cloned, unasked = pool.map(repair, range(len(cases)))
     broker.stop()
     for code, said in (accepted, rescued):
         assert (code, "broker 1 is alive: it answers at" in said) == (1, True), said

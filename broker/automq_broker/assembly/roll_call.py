@@ -11,7 +11,7 @@ from automq_broker.adapters.peers import WirePeers
 from automq_broker.adapters.secret_files import SecretFiles
 from automq_broker.assembly.inter_broker import caller_tls
 from automq_broker.kernel.errors import Refused
-from automq_broker.metadata.rows import NodeRow, NodeStatus
+from automq_broker.metadata.rows import NodeRow
 from automq_broker.settings import Settings
 
 
@@ -33,8 +33,8 @@ async def refuse_living(settings: Settings, cluster_id: str, nodes: Iterable[Nod
         )
     except Refused as refused:
         raise NoRollCall(str(refused)) from refused
-    may_live = (node for node in nodes if node.status is not NodeStatus.STOPPED)
-    addresses = {node.node_id: address for node in may_live if (address := node.address(listener))}
+    # Stopped ones too: the metadata may be those of a backup.
+    addresses = {node.node_id: address for node in nodes if (address := node.address(listener))}
     answers = await asyncio.gather(*map(peers.node_at, addresses.values()))
     for address, node_id in zip(addresses.values(), answers, strict=True):
         if node_id in addresses:
