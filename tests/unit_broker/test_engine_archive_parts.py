@@ -121,3 +121,19 @@ async def test_a_part_stays_while_one_of_its_partitions_is_idle(monkeypatch):
             await purge(every[1:3], sequence)
         await engine_start.stop(life.running)
     assert await known_after_restart(world, [0] + [2] * 5) == [True] * COUNT
+
+
+@story
+async def test_parts_that_idle_partitions_keep_are_filled_again(monkeypatch):
+    monkeypatch.setattr(archive_parts, "BYTES_MAX", 2000)
+    monkeypatch.setattr(archive_parts, "PARTS_MAX", 4)
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT + 24)
+        for sequence, idle in enumerate(every[:COUNT]):
+            await purge([idle], 0)
+            await purge(every[COUNT:], sequence)
+        await engine_start.stop(life.running)
+    async with world.life() as life:
+        for idle in (await partitions(life, len(every)))[:COUNT]:
+            assert (await idle.append(batch(0))).is_duplicate

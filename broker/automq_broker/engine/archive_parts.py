@@ -3,16 +3,20 @@
 SAFETY: an entry never moves to another part, where a reader that has listed them already would miss it.
 """
 
+import asyncio
 import logging
 import math
 from collections.abc import Mapping
+from typing import TypeVar
 
 from automq_broker.engine.store import Store
+from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import Offset, StreamId
-from automq_broker.log.checkpoint_set import Valid, encode_set
+from automq_broker.log.checkpoint_set import Valid, decode_set, encode_set
 from automq_broker.objects import keys
-from automq_broker.ports import Clock, Metadata
+from automq_broker.ports import BucketDenied, BucketUnavailable, Clock, Metadata, NotFound
 
+T = TypeVar("T")
 log = logging.getLogger("automq.producers")
 
 BYTES_MAX = 4 << 20
@@ -20,6 +24,7 @@ BYTES_MAX = 4 << 20
 PARTS_MAX = 32
 """Above twice what a broker holds by default, since a part may be half empty. Then the oldest is written over."""
 
+_READ_S_MAX = 5.0
 _REST_S = 600.0
 """So long a part stays as it is after a failed PUT, which may arrive late and would undo a newer one."""
 _PARTS_TO_SPARE = 8
@@ -36,26 +41,27 @@ class ArchiveParts:
         self._clock = clock
         self._number = 0
         self._open: dict[StreamId, Valid] = {}
-        self._full: dict[int, dict[StreamId, Offset]] = {}
-        """What the other parts hold, by number; the oldest first."""
+        self._closed: dict[int, dict[StreamId, tuple[Offset, int]]] = {}
+        """The other parts that are in use, by number and the oldest first: offset and size of their entries."""
         self._rests_until: dict[int, float] = {}
 
     async def add(self, entries: Mapping[StreamId, Valid]) -> None:
         """Returns when they are durable."""
-        self._full = {number: held for number, held in self._full.items() if self._is_in_use(number, held)}
-        if self._is_resting(self._number) and len(self._full) < _PARTS_TO_SPARE:
-            self._open_next()
-        self._open = {each: entry for each, entry in self._open.items() if self._is_valid(each, entry[0])}
-        size = sum(len(data) for _, data in self._open.values())
+        self._open = self._valid(self._open)
+        closed = {number: self._valid(held) for number, held in self._closed.items()}
+        self._closed = {number: held for number, held in closed.items() if held or self._is_resting(number)}
+        if self._is_resting(self._number) and len(self._closed) < _PARTS_TO_SPARE:
+            await self._open_next()
+        size = _size_of(self._open)
         for stream_id, (offset, data) in entries.items():
-            if any(held.get(stream_id) == offset for held in self._full.values()):
+            if any(held[stream_id][0] == offset for held in self._closed.values() if stream_id in held):
                 continue  # a deletion that is tried again and again must not use up the parts
             if stream_id in self._open:
                 size -= len(self._open[stream_id][1])
             elif self._open and size + len(data) > BYTES_MAX:
                 await self._put()
-                self._open_next()
-                size = 0
+                await self._open_next()
+                size = _size_of(self._open)
             self._open[stream_id] = offset, data
             size += len(data)
         await self._put()
@@ -64,25 +70,44 @@ class ArchiveParts:
         if await self._store.put(keys.producers_part_key(self._key, self._number), encode_set(self._open)) > 0:
             self._rests_until[self._number] = self._clock.monotonic() + _REST_S
 
-    def _open_next(self) -> None:
-        """COST: the lowest one that is not in use, since readers get every part that exists."""
-        self._full[self._number] = {each: offset for each, (offset, _) in self._open.items()}
-        if len(self._full) == PARTS_MAX:
-            dropped = self._full.pop(next(iter(self._full)))
-            log.warning(
-                "the partitions that were emptied first forget their producers", extra={"partitions": len(dropped)}
-            )
-        self._number, self._open = min(set(range(PARTS_MAX)) - self._full.keys()), {}
+    async def _open_next(self) -> None:
+        """COST: a half-empty one, else the lowest that is not in use, since readers get every part that exists."""
+        half_empty = next(filter(self._may_be_refilled, self._closed), None)
+        self._closed[self._number] = {each: (offset, len(data)) for each, (offset, data) in self._open.items()}
+        if half_empty is not None and await self._reopen(half_empty):
+            return
+        if len(self._closed) == PARTS_MAX:
+            told = {"partitions": len(self._closed.pop(next(iter(self._closed))))}
+            log.warning("the partitions that were emptied first forget their producers", extra=told)
+        self._number, self._open = min(set(range(PARTS_MAX)) - self._closed.keys()), {}
 
-    def _is_in_use(self, number: int, held: Mapping[StreamId, Offset]) -> bool:
-        return self._is_resting(number) or any(map(self._is_valid, held, held.values()))
+    def _may_be_refilled(self, number: int) -> bool:
+        return not self._is_resting(number) and 2 * sum(size for _, size in self._closed[number].values()) < BYTES_MAX
+
+    async def _reopen(self, number: int) -> bool:
+        """One try: a part that the bucket withholds must hold up no deletion."""
+        try:
+            async with asyncio.timeout(_READ_S_MAX):
+                entries = decode_set(await self._store.get_once(keys.producers_part_key(self._key, number)))
+        except (BucketUnavailable, BucketDenied, NotFound, Corrupt, TimeoutError):
+            return False
+        del self._closed[number]
+        self._number, self._open = number, self._valid(entries)
+        return True
 
     def _is_resting(self, number: int) -> bool:
         return self._clock.monotonic() < self._rests_until.get(number, -math.inf)
 
-    def _is_valid(self, stream_id: StreamId, offset: Offset) -> bool:
-        head = self._metadata.state.stream_head(stream_id)
-        return head is not None and head.committed_end == offset
+    def _valid(self, entries: Mapping[StreamId, tuple[Offset, T]]) -> dict[StreamId, tuple[Offset, T]]:
+        """Those of partitions that have stored no records since."""
+        head_of = self._metadata.state.stream_head
+        return {
+            key: entry for key, entry in entries.items() if (head := head_of(key)) and head.committed_end == entry[0]
+        }
+
+
+def _size_of(entries: Mapping[StreamId, Valid]) -> int:
+    return sum(len(data) for _, data in entries.values())
 
 
 __all__ = ["ArchiveParts"]
