@@ -209,3 +209,22 @@ async def test_the_smallest_rest_makes_room_first_and_one_that_does_not_fit_wait
         monkeypatch.undo()
         assert await compactor.compact() == 1
         assert list(await read(kept)) == [0, 1]
+
+
+@story
+async def test_a_plan_that_has_stored_more_than_its_inputs_would_free_just_waits(monkeypatch):
+    async with World().life(config=ON_DEMAND) as life:
+        small, large, gone = await opened(life, 3, cleanup_policy="delete")
+        for sizes in ({small: 10, gone: 300_000}, {small: 400_000, large: 900_000}):
+            for partition, size in sizes.items():
+                await put(life, partition, {b"k": Random(1).randbytes(size)})
+            await upload(life)
+        await gone.trim(1)
+        leave_room(life, monkeypatch, 500_000)
+        compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
+        await asyncio.sleep(10)
+        gets = life.bucket.requests["get"]
+        await asyncio.sleep(400)
+        assert life.bucket.requests["get"] == gets
+        monkeypatch.undo()
+        assert await compaction == 1

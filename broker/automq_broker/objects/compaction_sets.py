@@ -94,12 +94,11 @@ def plan_room(
     now_ms: int,
     config: CompactionConfig,
     alone: Container[StreamId],
-) -> Iterator[CompactionPlan]:
+) -> list[CompactionPlan]:
     """For a full disk: independent plans that free more than they write, one per set; what fits most easily comes first."""
     ordered = sorted(streams, key=lambda one: one.stream_id)
-    for one in sorted(_live_sets(objects, ordered, config.own_bytes), key=lambda one: one.live_bytes):
-        if plan := _plan_half_dead([one], ordered, now_ms, config, alone):
-            yield plan
+    sets = sorted(_live_sets(objects, ordered, config.own_bytes), key=lambda one: one.live_bytes)
+    return [plan for one in sets if (plan := _plan_half_dead([one], ordered, now_ms, config, alone))]
 
 
 def plan_crowded(

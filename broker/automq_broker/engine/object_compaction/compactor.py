@@ -15,7 +15,7 @@ from automq_broker.engine.object_compaction.plan_budget import PlanBudget
 from automq_broker.engine.object_compaction.planner import Planner
 from automq_broker.engine.object_compaction.reads import CompactionReads, Unreadable
 from automq_broker.engine.object_compaction.set_aside import SetAside
-from automq_broker.engine.object_compaction.work import CompactionWork
+from automq_broker.engine.object_compaction.work import CompactionWork, Job
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.store import NotTaken, Store
 from automq_broker.kernel.errors import Corrupt, NotMine
@@ -140,12 +140,27 @@ class Compactor:
         async with self._holding(plan.inputs):
             return await self._concluded(plan, self._timed(plan))
 
-    async def _free_disk(self) -> None:
-        """While a plan waits for the bucket. Its inputs are taken too, which ends it: it might keep them for ever."""
-        async with self._freeing:
-            with contextlib.suppress(NotTaken):  # the others are larger
-                async for plan in self._planner.for_room(*await self._own()):
-                    await self._concluded(plan, self.work.carry_out(plan))
+    async def _giving_way(self, plan: CompactionPlan) -> int:
+        """A full disk may refuse it for ever, unless plans pass that make room."""
+        job = Job(plan, self._is_in_the_way)
+        while True:
+            with contextlib.suppress(NotTaken):
+                return await self.work.carry_out(job)
+            async with self._freeing:
+                with contextlib.suppress(NotTaken):  # the others are larger
+                    for passing in await self._plans_for_room(job):
+                        await self._concluded(passing, self.work.carry_out(Job(passing, _always)))
+
+    async def _is_in_the_way(self, job: Job) -> bool:
+        return bool(await self._plans_for_room(job))
+
+    async def _plans_for_room(self, waiting: Job) -> list[CompactionPlan]:
+        """One that takes an input of `waiting` ends it, so those pass only if they free more than it leaves as orphans."""
+        own, streams = await self._own()
+        plans, inputs = await self._planner.for_room(own, streams), set(waiting.plan.inputs)
+        freed = sum(own[key].size - plan.length for plan in plans for key in plan.inputs if key in inputs)
+        spared = self._taken.keys() - (inputs if freed > waiting.stored_bytes else ())
+        return [plan for plan in plans if spared.isdisjoint(plan.inputs)]
 
     async def _concluded(self, plan: CompactionPlan, work: Awaitable[int]) -> bool:
         try:
@@ -181,7 +196,7 @@ class Compactor:
             self._ids.give_up()
         began = self._clock.monotonic()
         try:
-            written = await self.work.carry_out(plan, self._free_disk)
+            written = await self._giving_way(plan)
         except NotMine:
             self._budget.dropped(plan.length, self._clock.monotonic() - began)
             raise
@@ -235,6 +250,10 @@ class Compactor:
             return True
         writer = self._metadata.state.nodes.get(row.node_id)
         return self._metadata.is_active_controller and (writer is None or writer.status is NodeStatus.STOPPED)
+
+
+async def _always(_: Job) -> bool:
+    return True
 
 
 __all__ = ["Compactor"]

@@ -74,12 +74,11 @@ class Planner:
             while plan := await self._workers.run(next, plans, None):
                 yield plan
 
-    async def for_room(self, own: _Objects, streams: Sequence[StreamRow]) -> AsyncIterator[CompactionPlan]:
+    async def for_room(self, own: _Objects, streams: Sequence[StreamRow]) -> list[CompactionPlan]:
         """See `plan_room`."""
-        survey, now_ms = await self._survey(own, streams), self._clock.now_ms()
-        plans = plan_room(survey.own.values(), streams, now_ms=now_ms, config=self._config, alone=survey.alone)
-        while plan := await self._workers.run(next, plans, None):
-            yield plan
+        survey = await self._survey(own, streams)
+        plan = partial(plan_room, now_ms=self._clock.now_ms(), config=self._config, alone=survey.alone)
+        return await self._workers.run(plan, survey.own.values(), streams)
 
     async def _survey(self, own: _Objects, streams: Sequence[StreamRow]) -> _Survey:
         compacted = self._compacted.among(stream.stream_id for stream in streams)

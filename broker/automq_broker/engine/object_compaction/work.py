@@ -8,7 +8,6 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -52,6 +51,21 @@ class _Output:
     row: ObjectRow | None = None
 
 
+class Job:
+    """A plan, and how far it has come. `gives_way` is asked whenever the bucket has kept refusing one of its outputs."""
+
+    def __init__(self, plan: CompactionPlan, gives_way: "Callable[[Job], Awaitable[bool]]") -> None:
+        self.plan = plan
+        self.gives_way = gives_way
+        self.outputs = [_Output(planned) for planned in plan.outputs]
+        self.lost: set[ObjectId] = set()
+
+    @property
+    def stored_bytes(self) -> int:
+        """What becomes orphans if it is dropped."""
+        return sum(output.row.size for output in self.outputs if output.row is not None)
+
+
 class CompactionWork:
     """Plans take turns, a group of outputs at a time: in memory is no more than the largest output may have."""
 
@@ -88,25 +102,16 @@ class CompactionWork:
         self.memory_bytes = 0
         """Of the outputs that are being read or written now."""
 
-    async def carry_out(self, plan: CompactionPlan, on_refusal: Callable[[], Awaitable[None]] | None = None) -> int:
+    async def carry_out(self, job: Job) -> int:
         """Returns the bytes that were committed, 0 if nothing was left to do. Raises NotMine if the plan cannot be saved.
 
-        Where the bucket keeps refusing an output, it goes on after `on_refusal`; without that it raises NotTaken.
+        Raises NotTaken where the job gives way; another call goes on from there.
         """
-        outputs = [_Output(planned) for planned in plan.outputs]
-        lost: set[ObjectId] = set()
-        while on_refusal is not None:
-            with contextlib.suppress(NotTaken):
-                return await self._complete(plan, outputs, lost)
-            await on_refusal()
-        return await self._complete(plan, outputs, lost)
-
-    async def _complete(self, plan: CompactionPlan, outputs: list[_Output], lost: set[ObjectId]) -> int:
-        """`outputs` and `lost` keep how far it came."""
+        plan, outputs, lost = job.plan, job.outputs, job.lost
         refusal: str | None = None  # COST: the error itself would keep what its frames have read
         for _ in range(_PASSES_MAX):
             count_before = len(outputs)
-            outputs[:] = self._renewed(outputs, lost)
+            outputs = job.outputs = self._renewed(outputs, lost)
             self._check_not_replaced(plan.inputs, outputs)
             missing = [output for output in outputs if output.row is None]
             if refusal is not None and not missing and len(outputs) == count_before:
@@ -117,7 +122,7 @@ class CompactionWork:
                     rows = [output.row for output in outputs if output.row is not None]
                     await self._replace([each for each in plan.inputs if each not in lost], rows)
                     return sum(output.planned.length for output in outputs)
-                await self._write_all(missing)
+                await self._write_all(job, missing)
             except Unreadable as found:
                 self._aside.add(found.objects)
                 lost.update(found.objects)
@@ -146,7 +151,7 @@ class CompactionWork:
         found = self._metadata.state.ranges_from(stream_id, offset, 1)
         return found[0].start if found else OFFSET_MAX
 
-    async def _write_all(self, outputs: Sequence[_Output]) -> None:
+    async def _write_all(self, job: Job, outputs: Sequence[_Output]) -> None:
         """Neighbours are read together; what was stored before an error stays of use."""
         waiting = iter(outputs)
         for group in self._reads.groups([output.planned for output in outputs]):
@@ -154,22 +159,27 @@ class CompactionWork:
                 self.memory_bytes = sum(planned.length for planned in group.outputs)
                 self._make_room(self.memory_bytes)
                 try:
-                    await self._write_group(group, list(islice(waiting, len(group.outputs))))
+                    await self._write_group(job, group, list(islice(waiting, len(group.outputs))))
                 finally:
                     self.memory_bytes = 0
 
-    async def _write_group(self, group: Group, outputs: Sequence[_Output]) -> None:
+    async def _write_group(self, job: Job, group: Group, outputs: Sequence[_Output]) -> None:
         pieces = await self._reads.pieces(group)
         waiting = zip(outputs, await self._ids.take(len(outputs)), strict=True)
         await all_of(
-            [asyncio.create_task(self._write_each(waiting, pieces), name="compaction's PUTs") for _ in range(_PUTS)]
+            [
+                asyncio.create_task(self._write_each(job, waiting, pieces), name="compaction's PUTs")
+                for _ in range(_PUTS)
+            ]
         )
 
-    async def _write_each(self, waiting: Iterator[tuple[_Output, ObjectId]], pieces: Pieces) -> None:
+    async def _write_each(self, job: Job, waiting: Iterator[tuple[_Output, ObjectId]], pieces: Pieces) -> None:
         for output, object_id in waiting:
-            output.row = await self._write_while_live(output.planned, object_id, pieces)
+            output.row = await self._write_while_live(job, output.planned, object_id, pieces)
 
-    async def _write_while_live(self, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
+    async def _write_while_live(
+        self, job: Job, planned: PlannedObject, object_id: ObjectId, pieces: Pieces
+    ) -> ObjectRow:
         """Raises NotMine once half of it is deleted: a full disk refuses it for ever, and the rest may fit."""
 
         async def watch(limit: asyncio.Timeout) -> None:
@@ -182,7 +192,7 @@ class CompactionWork:
         watcher = asyncio.create_task(watch(limit), name=f"records of object {object_id}")
         try:
             async with limit:
-                return await self._write(planned, object_id, pieces)
+                return await self._write(job, planned, object_id, pieces)
         except NotTaken:
             raise
         except TimeoutError:
@@ -238,10 +248,16 @@ class CompactionWork:
             self._ids.give_up()
             raise
 
-    async def _write(self, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
+    async def _write(self, job: Job, planned: PlannedObject, object_id: ObjectId, pieces: Pieces) -> ObjectRow:
         slices = [await self._slice(one, pieces) for one in planned.slices]
         header = self._header(planned.kind, object_id)
-        return await self._put(header, self._encode(header, slices), _TRIES_MAX)
+        encoded = self._encode(header, slices)
+        while True:
+            try:
+                return await self._put(header, encoded, _TRIES_MAX)
+            except NotTaken:
+                if await job.gives_way(job):  # COST: its group is read again afterwards
+                    raise
 
     def _header(self, kind: objects.ObjectKind, object_id: ObjectId) -> objects.ObjectHeader:
         return objects.ObjectHeader(
@@ -285,4 +301,4 @@ class CompactionWork:
         )
 
 
-__all__ = ["CompactionWork"]
+__all__ = ["CompactionWork", "Job"]
