@@ -119,6 +119,8 @@ def build_context(listener: str, files: TlsFiles) -> ssl.SSLContext:
     context.verify_mode = _CLIENT_AUTH[files.client_auth]
     if files.client_auth != "none":
         _load_truststore(listener, context, files)
+        # A resumed session shows no certificate, and in TLS 1.3 it earns the next ticket: it would outlive any expiry.
+        context.num_tickets = 0
     return context
 
 

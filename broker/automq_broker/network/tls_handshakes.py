@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import ssl
+import time
 from typing import NamedTuple
 
 from automq_broker.network.tls_thread import TlsThread
@@ -48,6 +49,7 @@ class TlsHandshakes:
             await self._turns.wait()
             await loop.sock_sendall(peer, outgoing.read())
             if is_done:
+                _check_resumed(tls)
                 return TlsSession(tls, incoming, outgoing)
             received = await loop.sock_recv(peer, _READ_BYTES)
         raise ConnectionResetError("closed by the peer")
@@ -70,6 +72,13 @@ class TlsHandshakes:
         """End the threads."""
         self._alone.close()
         self._in_a_crowd.close()
+
+
+def _check_resumed(tls: ssl.SSLObject) -> None:
+    """OpenSSL resumes sessions of TLS 1.2 without a look at their certificate, and Python cannot turn its cache off."""
+    certificate = tls.getpeercert() if tls.session_reused else None
+    if certificate and ssl.cert_time_to_seconds(str(certificate["notAfter"])) < time.time():
+        raise ConnectionRefusedError("the certificate of the resumed session has expired")
 
 
 async def _hello(peer: socket.socket) -> bytes:
