@@ -66,7 +66,8 @@ def test_a_client_certificate_is_the_principal(run: Run, tmp_path: Path) -> None
             await client.answer()
             assert seen == [("User:CN=alice,O=Twins", True)]
             stranger = await f.client(ssl=_client_context(authority.file), server_hostname="localhost")
-            assert await stranger.is_closed()
+            with pytest.raises(ssl.SSLError, match="ALERT_CERTIFICATE_REQUIRED"):
+                await stranger.is_closed()
             await f.until(lambda: f.meters.refused == ["handshake"])
             await client.close()
 

@@ -73,3 +73,30 @@ def test_tls_12_resumes_until_the_certificate_expires(tmp_path: Path, monkeypatc
             assert f.meters.refused == ["handshake"]
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize("version", ["TLSv1.2", "TLSv1.3"])
+def test_a_refused_client_is_told_why(version: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path, "ca")
+
+    async def scenario() -> None:
+        async with running_server(answer_versions, listener={"tls": _mutual(authority, version)}) as f:
+            with pytest.raises(ssl.SSLError, match="ALERT_CERTIFICATE_EXPIRED"):
+                await Caller(authority, days=-0.5).call(f)
+            await f.until(lambda: f.meters.refused == ["handshake"])
+
+    uvloop.run(scenario())
+
+
+def test_a_refused_client_that_stays_is_not_waited_for(tmp_path: Path) -> None:
+    tls = _mutual(Authority(tmp_path, "ca"), "TLSv1.3")
+    empty_hello, alert = bytes.fromhex("160301000401000000"), b"\x15"
+
+    async def scenario() -> None:
+        async with running_server(answer_versions, listener={"tls": tls}) as f:
+            client = await f.client()
+            client.send_bytes(empty_hello)
+            assert (await client.reader.read()).startswith(alert)
+            await f.until(lambda: f.meters.refused == ["handshake"])
+
+    uvloop.run(scenario())

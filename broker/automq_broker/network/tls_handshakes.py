@@ -1,6 +1,7 @@
 """TLS handshakes beside the event loop: each takes milliseconds of CPU, which connected clients must not wait for."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 import time
@@ -10,6 +11,8 @@ from automq_broker.network.tls_thread import TlsThread
 from automq_broker.network.turns import Turns
 
 _READ_BYTES = 16 * 1024
+_LINGER_S = 0.5
+_LINGER_READS = 16
 _NICE_ALONE = 15
 """Up to about 10, Linux holds that the thread is owed time after a single request: if the WAL's writer then interrupts the
 loop, the rest of the handshake runs before the loop does again. At idle priority handshakes would starve, and hold up the
@@ -45,7 +48,12 @@ class TlsHandshakes:
         received = await _hello(peer)
         while received:
             incoming.write(received)
-            is_done = await self._step(tls)
+            try:
+                is_done = await self._step(tls)
+            except ssl.SSLError:
+                if outgoing.pending:
+                    await _send_alert(peer, outgoing.read())
+                raise
             await self._turns.wait()
             await loop.sock_sendall(peer, outgoing.read())
             if is_done:
@@ -72,6 +80,18 @@ class TlsHandshakes:
         """End the threads."""
         self._alone.close()
         self._in_a_crowd.close()
+
+
+async def _send_alert(peer: socket.socket, alert: bytes) -> None:
+    """The peer may still be writing. A close would answer that with a reset, which it meets before it reads the alert."""
+    loop = asyncio.get_running_loop()
+    with contextlib.suppress(OSError):  # the time-out too: what is logged is why the handshake failed
+        async with asyncio.timeout(_LINGER_S):
+            await loop.sock_sendall(peer, alert)
+            peer.shutdown(socket.SHUT_WR)
+            for _ in range(_LINGER_READS):
+                if not await loop.sock_recv(peer, _READ_BYTES):
+                    return
 
 
 def _check_resumed(tls: ssl.SSLObject) -> None:
