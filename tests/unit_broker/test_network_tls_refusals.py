@@ -100,3 +100,21 @@ def test_a_refused_client_that_stays_is_not_waited_for(tmp_path: Path) -> None:
             await f.until(lambda: f.meters.refused == ["handshake"])
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize("days", [1, 20_000], ids=["UTCTime", "GeneralizedTime"])
+def test_each_expired_certificate_of_the_broker_is_logged_once(
+    days: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    authority, later = Authority(tmp_path, "ca"), time.time() + (days + 1) * _DAY
+    tls = ReloadingContext("SSL", TlsFiles(key_file=str(authority.issue("broker", days=-0.5))))
+
+    def lines() -> int:
+        tls.look()
+        return sum("certificate has expired" in each for each in caplog.messages)
+
+    assert [lines(), lines()] == [1, 1]
+    authority.issue("renewed", days=days).replace(tmp_path / "broker.pem")
+    assert [lines(), lines()] == [1, 1]
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert [lines(), lines()] == [2, 2]

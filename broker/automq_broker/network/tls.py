@@ -7,14 +7,17 @@ import re
 import secrets
 import ssl
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 from typing import Literal
 
 from automq_broker.contract.text import is_utf16
 from automq_broker.kernel.errors import Refused
 from automq_broker.network import jks
+from automq_broker.network.tls_expiry import expiry_of
 
 log = logging.getLogger("automq.front.tls")
 
@@ -57,6 +60,7 @@ class ReloadingContext:
         self._files = files
         self._seen = self._stamps(_stamp)
         self._context = self._build(listener, files)
+        self._untold_expiry = self._expiry()
         self.reloads_total = 0
         self.failures_total = 0
 
@@ -69,7 +73,22 @@ class ReloadingContext:
         return self._context
 
     def look(self) -> bool:
-        """Build a new context if a file changed; True if it is in use now."""
+        """Build a new context if a file changed; True if it is in use now. An expired certificate is reported once."""
+        is_new = self._reload()
+        if self._untold_expiry is not None and self._untold_expiry.timestamp() < time.time():
+            about = {"listener": self._listener, "not_after": self._untold_expiry.isoformat()}
+            log.error("the listener's certificate has expired: renew it", extra=about)
+            self._untold_expiry = None
+        return is_new
+
+    def _expiry(self) -> datetime | None:
+        """None for callers, which share the listener's files. A date that cannot be read must not keep it from serving."""
+        if self._build is build_context:
+            with contextlib.suppress(OSError, ValueError, IndexError), _key_as_pem(self._files) as (path, _):
+                return expiry_of(Path(path).read_bytes())
+        return None
+
+    def _reload(self) -> bool:
         if self._stamps(_stamp) == self._seen or (stamps := self._stamps(_stamp_if_readable)) == self._seen:
             return False
         self._seen = stamps
@@ -79,6 +98,7 @@ class ReloadingContext:
             self.failures_total += 1
             log.error("changed TLS files cannot be used, the old ones stay", extra={"reason": str(error)})
             return False
+        self._untold_expiry = self._expiry()
         self.reloads_total += 1
         log.info("TLS files reloaded", extra={"listener": self._listener})
         return True
