@@ -961,7 +961,8 @@ spec:
                 - Retain
                 - Delete
                 description: 'What happens to the write-ahead logs'' volumes when the resource is deleted. Delete: those that
-                  are known to hold nothing but what is in the bucket are deleted. The bucket is never touched.'
+                  are known to hold nothing but what is in the bucket are deleted. A generated certificate authority stays
+                  or goes likewise. The bucket is never touched.'
                 default: Retain
               paused:
                 type: boolean
@@ -2214,7 +2215,8 @@ spec:
                 - Retain
                 - Delete
                 description: 'What happens to the write-ahead logs'' volumes when the resource is deleted. Delete: those that
-                  are known to hold nothing but what is in the bucket are deleted. The bucket is never touched.'
+                  are known to hold nothing but what is in the bucket are deleted. A generated certificate authority stays
+                  or goes likewise. The bucket is never touched.'
                 default: Retain
               paused:
                 type: boolean

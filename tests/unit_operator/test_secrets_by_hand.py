@@ -70,7 +70,7 @@ def test_certificates_whose_keys_were_lost_are_made_anew(tmp_path: Path) -> None
 def test_an_authority_that_was_restored_without_its_owner_goes_on_signing(tmp_path: Path) -> None:
     world, reconciler = running()
     before = trusted(world)
-    del world.api.objects["Secret", "shop", "orders-authority"]["metadata"]["ownerReferences"]
+    assert "ownerReferences" not in world.api.objects["Secret", "shop", "orders-authority"]["metadata"]
     del world.api.objects["Secret", "shop", "orders-certificate"]
     world.run(reconciler, 3)
     shake(Mount(world, tmp_path).context(), before, POD, tmp_path / names.TLS_KEY)

@@ -5,13 +5,14 @@ name which is not the cluster's, or cannot be understood, is never written over.
 """
 
 import base64
+import logging
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from automq_operator import kube, names
 from automq_operator.act.context import StepContext
 from automq_operator.act.signing import KeyPair, make_authority, sign
-from automq_operator.kube import NotFoundError, Object
+from automq_operator.kube import ForbiddenError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.observe.certificates import (
     FORMER,
@@ -22,6 +23,7 @@ from automq_operator.observe.certificates import (
     BadSecretError,
     Due,
     due,
+    must_be_released,
     pem,
     read_authority,
     requested,
@@ -30,13 +32,15 @@ from automq_operator.observe.certificates import (
 from automq_operator.shapes.certificates import subject
 from automq_operator.spec import GeneratedAuthority
 
+log = logging.getLogger(__name__)
+
 
 async def renew_authority(context: StepContext) -> None:
     """The next step of its life: made, given a successor, succeeded, or rid of one that has run out."""
     name = names.authority_secret(context.cluster.name)
     secret = await _present(name, context)
     if secret is None:
-        await _create(name, _new(context), context)
+        await _create(name, _new(context), context, is_owned=False)
         return
     asked = context.look.annotation(names.ROTATE_CA)
     try:
@@ -48,6 +52,36 @@ async def renew_authority(context: StepContext) -> None:
     if made is not None:
         done = asked if step is requested(authority, asked) else authority.rotation
         await write_secret(secret, made | ({names.ROTATION_KEY: done.encode()} if done else {}), context)
+    elif must_be_released(secret, context.cluster):
+        await _release(secret, context)
+
+
+async def leave_authority(context: StepContext) -> None:
+    """At the cluster's end. The operator may delete no Secret: one that is to go gets the resource as its owner."""
+    cluster = context.cluster
+    try:
+        secret = await context.api.get(kube.SECRET, cluster.namespace, names.authority_secret(cluster.name))
+        if must_be_released(secret, cluster):
+            await _release(secret, context)
+        elif _takes_authority_along(context) and names.is_orphan(secret, names.labels(cluster.name)):
+            await _patch(secret, {"/metadata/ownerReferences": [cluster.owner()]}, context)
+    except NotFoundError:
+        return
+    except (ForbiddenError, InvalidError) as error:
+        # A refusal lasts, and would hold the resource for ever.
+        log.warning("%s/%s: its authority cannot follow deletionPolicy: %s", cluster.namespace, cluster.name, error)
+
+
+def _takes_authority_along(context: StepContext) -> bool:
+    """Not after --cascade=orphan, which shows in StatefulSets without an owner."""
+    is_cascading = all(each["metadata"].get("ownerReferences") for each in context.look.stateful_sets)
+    return context.cluster.spec.deletion_policy == "Delete" and is_cascading
+
+
+async def _release(secret: Object, context: StepContext) -> None:
+    """From now on only its labels say whose it is."""
+    labels = (secret["metadata"].get("labels") or {}) | names.labels(context.cluster.name)
+    await _patch(secret, {"/metadata/labels": labels, "/metadata/ownerReferences": []}, context)
 
 
 def _renewed(secret: Object, authority: Authority, step: Due | None, context: StepContext) -> dict[str, bytes] | None:
@@ -107,7 +141,7 @@ def _given(context: StepContext) -> GeneratedAuthority:
 
 
 async def _present(name: str, context: StepContext) -> Object | None:
-    """The Secret as it is now. Raises StepFailedError if it is not this cluster's; a restored one has only its labels."""
+    """The Secret as it is now. Raises StepFailedError if it is not this cluster's; the authority has only its labels."""
     try:
         secret = await context.api.get(kube.SECRET, context.cluster.namespace, name)
     except NotFoundError:
@@ -118,24 +152,30 @@ async def _present(name: str, context: StepContext) -> Object | None:
     return secret
 
 
-async def _create(name: str, data: Mapping[str, bytes], context: StepContext) -> None:
+async def _create(name: str, data: Mapping[str, bytes], context: StepContext, *, is_owned: bool = True) -> None:
     metadata = context.cluster.metadata(name)
+    if not is_owned:
+        del metadata["ownerReferences"]
     made = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "Opaque", "data": _encoded(data)}
     await context.api.create(kube.SECRET, made)
 
 
 async def write_secret(secret: Object, data: Mapping[str, bytes], context: StepContext) -> None:
     """Replace what it holds, if it still is as it was read."""
+    await _patch(secret, {"/data": _encoded(data)}, context)
+
+
+async def _patch(secret: Object, values: Mapping[str, object], context: StepContext) -> None:
     metadata = secret["metadata"]
     tests = [
         {"op": "test", "path": f"/metadata/{each}", "value": metadata[each]} for each in ("uid", "resourceVersion")
     ]
-    change = {"op": "add", "path": "/data", "value": _encoded(data)}
-    await context.api.patch(kube.SECRET, metadata["namespace"], metadata["name"], [*tests, change])
+    changes = [{"op": "add", "path": path, "value": each} for path, each in values.items()]
+    await context.api.patch(kube.SECRET, metadata["namespace"], metadata["name"], [*tests, *changes])
 
 
 def _encoded(data: Mapping[str, bytes]) -> dict[str, str]:
     return {key: base64.b64encode(each).decode() for key, each in sorted(data.items())}
 
 
-__all__ = ["renew_authority", "renew_certificate", "write_secret"]
+__all__ = ["leave_authority", "renew_authority", "renew_certificate", "write_secret"]

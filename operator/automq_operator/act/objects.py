@@ -290,6 +290,7 @@ async def let_go(context: StepContext) -> None:
     """
     if names.FINALIZER in context.look.resource["metadata"].get("finalizers", []):
         await pods.untaint_all(context)
+        await certificates.leave_authority(context)
     await free_pods(context.api, context.cluster.namespace, context.look.left)
     resource = await context.api.get(kube.CLUSTER, context.cluster.namespace, context.cluster.name)
     metadata = resource["metadata"]

@@ -150,11 +150,18 @@ def stale_certificates(look: Look, cluster: Cluster, now: float) -> list[StaleOb
     """The authority's Secret before the certificate's."""
     why = _why_authority(look.authority, now, look.annotation(names.ROTATE_CA))
     name = names.authority_secret(cluster.name)
-    found = [StaleObject(kind="Secret", name=name, why=why)] if why else []
+    reason = why or ("it is to outlive the resource" if must_be_released(look.authority, cluster) else "")
+    found = [StaleObject(kind="Secret", name=name, why=reason)] if reason else []
     is_changing = why not in ("", Due.NOTE, Due.UNKNOWN)
     why = "its authority changes" if is_changing else _why_certificate(look, subject(cluster), now)
     name = names.certificate_secret(cluster.name)
     return [*found, StaleObject(kind="Secret", name=name, why=why)] if why else found
+
+
+def must_be_released(authority: Object | None, cluster: Cluster) -> bool:
+    """Whether Kubernetes would collect it with the resource, against the policy: earlier releases gave it an owner."""
+    owners = authority["metadata"].get("ownerReferences", ()) if authority else ()
+    return cluster.spec.deletion_policy == "Retain" and any(each["uid"] == cluster.uid for each in owners)
 
 
 def _why_authority(secret: Object | None, now: float, asked: str) -> str:
@@ -258,6 +265,7 @@ __all__ = [
     "due",
     "key_id",
     "key_of",
+    "must_be_released",
     "names_in",
     "names_of",
     "passed",

@@ -64,7 +64,8 @@ class AutoMQClusterSpec(Part):
     to its end. Failover, drains and scaling wait for none of them. Empty: at any time."""
     deletion_policy: Literal["Retain", "Delete"] = "Retain"
     """What happens to the write-ahead logs' volumes when the resource is deleted. Delete: those that are known to hold
-    nothing but what is in the bucket are deleted. The bucket is never touched."""
+    nothing but what is in the bucket are deleted. A generated certificate authority stays or goes likewise. The bucket
+    is never touched."""
     paused: bool = False
     """Nothing is changed while it is true; what is seen is still reported."""
 
