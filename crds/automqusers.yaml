@@ -189,7 +189,7 @@ spec:
                 type: string
                 maxLength: 12
                 description: 'The listener that the Secret tells of. Unset: the first one inside Kubernetes that the user
-                  can log in to.'
+                  can log in to. For a password, one that needs no client certificate comes before all that do.'
               secretName:
                 type: string
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -457,7 +457,7 @@ spec:
                 type: string
                 maxLength: 12
                 description: 'The listener that the Secret tells of. Unset: the first one inside Kubernetes that the user
-                  can log in to.'
+                  can log in to. For a password, one that needs no client certificate comes before all that do.'
               secretName:
                 type: string
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$

@@ -269,3 +269,13 @@ def test_a_user_of_the_issuer_has_rights_and_no_password() -> None:
     assert (kafka.secret("ann"), kafka.resource("ann")["status"]["secret"]) == ({}, "")
     assert [kafka.told(each)[1] for each in ("ann", "bob")] == ["AsWanted", "NoListener"]
     assert sorted(kafka.notes()) == [kafka.told(each)[2] for each in ("ann", "bob")], "an Event for each change"
+
+
+@pytest.mark.parametrize(("spec", "port"), [({}, 9092), ({"listener": "both"}, 9095)])
+def test_a_password_user_prefers_a_listener_that_needs_no_certificate(spec: Object, port: int) -> None:
+    secure = {"name": "secure", "tls": True, "authentication": ["ScramSha512"]}
+    both = secure | {"name": "both", "port": 9095, "clientAuthentication": "Tls"}
+    kafka = Users(**CLOSED | {"listeners": [both, secure]})
+    kafka.apply("app", **spec)
+    kafka.reconcile()
+    assert kafka.secret("app")["bootstrap.servers"] == f"orders-bootstrap.shop.svc:{port}"

@@ -136,7 +136,8 @@ class AutoMQUserSpec(Part):
     quotas: Quotas | None = None
     """What the user may use of each broker. Unset: no limit."""
     listener: Annotated[str, Field(max_length=12)] | None = None
-    """The listener that the Secret tells of. Unset: the first one inside Kubernetes that the user can log in to."""
+    """The listener that the Secret tells of. Unset: the first one inside Kubernetes that the user can log in to.
+    For a password, one that needs no client certificate comes before all that do."""
     secret_name: ObjectName | None = None
     """Name of the Secret with all that a client needs. Unset: the resource's own."""
     adopt: bool = False

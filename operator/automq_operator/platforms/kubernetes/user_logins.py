@@ -243,13 +243,18 @@ def _well(cluster: AutoMQClusterSpec, how: str) -> Verdict:
 
 
 def _listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec, served: Container[str]) -> Listener | None:
-    """The one that was asked for, or the first one: if possible one that waits for no rollout, and inside Kubernetes."""
+    """The one that was asked for, or the first of those with the least drawbacks."""
     found = [
         each
         for each in cluster.listeners
         if _takes(each, user.authentication.type) and user.listener in (None, each.name)
     ]
-    return min(found, key=lambda each: (each.name not in served, each.type != "Internal"), default=None)
+    return min(found, key=lambda each: _drawbacks(each, served), default=None)
+
+
+def _drawbacks(listener: Listener, served: Container[str]) -> tuple[bool, bool, bool]:
+    """The worst first: it waits for a rollout, needs a certificate (a password's Secret has none), is for outside."""
+    return listener.name not in served, listener.client_authentication == "Tls", listener.type != "Internal"
 
 
 def _no_listener(cluster: AutoMQClusterSpec, user: AutoMQUserSpec) -> Verdict:
