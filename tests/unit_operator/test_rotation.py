@@ -80,6 +80,21 @@ def test_an_annotation_that_was_left_behind_neither_hurries_nor_holds_up_the_ren
     assert ("prepare, switch and retire" in world.condition("Degraded")["message"]) == (left == "tomorrow")
 
 
+def test_a_switch_without_a_successor_is_reported_until_one_is_prepared() -> None:
+    world, reconciler = running()
+    first, certificate = trusted(world), held(world, "orders-certificate")
+    for step in ("switch", "retire"):
+        annotate(world, names.ROTATE_CA, step)
+        world.run(reconciler, 4)
+        assert "begin with prepare" in world.condition("Degraded")["message"]
+        assert held(world, "orders-certificate") == certificate
+    for step in ("prepare", "switch", "retire"):
+        annotate(world, names.ROTATE_CA, step)
+        world.run(reconciler, 4)
+        assert world.condition("Degraded")["status"] == "False"
+    assert first not in trusted(world)
+
+
 def test_each_step_of_a_new_inter_broker_secret_waits_for_every_broker() -> None:
     world, reconciler = running()
 

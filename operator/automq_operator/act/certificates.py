@@ -26,6 +26,7 @@ from automq_operator.observe.certificates import (
     must_be_released,
     pem,
     read_authority,
+    refusal,
     requested,
     value,
 )
@@ -49,6 +50,10 @@ async def renew_authority(context: StepContext) -> None:
         made = _renewed(secret, authority, step, context)
     except BadSecretError as error:
         raise StepFailedError(f"Secret {name} cannot be used: {error}") from error
+    if step is Due.UNPREPARED:
+        if authority.rotation != refusal(asked):
+            await _patch(secret, _encoded({f"/data/{names.ROTATION_KEY}": refusal(asked).encode()}), context)
+        raise StepFailedError(step.value)
     if made is not None:
         done = asked if step is requested(authority, asked) else authority.rotation
         await write_secret(secret, made | ({names.ROTATION_KEY: done.encode()} if done else {}), context)
@@ -103,7 +108,7 @@ def _renewed(secret: Object, authority: Authority, step: Due | None, context: St
             kept |= {key: found for key in (NEXT_KEY, NEXT) if (found := value(secret, key))}
         case Due.UNKNOWN:
             raise StepFailedError(step.value)
-        case None:
+        case Due.UNPREPARED | None:
             return None
     return kept | ({FORMER: "".join(map(pem, former)).encode()} if former else {})
 

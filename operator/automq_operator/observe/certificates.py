@@ -48,7 +48,7 @@ class Authority:
     successor: x509.Certificate | None = None
     former: tuple[x509.Certificate, ...] = ()
     rotation: str = ""
-    """The value of names.ROTATE_CA that was carried out last."""
+    """The value of names.ROTATE_CA that was carried out last, or its `refusal`."""
 
     @property
     def trusted(self) -> str:
@@ -66,6 +66,7 @@ class Due(StrEnum):
     NEW = "its authority has run out"
     RETIRE = "former authorities are no longer to be trusted"
     NOTE = f"{names.ROTATE_CA} asks for what is so already"
+    UNPREPARED = f"{names.ROTATE_CA} found no successor to switch to and rotated nothing: begin with prepare"
     UNKNOWN = f"{names.ROTATE_CA} is none of prepare, switch and retire"
 
 
@@ -120,12 +121,20 @@ def requested(authority: Authority, asked: str) -> Due | None:
     """The step that the annotation asks for, unless it was carried out."""
     if asked in ("", authority.rotation):
         return None
+    if authority.rotation == refusal(asked):
+        return Due.UNPREPARED
+    is_unswitched = authority.rotation == refusal("switch") and not authority.former
     steps = {
         "prepare": Due.NOTE if authority.successor else Due.SUCCESSOR,
-        "switch": Due.SWITCH if authority.successor else Due.NOTE,
-        "retire": Due.RETIRE,
+        "switch": Due.SWITCH if authority.successor else Due.UNPREPARED,
+        "retire": Due.UNPREPARED if is_unswitched else Due.RETIRE,
     }
     return steps.get(asked, Due.UNKNOWN)
+
+
+def refusal(asked: str) -> str:
+    """SAFETY: a refusal is kept on record, or an annotation left behind would hurry the successor that comes by age."""
+    return f"{asked} refused"
 
 
 def _due_by_age(authority: Authority, now: float) -> Due | None:
@@ -152,7 +161,7 @@ def stale_certificates(look: Look, cluster: Cluster, now: float) -> list[StaleOb
     name = names.authority_secret(cluster.name)
     reason = why or ("it is to outlive the resource" if must_be_released(look.authority, cluster) else "")
     found = [StaleObject(kind="Secret", name=name, why=reason)] if reason else []
-    is_changing = why not in ("", Due.NOTE, Due.UNKNOWN)
+    is_changing = why not in ("", Due.NOTE, Due.UNPREPARED, Due.UNKNOWN)
     why = "its authority changes" if is_changing else _why_certificate(look, subject(cluster), now)
     name = names.certificate_secret(cluster.name)
     return [*found, StaleObject(kind="Secret", name=name, why=why)] if why else found
@@ -271,6 +280,7 @@ __all__ = [
     "passed",
     "pem",
     "read_authority",
+    "refusal",
     "requested",
     "stale_certificates",
     "trusted_by_clients",
