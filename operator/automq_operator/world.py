@@ -323,6 +323,8 @@ class World:
     """The broker that is not wanted any more if there is to be one less; None where the platform does not tell."""
     unplaced: tuple[tuple[int, str], ...] = ()
     """Brokers that the platform has no machine for, or does not make, and why, reason first."""
+    waiting_forms: tuple[tuple[int, str], ...] = ()
+    """Brokers whose next pod has no machine yet, and its revision."""
     coming: frozenset[int] = frozenset()
     """Brokers that are made and not ready, for no longer than a new machine, a volume and an image take."""
     unaddressed: frozenset[int] = frozenset()

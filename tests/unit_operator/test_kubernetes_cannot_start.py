@@ -142,6 +142,12 @@ def test_a_broker_that_cannot_start_is_not_made_anew_again_and_again_while_its_n
     assert uids(world) == before
 
 
+def forget_former_form(world: KubeWorld, reconciler: Reconciler) -> None:
+    """Next pods have the wanted form, as after their turn in a rollout: no adopter has a reason to give way to them."""
+    world.run(reconciler, 1)
+    world.controllers.templates.clear()
+
+
 def dead_broker(world: KubeWorld, reconciler: Reconciler) -> None:
     lost = str(world.pod(1)["spec"]["nodeName"])
     world.controllers.kill_node(lost)
@@ -158,7 +164,7 @@ def test_an_adopter_whose_image_is_missing_is_kept_and_told_of_and_made_anew_onl
     world, reconciler = cluster()
     world.settle(reconciler)
     world.change(image=BAD)
-    world.run(reconciler, 1)
+    forget_former_form(world, reconciler)
     dead_broker(world, reconciler)
     (adopter,) = [each["metadata"]["uid"] for each in world.adopters()]
     writes = len(world.api.writes)

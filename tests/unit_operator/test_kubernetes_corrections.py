@@ -5,6 +5,7 @@ from automq_operator import names
 from automq_operator.kube import InvalidError, Object
 from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_cannot_start import forget_former_form
 from unit_operator.test_kubernetes_failover import node_of, running, until_recovered
 
 
@@ -47,6 +48,7 @@ def test_an_adopter_whose_container_is_never_created_gets_the_correction(monkeyp
     monkeypatch.setattr(Controllers, "_kubelet", mount)
     world, reconciler = running()
     world.change(brokers={"template": {"volumes": [typo]}})
+    forget_former_form(world, reconciler)
     lose_node_of(world, 1)
     world.run(reconciler, 12, seconds=10.0)
     assert world.adopters()[0]["spec"]["nodeName"]
@@ -129,6 +131,7 @@ def test_an_adopter_that_holds_a_deleted_claim_is_kept(has_failed: bool) -> None
     world, reconciler = running()
     world.controllers.missing_images = {"automq/broker:typo"}
     world.change(image="automq/broker:typo")
+    forget_former_form(world, reconciler)
     lose_node_of(world, 1)
     world.run(reconciler, 12, seconds=10.0)
     world.controllers.delete_claim("wal-orders-broker-1")

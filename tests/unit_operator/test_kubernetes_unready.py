@@ -5,7 +5,7 @@ from automq_broker.contract.admin import BrokerStatus
 from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import S3, KubeWorld
-from unit_operator.test_kubernetes_cannot_start import BAD, FIRST, GOOD, uids, until_settled
+from unit_operator.test_kubernetes_cannot_start import BAD, FIRST, GOOD, forget_former_form, uids, until_settled
 
 HANGING = "automq/broker:waits"
 
@@ -240,6 +240,7 @@ def test_an_adopter_that_waits_for_a_bucket_at_a_wrong_address_gets_the_correcti
     world.settle(reconciler)
     world.change(image=HANGING)
     world.run(reconciler, 20)
+    forget_former_form(world, reconciler)
     lose_node_of(world, 0)
     world.run(reconciler, 30, seconds=5)
     assert [each["status"]["phase"] for each in world.adopters()] == ["Running"]

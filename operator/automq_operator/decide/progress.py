@@ -5,6 +5,7 @@ from typing import Final
 
 from automq_operator.decide.cases import Case, entered, is_without_machine
 from automq_operator.decide.rounds import Outcome
+from automq_operator.decide.untried import waits_in_better_form
 from automq_operator.memory import Recovery, Stage
 
 KEPT_DONE: Final = 10
@@ -41,9 +42,17 @@ def progress_of(case: Case, stage: Stage | None, outcome: Outcome, now: float) -
         entered=entered(recovery, stage, now),
         reason=outcome.reason or before.reason,
         granted_epoch=case.broker.broker_epoch if case.is_being_taken_over and case.broker else before.granted_epoch,
-        attempts=max(before.attempts, case.adopter.attempt if case.adopter else 0),
+        attempts=_attempts(case, before.attempts),
         free_since=(before.free_since or now) if is_without_machine(case) else None,
     )
+
+
+def _attempts(case: Case, before: int) -> int:
+    """Adopters that take turns with a broker count as one: it may never find a node, and then a correction needs another."""
+    if case.adopter is None:
+        return before
+    takes_turns = case.adopter.is_placed and waits_in_better_form(case, case.adopter.revision)
+    return 1 if takes_turns else max(before, case.adopter.attempt)
 
 
 def _is_followed(case: Case) -> bool:

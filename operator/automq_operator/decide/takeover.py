@@ -14,6 +14,7 @@ from automq_operator.decide.starting import (
     wait_for_proof,
 )
 from automq_operator.decide.unready import PATIENCE_S, is_form_ready, is_log_at_stake
+from automq_operator.decide.untried import give_way, leave_to_broker
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, GrantRescue, ReleaseVolume
 from automq_operator.world import Adopter, AdopterState, Instance, Proof
@@ -65,7 +66,7 @@ def create_adopter(case: Case, this_round: Round) -> Outcome:
     attempts = case.recovery.attempts if case.recovery else 0
     if attempts >= this_round.policy.attempts_max:
         return start(case, this_round, f"{attempts} adopters failed; it recovers its log itself")
-    if (instead := _instead_of_adopter(case, this_round)) is not None:
+    if (instead := leave_to_broker(case, this_round) or _instead_of_adopter(case, this_round)) is not None:
         return instead
     beside = survivors(case, this_round.busy_survivors)
     if not beside:
@@ -111,11 +112,11 @@ def watch_adopter(case: Case, this_round: Round) -> Outcome:
         case AdopterState.PENDING if _is_overtaken(case, adopter, this_round):
             return _try_anywhere(case, adopter)
         case AdopterState.PENDING:
-            return _hand_volume_over(case, adopter, this_round)
+            return give_way(case, adopter, this_round.now) or _hand_volume_over(case, adopter, this_round)
         case AdopterState.RUNNING:
             assert case.broker is not None
-            left = f"{case.broker.partitions_open} partitions are still to be closed"
-            return _let_run(case, adopter, this_round, f"{left}{_why(adopter.detail)}")
+            left = f"{case.broker.partitions_open} partitions are still to be closed{_why(adopter.detail)}"
+            return give_way(case, adopter, this_round.now) or _let_run(case, adopter, this_round, left)
 
 
 def _is_overtaken(case: Case, adopter: Adopter, this_round: Round) -> bool:

@@ -6,7 +6,7 @@ from typing import Final
 from automq_operator.kube import Object
 from automq_operator.observe.fields import condition, node_name, seconds
 from automq_operator.observe.nodes import NO_PROOFS, proof_of
-from automq_operator.observe.pods import node_id_of
+from automq_operator.observe.pods import node_id_of, revision_of
 from automq_operator.world import Instance, InstanceState, Proof
 
 _DETACHED_S: Final = 20.0
@@ -91,4 +91,10 @@ def unplaced_brokers(found: list[Object]) -> tuple[tuple[int, str], ...]:
     return tuple(sorted(waiting))
 
 
-__all__ = ["leftover", "unplaced", "unplaced_brokers", "waits_for_volume"]
+def waiting_forms(found: list[Object]) -> tuple[tuple[int, str], ...]:
+    """Brokers whose pod has no node yet, with its revision."""
+    waiting = (each for each in found if not node_name(each) and "deletionTimestamp" not in each["metadata"])
+    return tuple(sorted((node_id, revision_of(each)) for each in waiting if (node_id := node_id_of(each)) is not None))
+
+
+__all__ = ["leftover", "unplaced", "unplaced_brokers", "waiting_forms", "waits_for_volume"]

@@ -12,7 +12,7 @@ from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.observe import identity, pods, secret_rotation
-from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waits_for_volume
+from automq_operator.observe.absent import leftover, unplaced, unplaced_brokers, waiting_forms, waits_for_volume
 from automq_operator.observe.addresses import with_old_address
 from automq_operator.observe.adopters import adopter
 from automq_operator.observe.attachments import by_volume, volume_of
@@ -101,6 +101,7 @@ def world_of(
         waits="" if ends else _awaited(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
+        waiting_forms=waiting_forms(look.pods),
         coming=_coming(look, waited),
         unaddressed=_unaddressed(look, cluster, waited),
         unseen=_unseen(look, cluster),

@@ -1,0 +1,103 @@
+"""A node dies while a faulty change waits: an adopter in that form does not keep the broker from starting as it was."""
+
+from typing import Any
+
+import pytest
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_world import S3, KubeWorld
+from unit_operator.test_kubernetes_corrections import lose_node_of
+from unit_operator.test_kubernetes_failover import running, until_recovered
+
+FIRST = "automq/broker:0.1.0"
+CLOSED = [{"days": ["Tuesday"], "start": "01:30", "minutes": 60}]
+FAULTS: dict[str, dict[str, Any]] = {
+    "image": {"image": "automq/broker:typo"},
+    "secret": {"storage": {"s3": S3 | {"credentialsSecret": {"name": "s3-new"}}}},
+    "endpoint": {"storage": {"s3": S3 | {"endpoint": "http://new.example:9000"}}},
+    "key": {"image": "automq/broker:denied"},
+    "pool": {"brokers": {"template": {"nodeSelector": {"pool": "typo"}}}},
+}
+
+
+def with_fault(fault: str, **spec: Any) -> tuple[KubeWorld, Reconciler]:
+    world, reconciler = running(**({"maintenanceWindows": CLOSED} | spec))
+    world.controllers.missing_images = {"automq/broker:typo"}
+    world.controllers.denied_images = {"automq/broker:denied"}
+    world.controllers.missing_secrets = {"s3-new"}
+    world.controllers.dead_endpoints = {"new.example": 0.0}
+    world.change(**FAULTS[fault])
+    world.run(reconciler, 15)
+    assert world.condition("RolloutHalted")["status"] == "True"
+    return world, reconciler
+
+
+def without_place(fault: str) -> tuple[KubeWorld, Reconciler]:
+    world, reconciler = with_fault(fault)
+    world.controllers.unplaceable = {"orders-broker-1"}
+    lose_node_of(world, 1)
+    world.run(reconciler, 80, seconds=5.0)
+    assert world.brokers[1].open
+    return world, reconciler
+
+
+@pytest.mark.parametrize("wal", ["EBS", "S3"])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_broker_comes_back_as_it_was(fault: str, wal: str) -> None:
+    world, reconciler = with_fault(fault, wal={"type": wal})
+    lose_node_of(world, 1)
+    until_recovered(world, reconciler, 50)
+    assert world.harmed == []
+
+
+def test_also_in_a_halted_rollout_and_with_another_operator_at_each_look() -> None:
+    world, _ = with_fault("image", maintenanceWindows=[], brokers={"replicas": 5})
+    lose_node_of(world, 1)
+    for _ in range(30):
+        world.run(world.operator(), 1)
+    assert world.brokers[1].status == "ACTIVE"
+    assert world.harmed == []
+
+
+@pytest.mark.parametrize("fault", ["image", "endpoint", "key"])
+def test_also_where_its_node_comes_late(fault: str) -> None:
+    world, reconciler = without_place(fault)
+    world.controllers.unplaceable.clear()
+    until_recovered(world, reconciler, 50)
+
+
+@pytest.mark.parametrize("image", [FIRST, "automq/broker:0.2.0"])
+def test_a_correction_still_gets_an_adopter_after_many_have_given_way(image: str) -> None:
+    world, reconciler = without_place("image")
+    world.change(image=image)
+    world.run(reconciler, 16)
+    assert world.brokers[1].clean
+
+
+def test_an_untried_form_that_works_drains_the_log_without_delay() -> None:
+    world, reconciler = running(maintenanceWindows=CLOSED)
+    world.change(image="automq/broker:0.2.0")
+    world.controllers.unplaceable = {"orders-broker-1"}
+    lose_node_of(world, 1)
+    world.run(reconciler, 7)
+    assert world.brokers[1].clean
+
+
+def test_an_adopter_does_not_give_way_to_a_form_that_has_stopped_working(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, reconciler = running(maintenanceWindows=CLOSED, brokers={"paused": [0, 2]})
+    monkeypatch.setattr(KubeWorld, "_drain", lambda *_: None)
+    world.controllers.unready_images = {FIRST}
+    world.change(image="automq/broker:0.2.0")
+    lose_node_of(world, 1)
+    world.run(reconciler, 7)
+    (before,) = (each["metadata"]["uid"] for each in world.adopters())
+    world.run(reconciler, 20, seconds=10.0)
+    assert [each["metadata"]["uid"] for each in world.adopters()] == [before]
+
+
+def test_nor_with_a_deleted_claim() -> None:
+    world, reconciler = with_fault("image")
+    lose_node_of(world, 1)
+    world.run(reconciler, 7)
+    world.controllers.delete_claim("wal-orders-broker-1")
+    world.run(reconciler, 20, seconds=10.0)
+    assert ("PersistentVolumeClaim", "shop", "wal-orders-broker-1") not in world.api.dropped
