@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_controllers import Controllers
 from twins.kube_world import S3, KubeWorld
 from unit_operator.test_kubernetes_corrections import lose_node_of
 from unit_operator.test_kubernetes_failover import running, until_recovered
@@ -62,6 +63,8 @@ def test_also_in_a_halted_rollout_and_with_another_operator_at_each_look() -> No
 def test_also_where_its_node_comes_late(fault: str) -> None:
     world, reconciler = without_place(fault)
     world.controllers.unplaceable.clear()
+    if fault == "endpoint":  # an adopter that runs may be slow, and gets as long as the failure has lasted
+        world.run(reconciler, 80, seconds=5.0)
     until_recovered(world, reconciler, 50)
 
 
@@ -101,3 +104,22 @@ def test_nor_with_a_deleted_claim() -> None:
     world.controllers.delete_claim("wal-orders-broker-1")
     world.run(reconciler, 20, seconds=10.0)
     assert ("PersistentVolumeClaim", "shop", "wal-orders-broker-1") not in world.api.dropped
+
+
+@pytest.mark.parametrize("start_s", [70, 200])
+def test_a_slow_adopter_finishes_where_the_broker_finds_no_node(start_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, reconciler = running(maintenanceWindows=CLOSED)
+    is_attached, placed_at = Controllers._is_attached, {}
+
+    def slowly(controllers, pod, node):
+        waited_s = world.api.now - placed_at.setdefault(pod["metadata"]["uid"], world.api.now)
+        return (pod not in world.adopters() or waited_s >= start_s) and is_attached(controllers, pod, node)
+
+    monkeypatch.setattr(Controllers, "_is_attached", slowly)
+    world.change(image="automq/broker:0.2.0")
+    world.controllers.unplaceable = {"orders-broker-1"}
+    lose_node_of(world, 1)
+    world.run(reconciler, 12, seconds=5.0)
+    assert not world.brokers[1].clean
+    world.run(reconciler, 3 * start_s // 5, seconds=5.0)
+    assert world.brokers[1].clean

@@ -8,7 +8,7 @@ from typing import Final
 
 from automq_operator.decide.cases import Case, without_adopter_s
 from automq_operator.decide.rounds import Outcome, Round
-from automq_operator.decide.unready import PATIENCE_S, is_form_ready, is_log_at_stake
+from automq_operator.decide.unready import DOUBT_S, PATIENCE_S, is_form_ready, is_log_at_stake
 from automq_operator.decide.waits import elapsed
 from automq_operator.steps import DeleteAdopter, ReleaseVolume
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Adopter
@@ -29,7 +29,7 @@ def _is_better(case: Case, own: str, other: str) -> bool:
 
 def give_way(case: Case, adopter: Adopter, now: float) -> Outcome | None:
     """The step that lets the broker start; None while the adopter has time left, or nothing would be gained."""
-    limit_s = _CANNOT_START_MAX_S if adopter.cannot_start else PATIENCE_S
+    limit_s = _patience_s(case, adopter)
     if elapsed(adopter.since, now) < limit_s or is_log_at_stake(case):
         return None
     seen = f"cannot start ({adopter.cannot_start})" if adopter.cannot_start else f"is not done after {limit_s:.0f} s"
@@ -37,6 +37,15 @@ def give_way(case: Case, adopter: Adopter, now: float) -> Outcome | None:
     if case.holder == adopter.uid and waits_in_better_form(case, adopter.revision):
         return Outcome(DeleteAdopter(uid=adopter.uid, node_id=case.node_id, reason=reason), reason=reason)
     return _remove_dead_pod(case, adopter, reason) if case.holder is None else None
+
+
+def _patience_s(case: Case, adopter: Adopter) -> float:
+    """Later ones get as long as the failure had lasted, which doubles it: one that is merely slow must finish some time."""
+    if adopter.cannot_start:
+        return _CANNOT_START_MAX_S
+    if adopter.attempt == 1:
+        return PATIENCE_S
+    return min(max(PATIENCE_S, elapsed(case.failed_at, adopter.since)), DOUBT_S)
 
 
 def _remove_dead_pod(case: Case, adopter: Adopter, reason: str) -> Outcome | None:
