@@ -52,7 +52,8 @@ def test_an_existing_cluster_lets_go_of_its_authority_and_changes_nothing_else()
 
 @pytest.mark.parametrize("case", ["somebody else's", "cascade=orphan", "refused"])
 def test_the_cluster_ends_without_a_secret_that_it_may_not_take_along(case: str) -> None:
-    world, _ = running(deletionPolicy="Delete")
+    world, _ = running()
+    world.change(deletionPolicy="Delete")
     if case == "refused":
         world.api.denied = frozenset({("patch", "Secret")})
     elif case == "cascade=orphan":
@@ -61,3 +62,17 @@ def test_the_cluster_ends_without_a_secret_that_it_may_not_take_along(case: str)
     else:
         world.api.objects[AUTHORITY]["metadata"] |= {"labels": {}, "ownerReferences": []}
     assert stays_after_the_end(world)
+
+
+def test_delete_needs_no_change_of_owners() -> None:
+    world, _ = running(deletionPolicy="Delete")
+    world.api.denied = frozenset({("patch", "Secret")})
+    assert not stays_after_the_end(world)
+
+
+def test_an_owner_that_may_not_be_removed_is_told_with_the_remedy() -> None:
+    world, reconciler = running()
+    own_as_earlier_releases_did(world)
+    world.api.denied = frozenset({("patch", "Secret")})
+    world.run(reconciler, 8)
+    assert "remove the ownerReferences of Secret orders-authority" in world.condition("Degraded")["message"]

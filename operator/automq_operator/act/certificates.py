@@ -41,7 +41,7 @@ async def renew_authority(context: StepContext) -> None:
     name = names.authority_secret(context.cluster.name)
     secret = await _present(name, context)
     if secret is None:
-        await _create(name, _new(context), context, is_owned=False)
+        await _create(name, _new(context), context, is_owned=context.cluster.spec.deletion_policy == "Delete")
         return
     asked = context.look.annotation(names.ROTATE_CA)
     try:
@@ -58,7 +58,12 @@ async def renew_authority(context: StepContext) -> None:
         done = asked if step is requested(authority, asked) else authority.rotation
         await write_secret(secret, made | ({names.ROTATION_KEY: done.encode()} if done else {}), context)
     elif must_be_released(secret, context.cluster):
-        await _release(secret, context)
+        try:
+            await _release(secret, context)
+        except ForbiddenError as error:
+            raise StepFailedError(
+                f"remove the ownerReferences of Secret {name}, or it goes with the resource: {error}"
+            ) from error
 
 
 async def leave_authority(context: StepContext) -> None:
@@ -146,7 +151,7 @@ def _given(context: StepContext) -> GeneratedAuthority:
 
 
 async def _present(name: str, context: StepContext) -> Object | None:
-    """The Secret as it is now. Raises StepFailedError if it is not this cluster's; the authority has only its labels."""
+    """The Secret as it is now. Raises StepFailedError if it is not this cluster's; a kept one has only its labels."""
     try:
         secret = await context.api.get(kube.SECRET, context.cluster.namespace, name)
     except NotFoundError:
