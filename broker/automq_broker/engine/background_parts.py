@@ -16,6 +16,9 @@ from automq_broker.engine.cleaner_survey import CleanerSurvey, topic_policy
 from automq_broker.engine.cleaner_uploads import CleanerUploads
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.object_compaction.compactor import Compactor
+from automq_broker.engine.object_compaction.reads import CompactionReads
+from automq_broker.engine.object_compaction.set_aside import SetAside
+from automq_broker.engine.object_compaction.work import CompactionWork
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.parts import Parts
 from automq_broker.engine.producer_preload import ProducerPreloader
@@ -45,18 +48,46 @@ class BackgroundParts(Parts):
     @cached_property
     def compactor(self) -> Compactor:
         """Many small objects become few large ones."""
+        compacted, aside = CompactedTopics(self.metadata, self.topics.config_of), SetAside(self.outside.clock)
+        reads = self._compaction_reads(compacted)
         return Compactor(
-            store=self.store,
             metadata=self.metadata,
-            cold=self.cold,
-            aborted=self.reader.aborted,
-            compacted=CompactedTopics(self.metadata, self.topics.config_of),
+            reads=reads,
+            work=self._compaction_work(reads, compacted, aside),
+            aside=aside,
+            compacted=compacted,
             ids=self.ids,
-            make_room=self.outside.make_room,
             workers=self.outside.workers,
             config=self.config,
             clock=self.outside.clock,
             rng=self.outside.rng,
+            node_id=self.node_id,
+        )
+
+    def _compaction_reads(self, compacted: CompactedTopics) -> CompactionReads:
+        return CompactionReads(
+            store=self.store,
+            metadata=self.metadata,
+            cold=self.cold,
+            aborted=self.reader.aborted,
+            compacted=compacted,
+            workers=self.outside.workers,
+            config=self.config,
+            rng=self.outside.rng,
+        )
+
+    def _compaction_work(self, reads: CompactionReads, compacted: CompactedTopics, aside: SetAside) -> CompactionWork:
+        return CompactionWork(
+            store=self.store,
+            metadata=self.metadata,
+            cold=self.cold,
+            reads=reads,
+            compacted=compacted,
+            ids=self.ids,
+            aside=aside,
+            make_room=self.outside.make_room,
+            config=self.config,
+            clock=self.outside.clock,
             node_id=self.node_id,
             broker_epoch=self.broker_epoch,
         )

@@ -5,10 +5,8 @@ import contextlib
 import logging
 import math
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 
-from automq_broker.engine.aborted import AbortedTransactions
-from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.plan_budget import PlanBudget
@@ -17,9 +15,9 @@ from automq_broker.engine.object_compaction.reads import CompactionReads, Unread
 from automq_broker.engine.object_compaction.set_aside import SetAside
 from automq_broker.engine.object_compaction.work import CompactionWork, Job
 from automq_broker.engine.object_ids import ObjectIds
-from automq_broker.engine.store import NotTaken, Store
+from automq_broker.engine.store import NotTaken
 from automq_broker.kernel.errors import Corrupt, NotMine
-from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, StreamId
+from automq_broker.kernel.ids import NodeId, ObjectId, StreamId
 from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
 from automq_broker.objects.compaction import CompactionPlan
 from automq_broker.objects.values import ObjectKind
@@ -40,19 +38,17 @@ class Compactor:
     def __init__(
         self,
         *,
-        store: Store,
         metadata: Metadata,
-        cold: ColdReader,
-        aborted: AbortedTransactions,
+        reads: CompactionReads,
+        work: CompactionWork,
+        aside: SetAside,
         compacted: CompactedTopics,
         ids: ObjectIds,
-        make_room: Callable[[int], None],
         workers: Workers,
         config: EngineConfig,
         clock: Clock,
         rng: random.Random,
         node_id: NodeId,
-        broker_epoch: BrokerEpoch,
     ) -> None:
         self._metadata = metadata
         self._ids = ids
@@ -60,8 +56,10 @@ class Compactor:
         self._clock = clock
         self._rng = rng
         self._node_id = node_id
+        self.reads = reads
+        self.work = work
         self.compacted = compacted
-        self._aside = SetAside(clock)
+        self._aside = aside
         self._budget = PlanBudget(config)
         self._brief_until = -math.inf
         self._planner = Planner(
@@ -72,30 +70,6 @@ class Compactor:
         self._freeing = asyncio.Lock()
         self.busy: set[StreamId] = set()
         """Streams that are being compacted by key: their own objects are left alone meanwhile."""
-        self.reads = CompactionReads(
-            store=store,
-            metadata=metadata,
-            cold=cold,
-            aborted=aborted,
-            compacted=compacted,
-            workers=workers,
-            config=config,
-            rng=rng,
-        )
-        self.work = CompactionWork(
-            store=store,
-            metadata=metadata,
-            cold=cold,
-            reads=self.reads,
-            compacted=compacted,
-            ids=ids,
-            aside=self._aside,
-            make_room=make_room,
-            config=config,
-            clock=clock,
-            node_id=node_id,
-            broker_epoch=broker_epoch,
-        )
         self.plans_total = 0
         self.bytes_total = 0
 
