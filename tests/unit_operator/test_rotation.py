@@ -9,7 +9,7 @@ from automq_broker.security.acls import Operation
 from automq_operator import names
 from automq_operator.platforms.kubernetes.platform import brokers_of
 from twins.kube_world import KubeWorld
-from unit_operator.test_certificates import DAY, POD, Mount, held, running, shake, trusted
+from unit_operator.test_certificates import DAY, POD, TLS, Mount, held, running, shake, trusted
 from unit_operator.test_kubernetes_users import READS, Users
 
 MUTUAL = [{"name": "mutual", "tls": True, "clientAuthentication": "Tls"}]
@@ -92,6 +92,20 @@ def test_a_switch_without_a_successor_is_reported_until_one_is_prepared() -> Non
         annotate(world, names.ROTATE_CA, step)
         world.run(reconciler, 4)
         assert world.condition("Degraded")["status"] == "False"
+    assert first not in trusted(world)
+
+
+def test_a_switch_left_in_the_manifest_does_not_degrade_a_new_cluster() -> None:
+    world = KubeWorld.of()
+    world.create(**TLS)
+    annotate(world, names.ROTATE_CA, "switch")
+    reconciler = world.operator()
+    world.settle(reconciler)
+    assert world.condition("Degraded")["status"] == "False"
+    first = trusted(world)
+    for step in ("prepare", "switch", "retire"):
+        annotate(world, names.ROTATE_CA, step)
+        world.run(reconciler, 4)
     assert first not in trusted(world)
 
 

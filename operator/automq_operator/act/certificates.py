@@ -40,10 +40,12 @@ async def renew_authority(context: StepContext) -> None:
     """The next step of its life: made, given a successor, succeeded, or rid of one that has run out."""
     name = names.authority_secret(context.cluster.name)
     secret = await _present(name, context)
-    if secret is None:
-        await _create(name, _new(context), context, is_owned=context.cluster.spec.deletion_policy == "Delete")
-        return
     asked = context.look.annotation(names.ROTATE_CA)
+    if secret is None:
+        # A manifest may still ask for the switch of a former cluster: the first authority is as new as a successor.
+        first = _new(context) | ({names.ROTATION_KEY: asked.encode()} if asked == "switch" else {})
+        await _create(name, first, context, is_owned=context.cluster.spec.deletion_policy == "Delete")
+        return
     try:
         authority = read_authority(secret)
         step = due(authority, context.now, asked)
