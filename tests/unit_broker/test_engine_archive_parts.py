@@ -137,3 +137,24 @@ async def test_parts_that_idle_partitions_keep_are_filled_again(monkeypatch):
     async with world.life() as life:
         for idle in (await partitions(life, len(every)))[:COUNT]:
             assert (await idle.append(batch(0))).is_duplicate
+
+
+@pytest.mark.parametrize("refused_after_s", [0, 120])
+@story
+async def test_a_part_that_cannot_be_read_back_is_kept_and_holds_up_no_deletion(monkeypatch, refused_after_s):
+    async def refuse(*_):
+        await asyncio.sleep(refused_after_s)
+        raise BucketUnavailable("503")
+
+    world = World()
+    async with world.life() as life:
+        every = await partitions(life, COUNT)
+        fail_first_tries(life, monkeypatch)
+        await purge(every[:2], 0)
+        await asyncio.sleep(400)
+        await purge(every[2:4], 0)
+        await asyncio.sleep(400)  # the first part may be filled again, while the second still rests
+        monkeypatch.setattr(life.bucket, "get", refuse)
+        await asyncio.wait_for(purge(every[4:], 0), 30)
+        await engine_start.stop(life.running)
+    assert await known_after_restart(world, [0] * COUNT) == [True] * COUNT

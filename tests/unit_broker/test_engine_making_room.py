@@ -228,3 +228,40 @@ async def test_a_plan_that_has_stored_more_than_its_inputs_would_free_just_waits
         assert life.bucket.requests["get"] == gets
         monkeypatch.undo()
         assert await compaction == 1
+
+
+@story
+async def test_a_deletion_long_after_another_moves_the_start_in_one_step():
+    async with World().life() as life:
+        (partition,) = await partitions(life)
+        await partition.append(batch(0))
+        await partition.append(batch(1))
+        await partition.trim(1)
+        await asyncio.sleep(30)
+        await partition.append(batch(2))
+        async with life.running.engine.uploader.alone():
+            deletion = asyncio.ensure_future(life.running.engine.trimmer.advance_start(partition, 3))
+            await asyncio.sleep(5)
+            assert partition.log.start_offset == 1
+        await deletion
+        assert partition.log.start_offset == 3
+
+
+@story
+async def test_a_plan_that_gave_way_goes_on_with_what_it_has_stored(monkeypatch):
+    world = World()
+    async with world.life(config=ON_DEMAND) as life:
+        small, large, gone, tiny = await opened(life, 4, cleanup_policy="delete")
+        for sizes in ({small: 30_000, large: 90_000}, {gone: 300_000, tiny: 10}):
+            for partition, size in sizes.items():
+                await put(life, partition, {b"k": Random(1).randbytes(size)})
+            await upload(life)
+        hollow = life.control.state.stream(tiny.stream_id).ranges[0].object_id
+        await gone.trim(1)
+        leave_room(life, monkeypatch, 50_000)
+        compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
+        await asyncio.sleep(200)
+        assert hollow not in life.control.state.objects
+        monkeypatch.undo()
+        assert await compaction == 1
+        assert len(world.store.keys("data/")) == 2 + 3, "two uploads, and one object for each partition with records"
