@@ -265,3 +265,26 @@ async def test_a_plan_that_gave_way_goes_on_with_what_it_has_stored(monkeypatch)
         monkeypatch.undo()
         assert await compaction == 1
         assert len(world.store.keys("data/")) == 2 + 3, "two uploads, and one object for each partition with records"
+
+
+@pytest.mark.parametrize("has_join", [False, True])
+@story
+async def test_a_plan_that_makes_room_stores_no_output_twice(has_join, monkeypatch):
+    world = World()
+    async with world.life(config=dataclasses.replace(ON_DEMAND, sweep_interval_s=1e6)) as life:
+        small, large, gone, steady = await opened(life, 4, cleanup_policy="delete")
+        for sizes in [{steady: 90_000, gone: 10}] * has_join + [{small: 30_000, large: 90_000, gone: 700_000}]:
+            for partition, size in sizes.items():
+                await put(life, partition, {b"k": Random(1).randbytes(size)})
+            await upload(life)
+        await asyncio.sleep(7300)
+        await gone.trim(gone.log.end_offset)
+        leave_room(life, monkeypatch, 50_000)
+        compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
+        await asyncio.sleep(400 if has_join else 10)
+        stored = set(world.store.keys("data/"))
+        await asyncio.sleep(300)
+        assert set(world.store.keys("data/")) == stored
+        monkeypatch.undo()
+        await compaction
+        assert [list(await read(each)) for each in (small, large)] == [[0], [0]]

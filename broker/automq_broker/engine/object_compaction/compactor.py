@@ -117,13 +117,22 @@ class Compactor:
     async def _giving_way(self, plan: CompactionPlan) -> int:
         """A full disk may refuse it for ever, unless plans pass that make room."""
         job = Job(plan, self._is_in_the_way)
+        refused: Job | None = None
         while True:
             with contextlib.suppress(NotTaken):
                 return await self.work.carry_out(job)
             async with self._freeing:
-                with contextlib.suppress(NotTaken):  # the others are larger
-                    for passing in await self._plans_for_room(job):
-                        await self._concluded(passing, self.work.carry_out(Job(passing, _always)))
+                refused = await self._make_room(await self._plans_for_room(job), refused)
+
+    async def _make_room(self, plans: Iterable[CompactionPlan], refused: Job | None) -> Job | None:
+        """Returns the first that does not fit, to go on with next time: begun anew, its orphans would take the room."""
+        for plan in plans:
+            job = refused if refused is not None and refused.plan.inputs == plan.inputs else Job(plan, _always)
+            try:
+                await self._concluded(plan, self.work.carry_out(job))
+            except NotTaken:
+                return job  # the others are larger
+        return None
 
     async def _is_in_the_way(self, job: Job) -> bool:
         return bool(await self._plans_for_room(job))
@@ -134,7 +143,8 @@ class Compactor:
         plans, inputs = await self._planner.for_room(own, streams), set(waiting.plan.inputs)
         freed = sum(own[key].size - plan.length for plan in plans for key in plan.inputs if key in inputs)
         spared = self._taken.keys() - (inputs if freed > waiting.stored_bytes else ())
-        return [plan for plan in plans if spared.isdisjoint(plan.inputs)]
+        # A copy of the waiting plan would only fill the room with what that has stored already.
+        return [plan for plan in plans if spared.isdisjoint(plan.inputs) and set(plan.inputs) != inputs]
 
     async def _concluded(self, plan: CompactionPlan, work: Awaitable[int]) -> bool:
         try:
