@@ -21,8 +21,10 @@ TOPIC, PARTITIONS = "orders", 6
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[UpProcess]:
+def cluster(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[UpProcess]:
     """Three brokers, one topic, leaders on all of them; the parameter, if there is one, are settings."""
+    (tmp_path / "queue.py").write_text("raise SystemExit('a script of the working directory was run')")
+    monkeypatch.chdir(tmp_path)
     up = UpProcess(tmp_path, settings=getattr(request, "param", ()))
     try:
         up.start()

@@ -44,7 +44,7 @@ class UpProcess:
 
     def command(self) -> list[str]:
         """What the next start runs."""
-        command = [sys.executable, "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
+        command = [sys.executable, "-P", "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
         command += ["--wal", self._wal, "--brokers", str(self.brokers)]
         if self._bucket is not None:
             command += ["--bucket", self._bucket]

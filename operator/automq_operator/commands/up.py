@@ -33,6 +33,7 @@ from automq_operator.platforms.local.layout import (
     lay_out,
 )
 from automq_operator.platforms.local.platform import LocalPlatform
+from automq_operator.platforms.local.processes import AUTOMQ
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, say
@@ -196,7 +197,7 @@ def _refuse_other_ids(wish: Layout, brokers: int) -> None:
 
 def _check_settings(layout: Layout) -> None:
     """Ask the brokers' own program, before one after the other is started and ends at once. Raises ClickException."""
-    command = [sys.executable, "-m", "automq_broker", "config", "--check-buckets", "--config"]
+    command = [*AUTOMQ, "config", "--check-buckets", "--config"]
     different = {tuple(layout.settings_of(node_id)): node_id for node_id in layout.ports}
     asked = [
         subprocess.Popen(

@@ -2,14 +2,13 @@
 
 import asyncio
 import re
-import sys
 from dataclasses import dataclass, replace
 
 from automq_operator.broker_api import BrokerApi
 from automq_operator.memory import RecoveryKey
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.layout import Layout
-from automq_operator.platforms.local.processes import QUICK_END_S, LockedProcess, find, spawn
+from automq_operator.platforms.local.processes import AUTOMQ, QUICK_END_S, LockedProcess, find, spawn
 from automq_operator.steps import CreateAdopter
 from automq_operator.world import Adopter, AdopterState, Instance, InstanceState, Proof
 
@@ -142,9 +141,7 @@ class Fleet:
             return
         folder = self._layout.broker(node_id)
         command = [
-            sys.executable,
-            "-m",
-            "automq_broker",
+            *AUTOMQ,
             "serve",
             "--config",
             str(self._layout.properties_file(node_id)),
@@ -182,7 +179,7 @@ class Fleet:
         # Not whether the file is there: one that a crash left empty names no adopter, and none would ever be started.
         if any(each.lock == lock for each in self.adopters.values()):
             return
-        command = [sys.executable, "-m", "automq_broker", "adopt"]
+        command = [*AUTOMQ, "adopt"]
         command += ["--node", str(key.node_id), "--broker-epoch", str(step.granted_epoch)]
         command += ["--config", str(self._layout.properties_file(key.node_id))]
         about = {

@@ -9,6 +9,7 @@ import fcntl
 import json
 import os
 import signal
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,6 +17,9 @@ from pathlib import Path
 from typing import IO, Any
 
 from automq_operator.platforms.local import clock
+
+AUTOMQ = (sys.executable, "-P", "-m", "automq_broker")
+"""SAFETY: without -P a person's `queue.py` in the working directory would run in the place of Python's own."""
 
 QUICK_END_S = 10.0
 """A process that ends sooner than this after its start did not really run."""
@@ -180,4 +184,4 @@ def _is_held(lock: Path) -> bool:
     return False
 
 
-__all__ = ["QUICK_END_S", "LockedProcess", "Mark", "find", "spawn"]
+__all__ = ["AUTOMQ", "QUICK_END_S", "LockedProcess", "Mark", "find", "spawn"]

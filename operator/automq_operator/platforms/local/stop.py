@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import sys
 from collections.abc import Coroutine, Iterable
 from typing import Any, Final
 
@@ -13,6 +12,7 @@ from automq_broker.contract.environment import variable_name
 from automq_operator.broker_api import BrokerApi, NoAnswerError, RefusedError
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.layout import Layout
+from automq_operator.platforms.local.processes import AUTOMQ
 from automq_operator.platforms.local.properties import LOG
 from automq_operator.report.screen import say
 from automq_operator.world import Broker, Status
@@ -107,7 +107,7 @@ class Stop:
 
     async def _inspect(self, node_id: int) -> dict[str, Any] | None:
         """Empty where there is no log; None where it cannot be read."""
-        command = [sys.executable, "-m", "automq_broker", "wal", "inspect", "--json", "--missing-ok"]
+        command = [*AUTOMQ, "wal", "inspect", "--json", "--missing-ok"]
         command += ["--config", str(self._layout.properties_file(node_id))]
         try:
             return dict(json.loads(await _output_of(command, self._layout.environment(node_id))))
