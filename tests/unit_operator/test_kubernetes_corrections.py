@@ -166,3 +166,14 @@ def test_nor_for_ever_from_one_in_the_form_that_all_had_while_the_new_one_is_see
     assert 0 not in world.brokers, "it may still come as it is"
     world.run(reconciler, 12, seconds=100.0)
     assert world.brokers[0].status == "ACTIVE"
+
+
+def test_retained_claims_do_not_grow_for_logs_that_lie_in_the_bucket() -> None:
+    world, reconciler = running(deletionPolicy="Retain", wal={"size": "1Gi"})
+    world.api.remove(world.resource)
+    while world.api.of("AutoMQCluster") or world.api.of("Pod"):
+        world.run(reconciler, 1, seconds=5.0)
+    world.create(wal={"type": "S3", "size": "2Gi"})
+    world.settle(world.operator())
+    claims = world.api.of("PersistentVolumeClaim")
+    assert {each["spec"]["resources"]["requests"]["storage"] for each in claims} == {"1Gi"}

@@ -121,7 +121,6 @@ def _superfluous(look: Look, cluster: Cluster, wanted: list[Manifest]) -> list[S
 
 def _volumes(look: Look, cluster: Cluster) -> list[StaleObject]:
     """Claims that are to be labelled or to grow; persistent volumes that would be deleted with their claim."""
-    size = size_bytes(cluster.spec.wal.size)
     persistent = {each["metadata"]["name"]: each for each in look.volumes or ()}
     why = "a broker uses it, and it lacks the cluster's labels"
     found = [StaleObject(kind="PersistentVolumeClaim", name=each, why=why) for each in unseen_claims(look, cluster)]
@@ -129,7 +128,7 @@ def _volumes(look: Look, cluster: Cluster) -> list[StaleObject]:
         name, spec = claim["metadata"]["name"], claim["spec"]
         if "deletionTimestamp" in claim["metadata"]:
             continue
-        if size_bytes(spec["resources"]["requests"]["storage"]) < size:
+        if size_bytes(spec["resources"]["requests"]["storage"]) < cluster.volume_bytes:
             found.append(
                 StaleObject(kind="PersistentVolumeClaim", name=name, why=f"it grows to {cluster.spec.wal.size}")
             )

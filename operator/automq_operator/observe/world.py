@@ -27,7 +27,6 @@ from automq_operator.observe.nodes import hosts
 from automq_operator.observe.objects import missing_settings
 from automq_operator.observe.retention import may_change_at_start, shortest_at_start_ms
 from automq_operator.observe.volumes import volumes_of
-from automq_operator.quantity import size_bytes
 from automq_operator.shapes import zones
 from automq_operator.shapes.cluster import Cluster
 from automq_operator.shapes.config import dynamic, unknown_addresses
@@ -244,7 +243,7 @@ def _wanted(cluster: Cluster, count: int) -> dict[int, str]:
 
 
 def _claimed(look: Look, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
-    size, attachments = size_bytes(cluster.spec.wal.size), look.attachments or ()
+    size, attachments = cluster.volume_bytes, look.attachments or ()
     return volumes_of(look.claims, look.pods, look.volumes, ghosts, look.departed, size=size, attachments=attachments)
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from automq_operator import names
+from automq_operator.quantity import size_bytes
 from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Bucket
 
 Manifest = dict[str, Any]
@@ -93,6 +94,11 @@ class Cluster:
     def has_volumes(self) -> bool:
         """Whether write-ahead logs lie on volumes, and not in a bucket."""
         return self.spec.wal.type == "EBS"
+
+    @property
+    def volume_bytes(self) -> int:
+        """What claims grow to. Those that a former cluster left need no room for logs that lie in a bucket."""
+        return size_bytes(self.spec.wal.size) if self.has_volumes else 0
 
     @property
     def wal_bucket(self) -> str:
