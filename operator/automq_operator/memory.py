@@ -101,6 +101,8 @@ class Memory:
     """The broker that the rollout works on."""
     failed_revision: str = ""
     """The wanted form, if a broker did not start in it and none has served in it since."""
+    postponed_revision: str = ""
+    """The wanted form, while it waits for a window since a time when all brokers served: it corrects no later failure."""
     moving_since: float | None = None
     """Since when a rollout has been waiting for partitions that move."""
     growing_since: float | None = None

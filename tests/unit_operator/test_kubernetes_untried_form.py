@@ -6,7 +6,7 @@ import pytest
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_controllers import Controllers
 from twins.kube_world import S3, KubeWorld
-from unit_operator.test_kubernetes_corrections import lose_node_of
+from unit_operator.test_kubernetes_corrections import add_pool, lose_node_of
 from unit_operator.test_kubernetes_failover import running, until_recovered
 
 FIRST = "automq/broker:0.1.0"
@@ -123,3 +123,37 @@ def test_a_slow_adopter_finishes_where_the_broker_finds_no_node(start_s: int, mo
     assert not world.brokers[1].clean
     world.run(reconciler, 3 * start_s // 5, seconds=5.0)
     assert world.brokers[1].clean
+
+
+def alone_without_place(fault: str, zones: tuple[str, ...] = ("a",)) -> tuple[KubeWorld, Reconciler]:
+    """No adopter can try the form: the zone has no survivor."""
+    world = KubeWorld.of(2 * len(zones), zones)
+    world.create(maintenanceWindows=CLOSED, zones=list(zones), brokers={"replicas": len(zones)})
+    world.settle(world.operator())
+    world.controllers.missing_images = {"automq/broker:typo"}
+    world.change(**FAULTS[fault])
+    world.run(world.operator(), 4)
+    world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
+    lose_node_of(world, 0)
+    reconciler = world.operator()
+    world.run(reconciler, 12, seconds=10.0)
+    return world, reconciler
+
+
+@pytest.mark.parametrize(("fault", "zones"), [("image", ("a", "b")), ("pool", ("a",))])
+def test_a_late_node_does_not_bring_a_change_past_its_window(fault: str, zones: tuple[str, ...]) -> None:
+    world, reconciler = alone_without_place(fault, zones)
+    world.controllers.full.clear()
+    world.run(reconciler, 10)
+    assert world.condition("Ready")["status"] == "True"
+    assert world.harmed == []
+
+
+@pytest.mark.parametrize("cause", ["edit", "window", "time"])
+def test_a_change_that_waited_still_reaches_a_broker_whose_pool_is_gone(cause: str) -> None:
+    world, reconciler = alone_without_place("pool")
+    world.change(brokers=add_pool(world, "next" if cause == "edit" else "typo", "a"))
+    if cause == "window":
+        world.change(maintenanceWindows=[])
+    world.run(reconciler, 18, seconds=60.0 if cause == "time" else 2.0)
+    assert world.condition("Ready")["status"] == "True"

@@ -16,6 +16,7 @@ from automq_operator.decide.rollout import lacks_only_machines, plan_rollout
 from automq_operator.decide.scale import plan_scale
 from automq_operator.decide.values import Deferral, Plan, Policy
 from automq_operator.decide.waits import elapsed
+from automq_operator.decide.windows import with_postponed_form
 from automq_operator.memory import Memory, Stage
 from automq_operator.steps import StartBroker, Step, node_of
 from automq_operator.world import Status, World
@@ -32,6 +33,7 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
         end = plan_end(world, is_deleting_volumes=policy.ends_with_volumes)
         return merge((objects, hosts, end), end.memory)
     failover = plan_failover(world, now, policy.failover, policy.paused)
+    failover = replace(failover, memory=with_postponed_form(world, failover.memory, policy.rollout.windows, now))
     if policy.failover.remembers_machines:
         failover = replace(failover, memory=with_machines(world, failover.memory))
     overdue = _overdue(world, failover.memory, now)

@@ -1,9 +1,12 @@
-"""Maintenance windows: whether one is open, and when the next one opens."""
+"""Maintenance windows: whether one is open, when the next one opens, and which form waits for that."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from automq_operator.decide.values import Window
+from automq_operator.memory import Memory
+from automq_operator.world import World
 
 _MINUTE_S: Final = 60
 _DAY_S: Final = 86_400
@@ -23,6 +26,14 @@ def opens_in(windows: tuple[Window, ...], now: float) -> float:
     return min(at - now for each in windows for at in _openings(each, now) if at > now)
 
 
+def with_postponed_form(world: World, memory: Memory, windows: tuple[Window, ...], now: float) -> Memory:
+    """Remembered until a window opens, another form is wanted, or a broker serves in this one."""
+    forms = {each.node_id: each.revision for each in world.instances if each.is_working}
+    was_all_well = memory.postponed_revision == world.revision or all(each.node_id in forms for each in world.slots)
+    is_postponed = was_all_well and world.revision not in forms.values() and not is_open(windows, now)
+    return replace(memory, postponed_revision=world.revision if is_postponed else "")
+
+
 def _openings(window: Window, now: float) -> Iterator[float]:
     """When it opens, from yesterday to the same day of next week."""
     today = int(now // _DAY_S)
@@ -31,4 +42,4 @@ def _openings(window: Window, now: float) -> Iterator[float]:
             yield day * _DAY_S + window.start * _MINUTE_S
 
 
-__all__ = ["is_open", "opens_in"]
+__all__ = ["is_open", "opens_in", "with_postponed_form"]
