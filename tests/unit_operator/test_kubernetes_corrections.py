@@ -168,11 +168,26 @@ def test_nor_for_ever_from_one_in_the_form_that_all_had_while_the_new_one_is_see
     assert world.brokers[0].status == "ACTIVE"
 
 
-def test_retained_claims_do_not_grow_for_logs_that_lie_in_the_bucket() -> None:
-    world, reconciler = running(deletionPolicy="Retain", wal={"size": "1Gi"})
+def with_retained_claims(**wal: str) -> KubeWorld:
+    world, reconciler = running(deletionPolicy="Retain", wal=wal)
     world.api.remove(world.resource)
     while world.api.of("AutoMQCluster") or world.api.of("Pod"):
         world.run(reconciler, 1, seconds=5.0)
+    return world
+
+
+@pytest.mark.parametrize(("former", "mode"), [("Block", "Filesystem"), ("Filesystem", "Block")])
+def test_a_retained_claim_of_another_mode_is_named(former: str, mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = with_retained_claims(volumeMode=former)
+    monkeypatch.setattr(Controllers, "_is_attached", lambda *_: False)
+    world.create(wal={"volumeMode": mode})
+    world.run(world.operator(), 10)
+    assert world.condition("Ready")["reason"] == "OtherVolumeMode"
+    assert f"wal.volumeMode: {former}" in world.condition("Ready")["message"]
+
+
+def test_retained_claims_do_not_grow_for_logs_that_lie_in_the_bucket() -> None:
+    world = with_retained_claims(size="1Gi")
     world.create(wal={"type": "S3", "size": "2Gi"})
     world.settle(world.operator())
     claims = world.api.of("PersistentVolumeClaim")

@@ -68,18 +68,33 @@ def explained(pod: Object, claims: Sequence[Object], told: Complaints) -> Object
     status = pod.get("status", {})
     if status.get("phase") != "Pending":
         return pod
-    changed = _unstarted(pod, told) if pod["spec"].get("nodeName") else _unplaced(pod, claims, told)
+    changed = _unstarted(pod, claims, told) if pod["spec"].get("nodeName") else _unplaced(pod, claims, told)
     return pod | {"status": status | changed} if changed else pod
 
 
-def _unstarted(pod: Object, told: Complaints) -> Object:
+def _unstarted(pod: Object, claims: Sequence[Object], told: Complaints) -> Object:
     """Only of a container that never ran in this pod: what was mounted once stays so."""
     own = container_status(pod) or {"name": names.CONTAINER}
     has_run = own.get("restartCount") or own.get("lastState") or "waiting" not in own.get("state", {"waiting": {}})
-    reason, message = _why_unstarted(pod, told)
+    reason, message = _other_volume_mode(pod, claims) or _why_unstarted(pod, told)
     if has_run or not reason:
         return {}
     return {"containerStatuses": [own | {"state": {"waiting": {"reason": reason, "message": message}}}]}
+
+
+def _other_volume_mode(pod: Object, claims: Sequence[Object]) -> tuple[str, str] | None:
+    """A StatefulSet takes the claim that a former cluster left, whatever it is like."""
+    for claim in _claims_of(pod, claims):
+        mode = claim["spec"].get("volumeMode") or "Filesystem"
+        if (mode == "Block") != _has_raw_log(pod):
+            way_out = f"delete the resource and apply it again with wal.volumeMode: {mode}"
+            return "OtherVolumeMode", f"the volume claim {claim['metadata']['name']} is of another mode: {way_out}"
+    return None
+
+
+def _has_raw_log(pod: Object) -> bool:
+    devices = (each for container in pod["spec"]["containers"] for each in container.get("volumeDevices") or ())
+    return any(each["name"] == names.CLAIM for each in devices)
 
 
 def _why_unstarted(pod: Object, told: Complaints) -> tuple[str, str]:
@@ -114,8 +129,12 @@ def _unplaced(pod: Object, claims: Sequence[Object], told: Complaints) -> Object
 
 
 def _unbound_claims(pod: Object, claims: Sequence[Object]) -> list[Object]:
+    return [each for each in _claims_of(pod, claims) if not each["spec"].get("volumeName")]
+
+
+def _claims_of(pod: Object, claims: Sequence[Object]) -> list[Object]:
     wanted = {(each.get("persistentVolumeClaim") or {}).get("claimName") for each in pod["spec"].get("volumes") or ()}
-    return [each for each in claims if each["metadata"]["name"] in wanted and not each["spec"].get("volumeName")]
+    return [each for each in claims if each["metadata"]["name"] in wanted]
 
 
 def _why_unbound(claim: Object, scheduler: str, told: Complaints) -> tuple[str, str]:

@@ -20,6 +20,7 @@ _CANNOT_START: Final = frozenset(
         "RunContainerError",
         "FailedMount",
         "MemoryLimitTooLow",
+        "OtherVolumeMode",
     }
 )
 """Why a container waits that did not begin to run, in the kubelet's own words (the last two: observe.complaints)."""
