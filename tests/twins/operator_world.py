@@ -260,6 +260,7 @@ class ClusterTwin:
             beside=step.beside,
             host=f"h{step.beside}",
             state=AdopterState.PENDING,
+            revision=self.revision,
             since=self.now,
             attempt=step.attempt,
             is_placed=True,

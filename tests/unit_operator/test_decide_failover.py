@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from automq_operator.commands.up import _POLICY as OF_UP
 from automq_operator.decide.failover import plan_failover
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy
@@ -18,7 +19,7 @@ from automq_operator.steps import (
     Step,
     node_of,
 )
-from automq_operator.world import PROOFS_ABOUT_HOSTS, Host, InstanceState, Proof, Status, World
+from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Host, InstanceState, Proof, Status, World
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twins.operator_world import ClusterTwin
@@ -199,6 +200,19 @@ def test_failing_adopters_are_tried_elsewhere_and_then_the_broker_recovers_its_o
     steps = converge(twin)
     assert kinds(steps).count(CreateAdopter) == LOCAL.attempts_max
     assert kinds(steps)[-1] is StartBroker
+
+
+def test_automq_up_replaces_an_adopter_that_hangs() -> None:
+    twin = ClusterTwin.of(3)
+    twin.kill(2)
+    while not any(each.state is AdopterState.RUNNING for each in twin.adopters.values()):
+        tick(twin, OF_UP)
+        twin.pass_time()
+    twin.now += 890
+    assert not tick(twin, OF_UP).steps
+    twin.now += 10
+    assert kinds(list(tick(twin, OF_UP).steps)) == [DeleteAdopter]
+    assert kinds(converge(twin, OF_UP)).count(CreateAdopter) == 1
 
 
 def test_failing_adopters_of_a_broker_that_nothing_starts_come_with_pauses_in_which_others_are_helped() -> None:

@@ -42,7 +42,7 @@ _INTERVAL_S: Final = 1.0
 _BROKERS_MAX: Final = 64
 
 # Nothing on a laptop restarts a dead broker by itself, so nothing is gained by waiting for it.
-_POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0))
+_POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0, adopter_running_max_s=900.0))
 
 
 @click.command(

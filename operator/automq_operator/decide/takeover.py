@@ -140,7 +140,10 @@ def _replace_ended(case: Case, adopter: Adopter, this_round: Round) -> Outcome:
 
 
 def _let_run(case: Case, adopter: Adopter, this_round: Round, doing: str) -> Outcome:
-    """It may wait for a bucket at an address that was corrected since. The next one keeps what this one has uploaded."""
+    """It may hang, or wait for a bucket at an address that was corrected since. The next one keeps what it has uploaded."""
+    limit_s = this_round.policy.adopter_running_max_s
+    if limit_s is not None and elapsed(adopter.since, this_round.now) >= limit_s:
+        return _delete_unless_at_stake(case, adopter, f"the adopter is not done after {limit_s:.0f} s: {doing}")
     if not _is_form_to_blame(case, adopter, this_round):
         return Outcome(reason=doing)
     return _delete(case, adopter, f"the adopter has run for {PATIENCE_S:.0f} s, and another form of it is wanted")

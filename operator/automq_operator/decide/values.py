@@ -47,6 +47,9 @@ class FailoverPolicy:
     adopter_pending_max_s: float = 120.0
     """An adopter that waits longer for its volume no longer holds others up."""
 
+    adopter_running_max_s: float | None = None
+    """An adopter that runs longer is replaced; None where the platform ends it."""
+
     remembers_machines: bool = False
     """A provider is asked about machines, so their names are kept while their hosts are there."""
 
