@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from automq_operator.observe.placement import is_placed_otherwise
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_controllers import Controllers
 from twins.kube_world import S3, KubeWorld
@@ -143,6 +144,8 @@ def alone_without_place(fault: str, zones: tuple[str, ...] = ("a",)) -> tuple[Ku
 @pytest.mark.parametrize(("fault", "zones"), [("image", ("a", "b")), ("pool", ("a",))])
 def test_a_late_node_does_not_bring_a_change_past_its_window(fault: str, zones: tuple[str, ...]) -> None:
     world, reconciler = alone_without_place(fault, zones)
+    if fault == "image":  # no wait makes that a way to a node
+        world.run(reconciler, 14, seconds=60.0)
     world.controllers.full.clear()
     world.run(reconciler, 10)
     assert world.condition("Ready")["status"] == "True"
@@ -157,3 +160,31 @@ def test_a_change_that_waited_still_reaches_a_broker_whose_pool_is_gone(cause: s
         world.change(maintenanceWindows=[])
     world.run(reconciler, 18, seconds=60.0 if cause == "time" else 2.0)
     assert world.condition("Ready")["status"] == "True"
+
+
+def test_a_broker_that_stopped_in_order_keeps_its_form_too() -> None:
+    world, reconciler = with_fault("pool")
+    world.controllers.unplaceable = {"orders-broker-2"}
+    world.api.remove(world.pod(2))
+    world.run(reconciler, 12, seconds=10.0)
+    assert not world.brokers[2].open
+    assert not world.pod(2)["spec"]["nodeSelector"]
+
+
+def test_a_scale_out_into_the_next_pool_waits_for_no_window() -> None:
+    world, reconciler = with_fault("pool")
+    world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
+    world.change(brokers=add_pool(world, "typo", "a") | {"replicas": 4})
+    world.run(reconciler, 12)
+    assert world.brokers[3].status == "ACTIVE"
+
+
+@pytest.mark.parametrize(
+    ("spec", "memory", "differs"),
+    [({"nodeSelector": {}}, "2Gi", False), ({}, "1Gi", True), ({"tolerations": [{"key": "spot"}]}, "2Gi", True)],
+)
+def test_what_the_api_server_adds_to_a_pod_is_no_other_placement(spec: dict, memory: str, differs: bool) -> None:
+    filled = {"name": "broker", "resources": {"limits": {"memory": "2Gi"}, "requests": {"memory": "2Gi"}}}
+    pod = {"containers": [{"name": "proxy"}, filled], "tolerations": [{"key": "node.kubernetes.io/not-ready"}]}
+    template = spec | {"containers": [{"name": "broker", "resources": {"limits": {"memory": memory}}}]}
+    assert is_placed_otherwise({"spec": template}, {"spec": pod}) == differs

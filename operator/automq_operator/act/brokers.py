@@ -10,6 +10,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import ABSENT_S, missing
 from automq_operator.observe.fields import seconds
+from automq_operator.observe.placement import is_placed_otherwise
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status, World
@@ -105,18 +106,19 @@ def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
     if age_s < ABSENT_S and node_id not in dict(context.world.unplaced):
         return True  # every pod lacks a node while its volume is made: no reason to pass a closed window
     is_overdue = age_s >= DOUBT_S
-    if not is_overdue and _would_stake_partitions(node_id, context.world):
-        return True
+    if context.world.memory.postponed_revision == context.world.revision:
+        # Its node may just be late, and there is no way back from a form that is faulty or shuts clients out.
+        may_help = is_placed_otherwise(stateful_set["spec"]["template"], waiting)
+        if not may_help or (not is_overdue and _has_served(node_id, context.world)):
+            return True
     if is_overdue and is_form_ready(context.world, context.world.revision):
         return False
     return not _is_new_form_well(context, is_overdue=is_overdue)
 
 
-def _would_stake_partitions(node_id: int, world: World) -> bool:
-    """Whether partitions would depend on a form that merely waits for its window: there is no way back if it is faulty."""
-    broker = world.broker(node_id)
-    is_waited_for = not world.is_metadata_known or (broker is not None and broker.partitions_open > 0)
-    return is_waited_for and world.memory.postponed_revision == world.revision
+def _has_served(node_id: int, world: World) -> bool:
+    """A new one need not wait: nothing depends on it, and scaling waits for no window."""
+    return not world.is_metadata_known or world.broker(node_id) is not None
 
 
 def _is_new_form_well(context: StepContext, *, is_overdue: bool) -> bool:
