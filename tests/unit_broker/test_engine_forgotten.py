@@ -212,7 +212,8 @@ def test_a_forgotten_transaction_is_not_joined_with_later_records_without_its_ma
             partition, _ = await started(life)
             engine, before = life.running.engine, set(life.control.state.objects)
             await engine.compactor.compact()
-            assert len(engine.compactor.unreadable(before)) == 1
+            assert [each.end for each in life.control.state.stream(partition.stream_id).ranges] == [4, 5, 7]
+            assert not engine.compactor.unreadable(before)
             assert await committed(engine, partition, 0, 1) == [b"before", bytes(200), bytes(2000)]
 
     run_virtual(scenario())

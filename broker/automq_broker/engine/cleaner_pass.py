@@ -194,7 +194,9 @@ class CleanerPass:
         """What is left of a piece goes to that of its range."""
         aborted = await self._aborted_among(partition, piece)
         cleaning.gives_way = self.rests.is_making_way
-        left, piece = await self._work_on(cleaning, written.spans[0].object_id, Cleaning.clean, piece, aborted, trail)
+        span = written.spans[0]
+        is_seam = self._aborted.forgotten.is_seam(span)
+        left, piece = await self._work_on(cleaning, span.object_id, Cleaning.clean, piece, aborted, trail, is_seam)
         batches = await self._workers.run(left.batches, piece)
         written.add(_Written([], batches, left.markers, len(left.data or piece.data), is_changed=bool(left.blocks)))
         return left.trail

@@ -4,10 +4,12 @@ import asyncio
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 
+from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.object_compaction.compactor import Compactor
 from automq_broker.engine.object_compaction.reads import Unreadable
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
+from automq_broker.metadata.rows import ObjectRow, StreamRow
 from automq_broker.objects.cleaning_plan import shared_objects
 from automq_broker.objects.compaction import CompactionConfig, plan_apart
 from automq_broker.objects.values import ObjectKind
@@ -43,17 +45,39 @@ class SharedObjects:
             await asyncio.sleep(0)
         shared, alone, stayed_bytes = list(found), {*ends, *nearly_due}, 0
         for first in range(0, len(shared), _OBJECTS_IN_PLAN):
-            inside = {each: await self._streams_in(each) for each in shared[first : first + _OBJECTS_IN_PLAN]}
-            state = self._metadata.state
-            rows = [state.objects[each] for each, streams in inside.items() if streams and each in state.objects]
-            named = {stream_id for streams in inside.values() for stream_id in streams}
-            views = [stream for each in named if (stream := state.stream(each)) is not None]
-            if rows:
-                # COST: it walks all ranges of these streams, for seconds where they are thousands. The rows are copies.
-                plan = await self._workers.run(plan_apart, rows, views, alone, self._config)
-                if await self._compactor.carry_out(plan):
-                    stayed_bytes += sum(each.length for each in plan.outputs if each.kind == ObjectKind.STREAM_SET)
+            some = shared[first : first + _OBJECTS_IN_PLAN]
+            stayed_bytes += await self._take_apart(some, alone)
+            stayed_bytes += await self._bridge_seams(some, alone)
         return stayed_bytes
+
+    async def _take_apart(self, object_ids: Iterable[ObjectId], alone: set[StreamId]) -> int:
+        rows, views = await self._contents(object_ids)
+        if not rows:
+            return 0
+        # COST: it walks all ranges of these streams, for seconds where they are thousands. The rows are copies.
+        plan = await self._workers.run(plan_apart, rows, views, alone, self._config)
+        if not await self._compactor.carry_out(plan):
+            return 0
+        return sum(each.length for each in plan.outputs if each.kind == ObjectKind.STREAM_SET)
+
+    async def _bridge_seams(self, tried: Iterable[ObjectId], alone: set[StreamId]) -> int:
+        """An object before an adopter's seam may need others in its plan, which no due stream shares: see `Seams`."""
+        refused = self._compactor.unreadable(tried).keys() - self._unreadable.keys()
+        if not refused or not has_transactions(self._metadata.state):
+            return 0
+        _, views = await self._contents(refused)
+        seams = self._compactor.reads.seams()
+        wider = await seams.bridges((each.ranges for each in views), refused, self._config.own_bytes)
+        # Where the first plan only joins what lies behind the seam, the second one passes.
+        return await self._take_apart(wider, alone) + await self._take_apart(wider & refused, alone)
+
+    async def _contents(self, object_ids: Iterable[ObjectId]) -> tuple[list[ObjectRow], list[StreamRow]]:
+        """Those that are live and can be read, and the streams in them."""
+        inside = {each: await self._streams_in(each) for each in object_ids}
+        state = self._metadata.state
+        rows = [state.objects[each] for each, streams in inside.items() if streams and each in state.objects]
+        named = {stream_id for streams in inside.values() for stream_id in streams}
+        return rows, [stream for each in named if (stream := state.stream(each)) is not None]
 
     @contextlib.contextmanager
     def reserved(self, stream_id: StreamId, end: Offset) -> Iterator[None]:

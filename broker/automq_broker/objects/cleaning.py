@@ -158,16 +158,18 @@ class Cleaning:
         self._new_map(header.base_offset, bytes_for(max(keys, capacity)))
         return True
 
-    def clean(self, piece: Piece, aborted: Iterable[Aborted], trail: Trail) -> Cleaned:
+    def clean(self, piece: Piece, aborted: Iterable[Aborted], trail: Trail, is_before_seam: bool = False) -> Cleaned:
         """The next piece from the log's start on, now that the dirty part is known; what lies behind that stays as it is.
 
-        Raises Corrupt.
+        SAFETY: before a seam, aborted records go from all of the dirty part. A range that is written anew may lose its seam,
+        by which alone readers find a forgotten abort (`engine.forgotten`). Raises Corrupt.
         """
         undone, rest = _Undone(aborted), _Rest(self._rules)
         with_records, is_blind = set(trail.with_records), trail.is_blind
+        ahead = self._dirty if is_before_seam else range(0)
         markers = []
         for header, batch in _batches(piece):
-            if header.base_offset >= self._end:
+            if header.base_offset >= self._end and not (header.base_offset in ahead and undone.has(header)):
                 rest.keep(header, batch)
             elif header.is_control:
                 if self._marker(header, batch, header.producer_id in with_records, rest):

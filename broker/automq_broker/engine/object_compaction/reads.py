@@ -16,6 +16,7 @@ from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.groups import Group, Index, groups_of
+from automq_broker.engine.object_compaction.seams import Seams
 from automq_broker.engine.object_compaction.side_by_side import all_of
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
@@ -132,6 +133,10 @@ class CompactionReads:
             entries_max=min(self._config.index_cache_entries // _NOTES_OF_CACHE, _NOTES_MAX),
             block_bytes=self._config.block_size_bytes,
         )
+
+    def seams(self) -> Seams:
+        """What fits a plan to `checkpoint`."""
+        return Seams(self._aborted)
 
     async def pieces(self, group: Group) -> Pieces:
         """Everything that the outputs of a group are made of; their length is what it takes of memory."""

@@ -8,10 +8,12 @@ outputs that this touches are written again, and the commit follows as soon as a
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
@@ -59,6 +61,7 @@ class Job:
         self.gives_way = gives_way
         self.outputs = [_Output(planned) for planned in plan.outputs]
         self.lost: set[ObjectId] = set()
+        """Inputs that stay as they are."""
 
     @property
     def stored_bytes(self) -> int:
@@ -113,6 +116,8 @@ class CompactionWork:
             count_before = len(outputs)
             outputs = job.outputs = self._renewed(outputs, lost)
             self._check_not_replaced(plan.inputs, outputs)
+            if has_transactions(self._metadata.state):
+                outputs = job.outputs = await self._cut_at_seams(job)
             missing = [output for output in outputs if output.row is None]
             if refusal is not None and not missing and len(outputs) == count_before:
                 break  # nothing has changed that could explain the refusal
@@ -138,6 +143,23 @@ class CompactionWork:
             if planned is not None:
                 now.append(output if planned is output.planned else _Output(planned))
         return now
+
+    async def _cut_at_seams(self, job: Job) -> list[_Output]:
+        """The outputs without the joins that would hide a forgotten transaction."""
+        seams = self._reads.seams()
+        outputs: list[_Output] = []
+        lone: list[ObjectId] = []
+        for output in job.outputs:
+            parts = await seams.cut(output.planned) if output.row is None else []
+            outputs += [_Output(part) for part in parts] or [output]
+            lone += [sources[0] for sources in map(_sources, parts) if len(sources) == 1]
+        if not lone:
+            return outputs
+        # COST: the same join is planned in every round, and each would copy these objects.
+        uses = Counter(each for output in outputs for each in _sources(output.planned))
+        rows = (self._metadata.state.objects.get(each) for each in lone if uses[each] == 1)
+        job.lost.update(row.object_id for row in rows if row is not None and row.kind == objects.ObjectKind.STREAM)
+        return [output for output in outputs if job.lost.isdisjoint(_sources(output.planned))]
 
     def _check_not_replaced(self, inputs: Iterable[ObjectId], outputs: Iterable[_Output]) -> None:
         """Raises NotMine if live ranges have left their inputs: each pass would wait for its turn only to fail again."""
@@ -299,6 +321,11 @@ class CompactionWork:
             checkpoint=checkpoint,
             block_span_ms=self._compacted.block_span_ms(planned.stream_id),
         )
+
+
+def _sources(output: PlannedObject) -> list[ObjectId]:
+    """The object of each piece."""
+    return [piece.object_id for one in output.slices for piece in one.pieces]
 
 
 __all__ = ["CompactionWork", "Job"]
