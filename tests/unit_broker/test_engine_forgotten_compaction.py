@@ -169,3 +169,34 @@ def test_a_pass_that_ends_before_a_transaction_that_an_adopter_forgot_keeps_it_h
         assert await committed(engine, partition, 0, 1 << 20) == values
 
     run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_the_writer_of_the_lost_object_does_not_hide_an_adopters_seam_from_behind(is_restored: bool) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        node, survivor = await cluster.start(1, config=CONFIG), await cluster.start(2, config=CONFIG)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+        streams = await cluster.make_topic("t", 2, owner=1)
+        await node.serves(streams)
+        partition, neighbour = (node.running.engine.partition("t", index) for index in range(2))
+        engine = survivor.running.engine
+        await stored(node.running.engine, partition, keyed(0, b"aborted"))
+        await asyncio.sleep(1)
+        await joined(engine, partition)
+        await partition.append(ABORT)
+        for value in OLD, NEW:
+            await neighbour.append(plain(value))
+        await node.die()
+        adopter = cluster.node(1)
+        with newest_object_away(cluster.store, cluster.control.state, partition.stream_id):
+            await adopter.run(adopter.adopt(await cluster.take_over(1)))
+            await adopter.die()
+            await survivor.serves(streams)
+            if not is_restored:
+                await engine.cleaner.look()
+        await asyncio.sleep(61)
+        await engine.cleaner.look()
+        assert await committed(engine, engine.partition("t", 0), 0, 1) == []
+        assert await committed(engine, engine.partition("t", 1), 0, 1) == [NEW]
+
+    run_virtual(in_cluster(scenario))

@@ -61,7 +61,7 @@ class SharedObjects:
         return sum(each.length for each in plan.outputs if each.kind == ObjectKind.STREAM_SET)
 
     async def _bridge_seams(self, tried: Iterable[ObjectId], alone: set[StreamId]) -> int:
-        """An object before an adopter's seam may need others in its plan, which no due stream shares: see `Seams`."""
+        """An object beside an adopter's seam may need others in its plan, which no due stream shares: see `Seams`."""
         refused = self._compactor.unreadable(tried).keys() - self._unreadable.keys()
         if not refused or not has_transactions(self._metadata.state):
             return 0

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from automq_broker.engine.cold import ColdReader, Piece
 from automq_broker.engine.partition import Partition
-from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
+from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamEpoch, StreamId
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.tables import unpack_object
@@ -65,6 +65,15 @@ class ForgottenTransactions:
         # An adopter goes on at the dead broker's stream epoch.
         own, other = (state.object_entries.get(each.object_id) for each in (span, following))
         return own is None or other is None or unpack_object(own).broker_epoch != unpack_object(other).broker_epoch
+
+    def seam_hidden_by(self, first: RangeView, epoch: StreamEpoch, writer: BrokerEpoch) -> RangeRow | None:
+        """The range before `first`, if the seam between them would not show once `writer` has written that anew at `epoch`."""
+        state = self._metadata.state
+        before = next(iter(state.ranges_from(first.stream_id, first.start - 1, 1)), None)
+        if before is None or before.end != first.start or before.stream_epoch != epoch:
+            return None
+        is_same_writer = unpack_object(state.object_entries[before.object_id]).broker_epoch == writer
+        return before if is_same_writer and self.is_seam(before) else None
 
     async def aborted(self, span: RangeView, firsts: Mapping[int, int]) -> list[Aborted]:
         """Those that were aborted, of the transactions that were open at the range's end: first offsets by producer.

@@ -20,12 +20,12 @@ from automq_broker.engine.object_compaction.seams import Seams
 from automq_broker.engine.object_compaction.side_by_side import all_of
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, NotMine, Refused
-from automq_broker.kernel.ids import ObjectId, Offset, StreamId
+from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
 from automq_broker.log.checkpoint import decode_aborted, decode_compacted, encode, retold
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects import keys
-from automq_broker.objects.compaction import PlannedObject, PlannedRead, plan_checkpoint_reads, plan_reads
+from automq_broker.objects.compaction import PlannedObject, PlannedRead, PlannedSlice, plan_checkpoint_reads, plan_reads
 from automq_broker.objects.objects import Batch, IndexEntry, decode_index
 from automq_broker.objects.recode import batches_of_blocks
 from automq_broker.objects.values import SliceIndex
@@ -239,19 +239,32 @@ class CompactionReads:
         following = self._aborted.forgotten.following(last)
         for piece in pieces[:-1] if following is None or following.stream_epoch != last.stream_epoch else pieces:
             with self.blaming(piece.object_id):
-                try:
-                    async with asyncio.timeout(PATIENCE_S):
-                        found += await self._aborted.forgotten_at(piece, piece.end)
-                except TimeoutError:
-                    raise BucketUnavailable("the end of a transaction in it cannot be read now") from None
-                except NotFound as gone:
-                    if self._cold.holds(piece.stream_id, Offset(piece.end - 1)):
-                        raise
-                    raise NotMine(f"records of stream {piece.stream_id} were deleted meanwhile") from gone
+                found += await self._forgotten_at(piece)
                 if any(each.marker_offset >= last.end for each in found):
                     # A checkpoint tells of its own markers only: the log cleaner takes both away together.
                     raise NotFound("a forgotten transaction in it ends in an object that is not joined with it")
         return found
+
+    async def check_seam_before(self, planned: PlannedSlice, writer: BrokerEpoch) -> None:
+        """SAFETY: an adopter's seam is lost from behind too, where the range before it is already this writer's."""
+        if not has_transactions(self._metadata.state):
+            return
+        first = planned.pieces[0]
+        if (before := self._aborted.forgotten.seam_hidden_by(first, planned.stream_epoch, writer)) is not None:
+            with self.blaming(first.object_id):
+                if await self._forgotten_at(before):
+                    raise NotFound("a forgotten transaction lies in the object before it, which is not joined with it")
+
+    async def _forgotten_at(self, piece: RangeView) -> list[Aborted]:
+        try:
+            async with asyncio.timeout(PATIENCE_S):
+                return await self._aborted.forgotten_at(piece, piece.end)
+        except TimeoutError:
+            raise BucketUnavailable("the end of a transaction in it cannot be read now") from None
+        except NotFound as gone:
+            if self._cold.holds(piece.stream_id, Offset(piece.end - 1)):
+                raise
+            raise NotMine(f"records of stream {piece.stream_id} were deleted meanwhile") from gone
 
     async def joined_checkpoint(
         self,

@@ -4,7 +4,7 @@ Readers find one by its seam, which may therefore go only in a join that holds t
 whoever writes its two sides again, so a join is cut there. An adopter's seam shows only in the objects' writers: it needs a
 longer join instead.
 
-SAFETY: none rests on this module. `CompactionReads.checkpoint` refuses whatever would lose a seam.
+SAFETY: none rests on this module. `CompactionReads` refuses whatever would lose a seam.
 """
 
 import asyncio
@@ -56,12 +56,12 @@ class Seams:
     async def bridges(
         self, streams: Iterable[Sequence[RangeView]], refused: Container[ObjectId], bytes_max: int
     ) -> set[ObjectId]:
-        """Objects whose join takes adopters' seams behind the `refused` ones out of the way; `streams` are their ranges."""
+        """Objects whose join takes adopters' seams beside the `refused` ones out of the way; `streams` are their ranges."""
         found: set[ObjectId] = set()
         for ranges in streams:
             await asyncio.sleep(0)
-            for span in ranges:
-                if span.object_id in refused:
+            for span, following in pairwise(ranges):
+                if span.object_id in refused or following.object_id in refused:
                     found.update(await self._bridge(span, bytes_max))
         return found
 

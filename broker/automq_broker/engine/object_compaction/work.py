@@ -300,6 +300,7 @@ class CompactionWork:
         return object_row(header, encoded)
 
     async def _slice(self, planned: PlannedSlice, pieces: Pieces) -> objects.StreamSlice:
+        await self._reads.check_seam_before(planned, self._broker_epoch)
         batches: list[objects.Batch] = []
         for piece in planned.pieces:
             batches.extend(await self._reads.batches(piece, pieces))
