@@ -6,6 +6,7 @@ import logging
 import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
+from typing import NamedTuple
 
 from automq_broker.engine.compacted_topics import CompactedTopics
 from automq_broker.engine.config import EngineConfig
@@ -30,6 +31,11 @@ _LOOKED_AT_ONCE = 1000
 
 _BRIEF_S = 3600.0
 """So long after sets were crowded with small ranges, all plans are brief."""
+
+
+class _Join(NamedTuple):
+    is_committed: bool
+    has_shrunk: bool
 
 
 class Compactor:
@@ -87,23 +93,30 @@ class Compactor:
         """One round; returns how many plans were committed."""
         await self._look_again()
         done, own = 0, await self._own()
-        while committed := await self._join_crowds(*own):
-            done, own = done + sum(committed), await self._own()
-            if not any(committed):
+        while joins := await self._join_crowds(*own):
+            done, own = done + sum(each.is_committed for each in joins), await self._own()
+            if not any(each.has_shrunk for each in joins):
                 break
         for plan in await self._planner.plans(*own, self._bytes_max()):
             done += await self.carry_out(plan)
         return done
 
-    async def _join_crowds(self, own: dict[ObjectId, ObjectRow], streams: list[StreamRow]) -> list[bool]:
-        """Of each join, whether it was committed."""
-        committed, bytes_max = [], self._budget.bytes_brief
+    async def _join_crowds(self, own: dict[ObjectId, ObjectRow], streams: list[StreamRow]) -> list[_Join]:
+        """How each join went."""
+        joins, bytes_max = [], self._budget.bytes_brief
         async for plan in self._planner.of_crowds(own, streams, bytes_max):
-            committed.append(await self.carry_out(plan))
+            is_committed = await self.carry_out(plan)
+            joins.append(_Join(is_committed, is_committed and self._has_shrunk(plan)))
             # Ranges that fill a brief plan are crowded only as a backlog. Kept from gathering, they would stay one for good.
             if plan.length < bytes_max:
                 self._brief_until = self._clock.monotonic() + _BRIEF_S
-        return committed
+        return joins
+
+    def _has_shrunk(self, plan: CompactionPlan) -> bool:
+        """Whether any of its ranges is gone. Joins that are all cut at seams would be planned again for ever."""
+        ranges_from = self._metadata.state.ranges_from
+        pieces = (piece for output in plan.outputs for one in output.slices for piece in one.pieces)
+        return any([now.end for now in ranges_from(each.stream_id, each.start, 1)] != [each.end] for each in pieces)
 
     def _bytes_max(self) -> int:
         """Where sets get crowded, a plan of an hour would let millions of ranges pile up behind it."""

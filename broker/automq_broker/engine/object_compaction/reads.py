@@ -256,8 +256,13 @@ class CompactionReads:
                     raise NotFound("a forgotten transaction lies in the object before it, which is not joined with it")
 
     async def _forgotten_at(self, piece: RangeView) -> list[Aborted]:
+        """An outage is waited for, between two tries. The second goes on where the first has come to."""
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PATIENCE_S / 2):
+                    return await self._aborted.forgotten_at(piece, piece.end)
+            await self._store.get(keys.HEAD_KEY, 0, 1)
+            async with asyncio.timeout(PATIENCE_S / 2):
                 return await self._aborted.forgotten_at(piece, piece.end)
         except TimeoutError:
             raise BucketUnavailable("the end of a transaction in it cannot be read now") from None
