@@ -366,3 +366,22 @@ def test_the_random_logs_find_a_cleaner_that_is_wrong(name: str, monkeypatch: py
     monkeypatch.setitem(globals(), "Cleaning", mutated["Cleaning"])
     with pytest.raises(AssertionError):
         list(map(test_the_last_value_of_every_key_stays_and_no_deleted_key_returns, range(10)))
+
+
+def test_before_a_seam_only_aborted_records_go_from_what_the_pass_has_not_learned() -> None:
+    """A tombstone that was dated there could expire before the value that it stands against."""
+    log = Log(ranges=[[]])
+    value, tombstone = (Record(timestamp=0, key=b"k", value=each) for each in (b"v", None))
+    log.append(records.encode_batch([value]))
+    log.append(records.encode_batch([tombstone]))
+    undone = records.encode_batch([value], producer_id=1, producer_epoch=0, base_sequence=0, is_transactional=True)
+    log.append(undone, producer=1)
+    log.finish(1, is_commit=False)
+    cleaning, before, piece = Cleaning(), log.batches(), piece_of(log.ranges[0])
+    rules = Rules(
+        now_ms=1, delete_retention_ms=0, aborts_kept_from=9, unfold_bytes_max=UNFOLD_BYTES, block_bytes=BLOCK_BYTES
+    )
+    cleaning.begin(range(log.end), log.end, 1000, rules)
+    assert cleaning.learn(piece_of(log.ranges[0][:1]), []) == 1
+    log.ranges = [cleaning.clean(piece, log.aborted, Trail(), is_before_seam=True).batches(piece)]
+    assert [each for each in log.batches() if each[0].records_count] == before[:2] + before[3:]
