@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 from process.load import make_topic, produce, read_back
 from twins.broker_process import BrokerProcess
 from twins.brokers import cluster_processes
@@ -145,3 +146,21 @@ def test_a_client_that_does_not_read_is_not_read_from_and_gets_everything_later(
         slow.settimeout(20)
         assert sum(answer(slow) is not None for _ in range(sent // len(request))) == sent // len(request)
     broker.stop()
+
+
+class WithFewFiles(BrokerProcess):
+    def command(self) -> list[str]:
+        return ["sh", "-c", 'ulimit -n 256 && exec "$@"', "sh", *super().command()]
+
+
+def test_idle_connections_leave_open_files_for_the_bucket(tmp_path: Path) -> None:
+    broker = WithFewFiles(tmp_path, settings=SETTINGS)
+    broker.start()
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("before", 1, 1)])["before"].result(20)
+    with contextlib.ExitStack() as stack:
+        answered = [is_answered(stack.enter_context(connect(broker))) for _ in range(300)]
+        assert 180 < sum(answered) < 192
+        admin.create_topics([NewTopic("meanwhile", 1, 1)])["meanwhile"].result(20)
+    assert broker.terminate() == 0
+    assert "lowers max.connections" in (tmp_path / "broker.log").read_text()

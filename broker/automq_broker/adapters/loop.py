@@ -14,6 +14,8 @@ from typing import Any, TypeVar
 from automq_broker.contract import stop_signals
 
 T = TypeVar("T")
+
+_OWN_FILES_MAX = 1024
 log = logging.getLogger("automq.loop")
 
 _FORCED_EXIT_CODE = 130
@@ -128,4 +130,18 @@ def raise_open_files_limit() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-__all__ = ["collect_seldom", "end_after", "on_stop_signals", "raise_open_files_limit", "run_loop", "settle_collector"]
+def connections_possible() -> int:
+    """How many of its open files this process can give to clients: the bucket, other brokers and probes need some too."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return limit - min(limit // 4, _OWN_FILES_MAX)
+
+
+__all__ = [
+    "collect_seldom",
+    "connections_possible",
+    "end_after",
+    "on_stop_signals",
+    "raise_open_files_limit",
+    "run_loop",
+    "settle_collector",
+]

@@ -2,6 +2,7 @@
 
 import ssl
 
+from automq_broker.adapters.loop import connections_possible
 from automq_broker.metadata.rows import Endpoint
 from automq_broker.network.identity import principal_mapping
 from automq_broker.network.tls import ReloadingContext, TlsFiles
@@ -22,7 +23,7 @@ def limits(settings: Settings) -> Limits:
         in_flight_requests=_in_flight_requests(settings),
         unsent_bytes=network.connection_unsent_bytes_max,
         answer_bytes=network.unsent_bytes_max,
-        connections=network.max_connections,
+        connections=min(network.max_connections, connections_possible()),
         connections_per_ip=network.max_connections_per_ip,
         ip_overrides=settings.ip_limits,
         idle_s=network.connections_max_idle_ms / 1000 if network.connections_max_idle_ms >= 0 else float("inf"),

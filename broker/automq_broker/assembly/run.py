@@ -9,7 +9,13 @@ from typing import Any
 
 from automq_broker.adapters.allocator import use_one_arena
 from automq_broker.adapters.clock import SystemClock
-from automq_broker.adapters.loop import end_after, on_stop_signals, raise_open_files_limit, run_loop
+from automq_broker.adapters.loop import (
+    connections_possible,
+    end_after,
+    on_stop_signals,
+    raise_open_files_limit,
+    run_loop,
+)
 from automq_broker.adapters.time_slice import ask_for_short_slices
 from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker import Broker
@@ -36,7 +42,9 @@ def run(settings: Settings) -> int:
         log.warning("ignored setting", extra={"key": ignored.key, "reason": ignored.reason, "origin": ignored.origin})
     if settings.topics.retention_ms == 0:  # Kafka refuses it; here a released setting goes on working
         log.warning("a retention of 0 deletes every record", extra={"hint": "log.retention.ms=-1 keeps them for ever"})
-    raise_open_files_limit()
+    open_files = raise_open_files_limit()
+    if (possible := connections_possible()) < settings.network.max_connections:
+        log.warning("the limit of open files lowers max.connections", extra={"open_files": open_files, "to": possible})
     ask_for_short_slices()
     return run_loop(_run(settings))
 

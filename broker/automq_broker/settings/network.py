@@ -88,7 +88,8 @@ class NetworkSettings(Group):
         10_000,
         low=1,
         update=Update.CLUSTER_WIDE,
-        meaning="Clients' connections at the same time; a new one above the limit is closed.",
+        meaning="Clients' connections at the same time; a new one above the limit is closed. The broker keeps a quarter of "
+        "its limit of open files, at most 1024, for itself, and lowers this to the rest.",
         why="10000 fits the usual limit of open files; Kafka's default is no limit.",
     )
     max_connections_per_ip: int = integer(
