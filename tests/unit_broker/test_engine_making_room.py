@@ -288,3 +288,25 @@ async def test_a_plan_that_makes_room_stores_no_output_twice(has_join, monkeypat
         monkeypatch.undo()
         await compaction
         assert [list(await read(each)) for each in (small, large)] == [[0], [0]]
+
+
+@story
+async def test_a_rest_that_fits_passes_one_that_was_refused_before(monkeypatch):
+    async with World().life(config=ON_DEMAND) as life:
+        steady, kept, gone, tiny, later = await opened(life, 5, cleanup_policy="delete")
+        for sizes in ({steady: 90_000, gone: 10}, {kept: 10_000, gone: 900_000}):
+            for partition, size in sizes.items():
+                await put(life, partition, {b"k": Random(1).randbytes(size)})
+            await upload(life)
+        await gone.trim(2)
+        leave_room(life, monkeypatch, 5000)
+        compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
+        await asyncio.sleep(400)
+        await put(life, tiny, {b"k": b"v"})
+        await put(life, later, {b"k": Random(1).randbytes(4000)})
+        await upload(life)
+        hollow = life.control.state.stream(tiny.stream_id).ranges[0].object_id
+        await later.trim(1)
+        await asyncio.sleep(7800)
+        assert hollow not in life.control.state.objects
+        assert not compaction.done()
