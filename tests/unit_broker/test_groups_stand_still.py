@@ -1,11 +1,14 @@
 """One client, one broken group or one partition in trouble never makes the other groups stand still."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.values import CommitRequest, HeartbeatRequest, OffsetToCommit
+from automq_broker.handlers.groups_admin import list_groups
 from automq_broker.kernel.errors import CloseConnection
+from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.codes import ErrorCode as E
 from twins.group_broker import Broker, story, told, waited
 from twins.group_log import join_request
@@ -22,6 +25,8 @@ async def test_a_name_that_no_record_can_hold_is_refused_and_its_neighbours_are_
     assert await asyncio.wait_for(asyncio.gather(*answers), 10) == [E.NONE, E.UNKNOWN_SERVER_ERROR, E.NONE]
     assert await asyncio.wait_for(broker.committed("before"), 10) == {("t", 0): 5}
     assert await asyncio.wait_for(broker.committed(long_name), 10) == {}
+    context = SimpleNamespace(services=broker, would_allow=lambda *_: True)
+    assert {each.group_id for each in list_groups(ListGroupsRequest(), context).groups} == {"before", "after"}
     broker.close()
 
 

@@ -24,6 +24,7 @@ from automq_broker.wire.apis.k15_describe_groups import (
 from automq_broker.wire.apis.k16_list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from automq_broker.wire.apis.k42_delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.primitives import fits_string
 
 if TYPE_CHECKING:
     from automq_broker.handlers.context import RequestContext
@@ -85,6 +86,8 @@ def list_groups(request: ListGroupsRequest, context: "RequestContext") -> ListGr
         views = context.services.groups.listed()
     except ClientFault as fault:
         return ListGroupsResponse(error_code=fault.code)
+    # A group whose record was refused stays in memory until it expires, and would spoil the list for everybody.
+    views = [view for view in views if fits_string(view.group_id) and fits_string(view.protocol_type)]
     if not context.would_allow(Operation.DESCRIBE, THE_CLUSTER):
         views = [view for view in views if context.would_allow(Operation.DESCRIBE, group_named(view.group_id))]
     return ListGroupsResponse(

@@ -17,10 +17,9 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis import k76_share_group_heartbeat as k76
 from automq_broker.wire.apis import k77_share_group_describe as k77
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.primitives import MAX_STRING_BYTES, fits_string
 
 _MEMBER_ID_LENGTH_MAX = 36
-_GROUP_ID_BYTES_MAX = 32_767
-"""What the key of a record can hold."""
 
 
 def permitted_shares(operation: Operation, group_id: str, context: RequestContext) -> ShareServices:
@@ -34,8 +33,8 @@ def permitted_shares(operation: Operation, group_id: str, context: RequestContex
 
 def check_ids(group_id: str, member_id: str) -> None:
     """Raises ClientFault INVALID_REQUEST for ids that no member of a share group has."""
-    if not group_id.strip() or len(group_id.encode(errors="replace")) > _GROUP_ID_BYTES_MAX:
-        raise ClientFault(ErrorCode.INVALID_REQUEST, f"GroupId must have 1 to {_GROUP_ID_BYTES_MAX} bytes.")
+    if not group_id.strip() or not fits_string(group_id):
+        raise ClientFault(ErrorCode.INVALID_REQUEST, f"GroupId must have 1 to {MAX_STRING_BYTES} bytes.")
     if not member_id.strip() or len(member_id) > _MEMBER_ID_LENGTH_MAX:
         raise ClientFault(ErrorCode.INVALID_REQUEST, f"MemberId must have 1 to {_MEMBER_ID_LENGTH_MAX} characters.")
 

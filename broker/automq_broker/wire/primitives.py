@@ -23,6 +23,9 @@ MAX_ITEMS = 1_000_000
 MAX_TAGS = 10_000
 """Tagged fields of one struct, as in Kafka 4.4."""
 
+MAX_STRING_BYTES = 32_767
+"""What old versions and the keys of records can hold, and what Java reads in any version."""
+
 _INT16 = Struct(">h")
 _INT32 = Struct(">i")
 
@@ -163,6 +166,11 @@ def text(view: memoryview) -> str:
     return str(view, "utf-8", "replace")
 
 
+def fits_string(value: str) -> bool:
+    """Whether it can be written everywhere. Flexible versions bring longer ones, and U+FFFD takes three bytes."""
+    return len(value.encode(errors="replace")) <= MAX_STRING_BYTES
+
+
 def string_reader(is_flexible: bool, is_nullable: bool) -> Reader:
     """Reader of a string; null gives None or, where the schema forbids it, WireError."""
     read_length, _ = length_functions("string", is_flexible)
@@ -272,6 +280,7 @@ def check_null(is_nullable: bool) -> None:
 
 __all__ = [
     "MAX_ITEMS",
+    "MAX_STRING_BYTES",
     "MAX_TAGS",
     "Buffer",
     "Cursor",
@@ -283,6 +292,7 @@ __all__ = [
     "bytes_reader",
     "bytes_writer",
     "check_null",
+    "fits_string",
     "length_functions",
     "read_compact_length",
     "read_int16_length",
