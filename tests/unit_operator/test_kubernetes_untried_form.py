@@ -171,8 +171,13 @@ def test_a_broker_that_stopped_in_order_keeps_its_form_too() -> None:
     assert not world.pod(2)["spec"]["nodeSelector"]
 
 
-def test_a_scale_out_into_the_next_pool_waits_for_no_window() -> None:
-    world, reconciler = with_fault("pool")
+@pytest.mark.parametrize("before", [3, 4])
+def test_a_scale_out_into_the_next_pool_waits_for_no_window(before: int) -> None:
+    world, reconciler = running(maintenanceWindows=CLOSED, brokers={"replicas": before})
+    for replicas in (before, 3):
+        world.change(brokers=FAULTS["pool"]["brokers"] | {"replicas": replicas})
+        world.run(reconciler, 12)
+    assert len(world.api.of("Pod")) == 3
     world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
     world.change(brokers=add_pool(world, "typo", "a") | {"replicas": 4})
     world.run(reconciler, 12)
@@ -181,10 +186,16 @@ def test_a_scale_out_into_the_next_pool_waits_for_no_window() -> None:
 
 @pytest.mark.parametrize(
     ("spec", "memory", "differs"),
-    [({"nodeSelector": {}}, "2Gi", False), ({}, "1Gi", True), ({"tolerations": [{"key": "spot"}]}, "2Gi", True)],
+    [
+        ({"nodeSelector": {}}, "2Gi", False),
+        ({}, "1Gi", True),
+        ({"tolerations": [{"key": "spot"}]}, "2Gi", True),
+        ({"priorityClassName": "high"}, "2Gi", True),
+    ],
 )
 def test_what_the_api_server_adds_to_a_pod_is_no_other_placement(spec: dict, memory: str, differs: bool) -> None:
-    filled = {"name": "broker", "resources": {"limits": {"memory": "2Gi"}, "requests": {"memory": "2Gi"}}}
+    filled = {"name": "broker", "resources": {"limits": {"memory": "2Gi"}, "requests": {"memory": "2Gi", "cpu": "1"}}}
     pod = {"containers": [{"name": "proxy"}, filled], "tolerations": [{"key": "node.kubernetes.io/not-ready"}]}
+    pod["priorityClassName"] = "default"
     template = spec | {"containers": [{"name": "broker", "resources": {"limits": {"memory": memory}}}]}
     assert is_placed_otherwise({"spec": template}, {"spec": pod}) == differs

@@ -13,7 +13,7 @@ from automq_operator.observe.fields import seconds
 from automq_operator.observe.placement import is_placed_otherwise
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
-from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status, World
+from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status
 
 
 async def carry_out(step: StartBroker | StopBroker, context: StepContext) -> None:
@@ -109,16 +109,11 @@ def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
     if context.world.memory.postponed_revision == context.world.revision:
         # Its node may just be late, and there is no way back from a form that is faulty or shuts clients out.
         may_help = is_placed_otherwise(stateful_set["spec"]["template"], waiting)
-        if not may_help or (not is_overdue and _has_served(node_id, context.world)):
+        if not may_help or (not is_overdue and node_id in context.world.memory.postponed_for):
             return True
     if is_overdue and is_form_ready(context.world, context.world.revision):
         return False
     return not _is_new_form_well(context, is_overdue=is_overdue)
-
-
-def _has_served(node_id: int, world: World) -> bool:
-    """A new one need not wait: nothing depends on it, and scaling waits for no window."""
-    return not world.is_metadata_known or world.broker(node_id) is not None
 
 
 def _is_new_form_well(context: StepContext, *, is_overdue: bool) -> bool:

@@ -30,8 +30,10 @@ def with_postponed_form(world: World, memory: Memory, windows: tuple[Window, ...
     """Remembered until a window opens, another form is wanted, or a broker serves in this one."""
     forms = {each.node_id: each.revision for each in world.instances if each.is_working}
     was_all_well = memory.postponed_revision == world.revision or all(each.node_id in forms for each in world.slots)
-    is_postponed = was_all_well and world.revision not in forms.values() and not is_open(windows, now)
-    return replace(memory, postponed_revision=world.revision if is_postponed else "")
+    if not was_all_well or world.revision in forms.values() or is_open(windows, now):
+        return replace(memory, postponed_revision="", postponed_for=())
+    served = {each.node_id for each in world.slots} & {*forms, *memory.postponed_for}
+    return replace(memory, postponed_revision=world.revision, postponed_for=tuple(sorted(served)))
 
 
 def _openings(window: Window, now: float) -> Iterator[float]:
