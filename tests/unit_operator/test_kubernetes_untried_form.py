@@ -128,11 +128,13 @@ def test_a_slow_adopter_finishes_where_the_broker_finds_no_node(start_s: int, mo
 
 def alone_without_place(fault: str, zones: tuple[str, ...] = ("a",)) -> tuple[KubeWorld, Reconciler]:
     """No adopter can try the form: the zone has no survivor."""
-    world = KubeWorld.of(2 * len(zones), zones)
-    world.create(maintenanceWindows=CLOSED, zones=list(zones), brokers={"replicas": len(zones)})
+    world = KubeWorld.of(0, zones)
+    pool = add_pool(world, "old", "".join(2 * zones))
+    world.create(maintenanceWindows=CLOSED, zones=list(zones), brokers=pool | {"replicas": len(zones)})
     world.settle(world.operator())
     world.controllers.missing_images = {"automq/broker:typo"}
-    world.change(**FAULTS[fault])
+    change = FAULTS[fault]
+    world.change(**change | {"brokers": change.get("brokers", pool) | {"replicas": len(zones)}})
     world.run(world.operator(), 4)
     world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node")}
     lose_node_of(world, 0)
@@ -155,7 +157,7 @@ def test_a_late_node_does_not_bring_a_change_past_its_window(fault: str, zones: 
 @pytest.mark.parametrize("cause", ["edit", "window", "time"])
 def test_a_change_that_waited_still_reaches_a_broker_whose_pool_is_gone(cause: str) -> None:
     world, reconciler = alone_without_place("pool")
-    world.change(brokers=add_pool(world, "next" if cause == "edit" else "typo", "a"))
+    world.change(brokers=add_pool(world, "next" if cause == "edit" else "typo", "a") | {"replicas": 1})
     if cause == "window":
         world.change(maintenanceWindows=[])
     world.run(reconciler, 18, seconds=60.0 if cause == "time" else 2.0)
@@ -169,11 +171,15 @@ def test_a_broker_that_stopped_in_order_keeps_its_form_too() -> None:
     world.run(reconciler, 12, seconds=10.0)
     assert not world.brokers[2].open
     assert not world.pod(2)["spec"]["nodeSelector"]
+    assert any("remove the maintenance windows" in each["reason"] for each in world.status["blocked"])
 
 
 @pytest.mark.parametrize("before", [3, 4])
 def test_a_scale_out_into_the_next_pool_waits_for_no_window(before: int) -> None:
-    world, reconciler = running(maintenanceWindows=CLOSED, brokers={"replicas": before})
+    world = KubeWorld.of()
+    world.create(maintenanceWindows=CLOSED, brokers=add_pool(world, "old", "aa") | {"replicas": before})
+    reconciler = world.operator()
+    world.settle(reconciler)
     for replicas in (before, 3):
         world.change(brokers=FAULTS["pool"]["brokers"] | {"replicas": replicas})
         world.run(reconciler, 12)

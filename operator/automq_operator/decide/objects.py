@@ -15,11 +15,21 @@ def plan_objects(world: World) -> Plan:
             steps.append(ApplyObject(kind=each.kind, name=each.name, reason=each.why))
     waits = [Deferral(subject="cluster", gate="platform", reason=f"waits for {world.waits}")] if world.waits else []
     waits += [
-        Deferral(subject=f"broker {node_id}", gate="not placed", reason=f"it has no place to run: {why}")
+        Deferral(subject=f"broker {node_id}", gate="not placed", reason=f"{_lack(world, node_id)}: {why}")
         for node_id, why in world.unplaced
         if world.is_wanted(node_id)
     ]
     return Plan(steps=tuple(steps), deferrals=tuple(waits), memory=world.memory)
+
+
+def _lack(world: World, node_id: int) -> str:
+    kept = " in its present form (remove the maintenance windows to give it the change that waits)"
+    return f"it has no place to run{kept if _is_kept(world, node_id) else ''}"
+
+
+def _is_kept(world: World, node_id: int) -> bool:
+    form = dict(world.waiting_forms).get(node_id, world.revision)
+    return node_id in world.memory.postponed_for and form != world.revision
 
 
 def plan_retire(world: World) -> Plan:
