@@ -23,7 +23,7 @@ def plan_objects(world: World) -> Plan:
 
 
 def _lack(world: World, node_id: int) -> str:
-    kept = " in its present form (remove the maintenance windows to give it the change that waits)"
+    kept = " in its present form (if it needs the change that waits, remove the maintenance windows)"
     return f"it has no place to run{kept if _is_kept(world, node_id) else ''}"
 
 
