@@ -8,6 +8,8 @@ from automq_operator.broker_api import NoAnswerError, NotUnderstoodError
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import Brokers, KubeWorld
 
+pytestmark = pytest.mark.thorough
+
 IMAGE = "automq/broker:0.2.0"
 
 

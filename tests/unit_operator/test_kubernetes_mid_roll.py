@@ -15,6 +15,8 @@ from unit_operator.test_kubernetes_failover import node_of, running
 from unit_operator.test_kubernetes_first_day import with_cores
 from unit_operator.test_kubernetes_ports import CLOSED
 
+pytestmark = pytest.mark.thorough
+
 
 @pytest.mark.parametrize(
     ("turn_of", "change"),

@@ -9,6 +9,8 @@ from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_ports import CLOSED
 
+pytestmark = pytest.mark.thorough
+
 EVERYWHERE = {"n1", "n2", "n3", "n4"}
 
 

@@ -9,6 +9,8 @@ from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_configs import pods_of, running
 from unit_operator.test_kubernetes_no_machine import carry, watermarked
 
+pytestmark = pytest.mark.thorough
+
 MS, HOURS, POLICY = "log.retention.ms", "log.retention.hours", "log.cleanup.policy"
 MINUTES = "log.retention.minutes"
 NEVER_NOW = [{"days": ["Sunday"], "start": "01:00", "minutes": 60}]

@@ -7,6 +7,8 @@ from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_world import S3, KubeWorld
 from unit_operator.test_kubernetes_cannot_start import BAD, FIRST, GOOD, forget_former_form, uids, until_settled
 
+pytestmark = pytest.mark.thorough
+
 HANGING = "automq/broker:waits"
 
 

@@ -10,6 +10,8 @@ from twins.kube_world import S3, KubeWorld
 from unit_operator.test_kubernetes_corrections import add_pool, lose_node_of
 from unit_operator.test_kubernetes_failover import running, until_recovered
 
+pytestmark = pytest.mark.thorough
+
 FIRST = "automq/broker:0.1.0"
 CLOSED = [{"days": ["Tuesday"], "start": "01:30", "minutes": 60}]
 FAULTS: dict[str, dict[str, Any]] = {
