@@ -5,9 +5,13 @@ they are planned only with proof of its death, and carry it.
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from automq_operator.memory import RecoveryKey
 from automq_operator.world import Proof
+
+ADOPTER_DEADLINE_S: Final = 900
+"""How long an adopter may run, on every platform."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,6 +212,7 @@ def node_of(step: Step) -> int | None:
 
 
 __all__ = [
+    "ADOPTER_DEADLINE_S",
     "DESTRUCTIVE",
     "ApplyObject",
     "ConfirmDrained",

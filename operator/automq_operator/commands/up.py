@@ -37,12 +37,13 @@ from automq_operator.platforms.local.processes import AUTOMQ
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
 from automq_operator.platforms.local.stop import Stop
 from automq_operator.report.screen import PlainReport, ScreenReport, say
+from automq_operator.steps import ADOPTER_DEADLINE_S
 
 _INTERVAL_S: Final = 1.0
 _BROKERS_MAX: Final = 64
 
 # Nothing on a laptop restarts a dead broker by itself, so nothing is gained by waiting for it.
-_POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0, adopter_running_max_s=900.0))
+_POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0, adopter_running_max_s=ADOPTER_DEADLINE_S))
 
 
 @click.command(

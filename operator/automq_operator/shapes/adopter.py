@@ -12,10 +12,8 @@ from automq_operator.shapes import config
 from automq_operator.shapes.anti_affinity import repelled_keys
 from automq_operator.shapes.cluster import Cluster, Manifest
 from automq_operator.shapes.pods import container_defaults, environment, mounts, pod_defaults, revision, volumes
-from automq_operator.steps import CreateAdopter
+from automq_operator.steps import ADOPTER_DEADLINE_S, CreateAdopter
 
-DEADLINE_S: Final = 900
-"""Counted from the kubelet's start of it, so one that hangs ends without an operator."""
 _CPU: Final = "500m"
 """A busy node shares its cores by requests, and an adopter computes from its start to its end: as much as a default broker."""
 _LEAST_CPU: Final = "100m"
@@ -59,7 +57,7 @@ def adopter(
         "spec": {
             **pod_defaults(cluster),
             "restartPolicy": "Never",
-            "activeDeadlineSeconds": DEADLINE_S,
+            "activeDeadlineSeconds": ADOPTER_DEADLINE_S,  # the kubelet ends one that hangs, without an operator
             "terminationGracePeriodSeconds": 5,
             **({"priorityClassName": priority} if priority else {}),
             **({"readinessGates": [{"conditionType": _NEVER_READY}]} if labels else {}),
@@ -166,4 +164,4 @@ def _beside(preferred: str, hosts: Sequence[str]) -> Manifest:
     }
 
 
-__all__ = ["DEADLINE_S", "adopter", "read_about"]
+__all__ = ["adopter", "read_about"]
