@@ -108,6 +108,24 @@ def test_a_broker_that_is_stopped_in_its_start_has_its_log_as_it_was(up: UpProce
         assert (exit_code(up), UNFLUSHED in up.log()) == ((0, False) if was_clean else (1, True)), up.log()
 
 
+@pytest.mark.thorough
+def test_the_clean_mark_of_a_former_log_does_not_count_for_the_present_one(up: UpProcess) -> None:
+    up.wal = "s3"
+    serve(up)
+    assert up.stop() == 0
+    up.wal = "file"
+    serve(up)
+    up.end_leftovers()
+    wait_until(lambda: not up.alive(), 60, "the broker ends")
+    up.wal, former = "s3", up.pid(1)
+    with (up.data / "bucket" / ".lock-meta").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # its start cannot end
+        process = up.spawn()
+        wait_until(lambda: up.pid(1) not in (0, former), 60, "it is started")
+        os.kill(process.pid, signal.SIGINT)
+        assert (exit_code(up), UNFLUSHED in up.log()) == (1, True), up.log()
+
+
 def read_until(descriptor: int, words: bytes) -> None:
     shown = bytearray()
 

@@ -22,7 +22,7 @@ class UpProcess:
         self, directory: Path, *, bucket: str | None = None, settings: Sequence[str] = (), wal: str = "file"
     ) -> None:
         self.data = directory / "data"
-        self._wal = wal
+        self.wal = wal
         self._bucket = bucket
         self._settings = ("s3.wal.capacity=134217728", "group.initial.rebalance.delay.ms=0", *settings)
         self._log = directory / "up.log"
@@ -45,7 +45,7 @@ class UpProcess:
     def command(self) -> list[str]:
         """What the next start runs."""
         command = [sys.executable, "-P", "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
-        command += ["--wal", self._wal, "--brokers", str(self.brokers)]
+        command += ["--wal", self.wal, "--brokers", str(self.brokers)]
         if self._bucket is not None:
             command += ["--bucket", self._bucket]
         for setting in self._settings:

@@ -24,6 +24,7 @@ _MARGIN_S: Final = 15.0
 _KEEP_PARTITIONS_S: Final = 60
 """Until each has got its signal; how long its stop takes from then on does not count."""
 _ANNOUNCE_S: Final = 3.0
+_METADATA_S: Final = 10.0
 
 
 class Stop:
@@ -106,13 +107,29 @@ class Stop:
             self._flushed.add(node_id)
 
     async def _inspect(self, node_id: int) -> dict[str, Any] | None:
-        """Empty where there is no log; None where it cannot be read."""
-        command = [*AUTOMQ, "wal", "inspect", "--json", "--missing-ok"]
-        command += ["--config", str(self._layout.properties_file(node_id))]
+        """Empty where there is no log; None where it cannot be read, or is not the one that counts."""
         try:
-            return dict(json.loads(await _output_of(command, self._layout.environment(node_id))))
+            report = dict(json.loads(await self._ask(node_id, "wal", "inspect", "--missing-ok")))
         except (OSError, ValueError):
             return None
+        return None if await self._needs_another_log(node_id, report) else report
+
+    async def _needs_another_log(self, node_id: int, report: dict[str, Any]) -> bool:
+        """A mistaken --wal may name a log that an earlier run left clean. Without the metadata the settings are believed."""
+        try:
+            async with asyncio.timeout(_METADATA_S):
+                nodes = [json.loads(each) for each in (await self._ask(node_id, "meta", "dump", "nodes")).splitlines()]
+        except (OSError, TimeoutError, ValueError):
+            return False
+        node = next((each for each in nodes if each["node_id"] == node_id), None)
+        if node is None or node["status"] == Status.STOPPED.name:
+            return False
+        return not report or not node["volume"].startswith(report["newest"]["volume_uuid"])
+
+    async def _ask(self, node_id: int, *words: str) -> bytes:
+        """What a command prints with that broker's settings."""
+        command = [*AUTOMQ, *words, "--json", "--config", str(self._layout.properties_file(node_id))]
+        return await _output_of(command, self._layout.environment(node_id))
 
     def _is_in_doubt(self, node_id: int) -> bool:
         """Only its log can tell: it had ended before this run and no broker told, or a rescue has forgotten it."""
