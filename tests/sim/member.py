@@ -169,6 +169,7 @@ class Member(BrokerProcess):
             wal_free_bytes=lambda: running.engine.writer.free_bytes,
             connections=lambda: 0,
             is_draining=lambda: self._is_draining,
+            lacks_bucket=lambda: False,
             applied_seq=lambda: self.control.seq,
         )
         beats = heartbeats(self.control, self.node_id, running.engine.broker_epoch, report.take, self._rng)

@@ -33,6 +33,7 @@ class Owner:
     balancer: Balancer
     decisions: Decisions
     wal_used_bytes: int = 0
+    lacks_bucket: bool = False
     told_at: float = 0.0
     tasks: list["asyncio.Task[None]"] = field(default_factory=list)
 
@@ -132,6 +133,7 @@ class BalanceWorld:
             bytes_out=sum(moved[1] for moved in streams.values()),
             streams=streams,
             wal_used_bytes=owner.wal_used_bytes,
+            lacks_bucket=owner.lacks_bucket,
             wal_capacity_bytes=WAL_BYTES,
         )
 

@@ -114,6 +114,20 @@ def test_brokers_that_are_listed_drained_or_slow_are_left_alone_and_the_reason_i
     run_virtual(scenario())
 
 
+def test_a_broker_without_its_bucket_gets_its_share_only_when_that_is_back():
+    async def scenario():
+        world = await loaded(1)
+        await world.add(1)
+        world.owners[1].lacks_bucket = True
+        await asyncio.sleep(120)
+        assert world.load_mib()[1] == 0
+        assert dict(world.reasons(0))["broker 1"] == "it cannot use the bucket"
+        world.owners[1].lacks_bucket = False
+        assert await world.until_even(60) <= 30
+
+    run_virtual(scenario())
+
+
 def test_a_listed_topic_stays_where_it_is_and_its_load_counts():
     async def scenario():
         world = await loaded(1)

@@ -14,6 +14,7 @@ def report_of(partitions):
         wal_free_bytes=lambda: 30,
         connections=lambda: 4,
         is_draining=lambda: True,
+        lacks_bucket=lambda: True,
         applied_seq=lambda: 9,
     )
 
@@ -32,6 +33,7 @@ def test_bytes_are_those_since_the_last_report():
         assert load.streams == {1: (7, 0)}
         assert (load.bytes_in, load.bytes_out) == (7, 0)
         assert (load.wal_used_bytes, load.connections, load.is_draining, load.applied_seq) == (70, 4, True, 9)
+        assert load.lacks_bucket
 
     run_virtual(scenario())
 

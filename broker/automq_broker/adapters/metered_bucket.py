@@ -5,6 +5,7 @@ Everything in the process reaches the bucket through it, so what /readyz, /statu
 
 import asyncio
 import logging
+import math
 import time
 from collections import Counter
 from collections.abc import Awaitable, Iterator, Sequence
@@ -42,6 +43,7 @@ class MeteredBucket:
         self._under_way: Counter[str] = Counter()
         self._expiries: dict[str, asyncio.TimerHandle] = {}
         self._troubled_since_s = 0.0
+        self._answered_at_s = -math.inf
         self._is_outage_told = False
         self.bytes_in = 0
         self.bytes_out = 0
@@ -106,6 +108,11 @@ class MeteredBucket:
         """Whether a `denial` keeps objects from being stored. A swap that failed goes on only once it was read back."""
         return any(isinstance(self._troubles.get(kind), BucketDenied) for kind in ("put", "put_if_match", "get"))
 
+    @property
+    def silent_s(self) -> float:
+        """How long ago a call last ended without a `trouble`."""
+        return asyncio.get_running_loop().time() - self._answered_at_s
+
     def calls(self) -> dict[str, int]:
         """Calls so far as "kind result" -> count; result is ok or the error's name."""
         return {f"{kind} {result}": count for (kind, result), count in sorted(self._calls.items())}
@@ -137,10 +144,10 @@ class MeteredBucket:
             if isinstance(error, BucketDenied | BucketUnavailable) and not _is_partly_done(error, keys):
                 self._troubled(kind, error)
             else:
-                self._works(kind)
+                self._answered(kind)
             raise
         self._calls[kind, "ok"] += 1
-        self._works(kind)
+        self._answered(kind)
         histogram = self._durations.get(kind)
         if histogram is None:
             histogram = self._durations[kind] = Histogram()
@@ -172,6 +179,10 @@ class MeteredBucket:
                 "the bucket denies access" if denied else "the bucket fails",
                 extra={"call": kind, "reason": str(error), "seconds": round(now - self._troubled_since_s)},
             )
+
+    def _answered(self, kind: str) -> None:
+        self._answered_at_s = asyncio.get_running_loop().time()
+        self._works(kind)
 
     def _works(self, kind: str) -> None:
         if self._troubles.pop(kind, None) is None or self._troubles or not self._is_outage_told:

@@ -170,7 +170,7 @@ class Broker:
         if self._inter_broker is None:
             return None
         self._pages.watch_secrets(self._inter_broker.secrets)
-        self._inter_broker.send_heartbeats(running, self.server, self._supervisor)
+        self._inter_broker.send_heartbeats(running, self.server, self._bucket, self._supervisor)
         return self._inter_broker.balance(self._pages.decisions, self._workers, self._balancer_config, self._supervisor)
 
     def _open_handlers(self, running: Running) -> None:

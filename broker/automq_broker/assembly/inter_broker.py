@@ -6,8 +6,10 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+from automq_broker.adapters.metered_bucket import MeteredBucket
 from automq_broker.adapters.peers import WirePeers
 from automq_broker.adapters.secret_files import SecretFiles
+from automq_broker.assembly.bucket_reach import is_out_of_reach, probe_when_quiet
 from automq_broker.assembly.listeners import inter_broker_listeners, limits, tls_files
 from automq_broker.controller.balancer import Balancer, BalancerConfig
 from automq_broker.controller.decisions import Decisions
@@ -109,7 +111,7 @@ class InterBroker:
         """Another broker's answer to a private API; raises PeerUnavailable and PeerDenied."""
         return await self._calls.ask(node_id, request)
 
-    def send_heartbeats(self, running: Running, clients: Server, supervisor: Supervisor) -> None:
+    def send_heartbeats(self, running: Running, clients: Server, bucket: MeteredBucket, supervisor: Supervisor) -> None:
         """The node is ACTIVE: say so, with its load, until it has stopped."""
         engine = running.engine
         report = LoadReport(
@@ -119,8 +121,10 @@ class InterBroker:
             wal_free_bytes=lambda: engine.writer.free_bytes,
             connections=lambda: clients.connection_count,
             is_draining=lambda: self._is_draining,
+            lacks_bucket=lambda: is_out_of_reach(bucket),
             applied_seq=lambda: self._metadata.seq,
         )
+        supervisor.start("probe of the bucket", probe_when_quiet(bucket))
         beats = heartbeats(self._metadata, engine.node_id, engine.broker_epoch, report.take, self._rng)
         running.heartbeats = supervisor.start("heartbeats", beats)
 

@@ -23,6 +23,7 @@ class Load:
     wal_capacity_bytes: int = 0
     connections: int = 0
     is_draining: bool = False
+    lacks_bucket: bool = False
     applied_seq: int = 0
     features: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """The lowest and highest level that the node knows of each feature; releases before levels told nothing."""

@@ -278,6 +278,8 @@ def _why_unfit(rates: NodeRates | None, heard_since: float) -> str:
         return "its last report of load is older than autobalancer.controller.metrics.delay.ms"
     if rates.last.is_draining:
         return "it is being drained"
+    if rates.last.lacks_bucket:
+        return "it cannot use the bucket"
     if rates.last.wal_used_bytes > _SLOW_FILL * rates.last.wal_capacity_bytes:
         return f"it is slow: its write-ahead log is more than {_SLOW_FILL:.0%} full"
     return ""

@@ -58,6 +58,7 @@ def _request(node_id: NodeId, broker_epoch: BrokerEpoch, load: Load) -> NodeHear
         broker_epoch=broker_epoch,
         applied_seq=load.applied_seq,
         is_draining=load.is_draining,
+        lacks_bucket=load.lacks_bucket,
         wal_used_bytes=load.wal_used_bytes,
         wal_capacity_bytes=load.wal_capacity_bytes,
         connections=load.connections,

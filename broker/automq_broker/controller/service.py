@@ -251,6 +251,7 @@ def load_of(request: NodeHeartbeatRequest) -> Load:
         wal_capacity_bytes=request.wal_capacity_bytes,
         connections=request.connections,
         is_draining=request.is_draining,
+        lacks_bucket=request.lacks_bucket,
         applied_seq=request.applied_seq,
         features={each.name: (each.lowest, each.highest) for each in request.features},
     )

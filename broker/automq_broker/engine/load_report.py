@@ -24,6 +24,7 @@ class LoadReport:
         wal_free_bytes: Callable[[], int],
         connections: Callable[[], int],
         is_draining: Callable[[], bool],
+        lacks_bucket: Callable[[], bool],
         applied_seq: Callable[[], int],
     ) -> None:
         self._open_partitions = open_partitions
@@ -32,6 +33,7 @@ class LoadReport:
         self._wal_free_bytes = wal_free_bytes
         self._connections = connections
         self._is_draining = is_draining
+        self._lacks_bucket = lacks_bucket
         self._applied_seq = applied_seq
         self._seen: dict[StreamId, tuple[int, int]] = {}
         self._taken_at = clock.monotonic()
@@ -61,6 +63,7 @@ class LoadReport:
             wal_capacity_bytes=self._wal_capacity_bytes,
             connections=self._connections(),
             is_draining=self._is_draining(),
+            lacks_bucket=self._lacks_bucket(),
             applied_seq=self._applied_seq(),
         )
 

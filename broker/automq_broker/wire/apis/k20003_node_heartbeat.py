@@ -55,7 +55,7 @@ class FeatureRange(Message):
 
 
 class NodeHeartbeatRequest(Message):
-    __slots__ = ("controller_epoch", "node_id", "broker_epoch", "applied_seq", "is_draining", "wal_used_bytes", "wal_capacity_bytes", "connections", "interval_ms", "bytes_in", "bytes_out", "partitions", "features")
+    __slots__ = ("controller_epoch", "node_id", "broker_epoch", "applied_seq", "is_draining", "wal_used_bytes", "wal_capacity_bytes", "connections", "interval_ms", "bytes_in", "bytes_out", "partitions", "features", "lacks_bucket")
 
     def __init__(
         self,
@@ -73,6 +73,7 @@ class NodeHeartbeatRequest(Message):
         bytes_out: int = 0,
         partitions: list[PartitionLoad] = NEW,
         features: list[FeatureRange] = NEW,
+        lacks_bucket: bool = False,
     ) -> None:
         self.controller_epoch = controller_epoch
         self.node_id = node_id
@@ -87,6 +88,7 @@ class NodeHeartbeatRequest(Message):
         self.bytes_out = bytes_out
         self.partitions = [] if partitions is NEW else partitions
         self.features = [] if features is NEW else features
+        self.lacks_bucket = lacks_bucket
 
     SCHEMA = Schema(
         flexible="0+",
@@ -105,6 +107,7 @@ class NodeHeartbeatRequest(Message):
             Field("bytes_out", "int64", "0+", 0),
             Field("partitions", Array(PartitionLoad), "0+", NewDefault(list)),
             Field("features", Array(FeatureRange), "0+", NewDefault(list), tag=0, tagged="0+"),
+            Field("lacks_bucket", "bool", "0+", False, tag=1, tagged="0+"),
         ),
     )
 
