@@ -3,6 +3,7 @@
 
 PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 python3.11,\
   $(shell $(p) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $(p))))
+NEEDS_PYTHON = test -n "$(PYTHON)" || { echo "make: no Python 3.11 or newer was found; set PYTHON=/path/to/python3" >&2; exit 1; }
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
@@ -20,7 +21,7 @@ help: ## list the targets
 setup: $(STAMP) ## make .venv and install this project with its test tools
 
 $(BIN)/python:
-	@test -n "$(PYTHON)" || { echo "make: no Python 3.11 or newer was found; set PYTHON=/path/to/python3" >&2; exit 1; }
+	@$(NEEDS_PYTHON)
 	$(PYTHON) -m venv $(VENV)
 
 $(STAMP): pyproject.toml | $(BIN)/python
@@ -45,8 +46,9 @@ test-all: $(STAMP) ## everything, also what needs long: more seeds and mutants, 
 quick: $(STAMP) ## the subset for every change, under 5 minutes
 	@$(BIN)/python tools/run_tests.py --part quick $(ARGS)
 
-lowest: $(STAMP) ## test with the lowest versions of all dependencies that pyproject.toml allows
-	@$(BIN)/python tools/test_lowest.py
+lowest: ## test with the lowest versions of all dependencies that pyproject.toml allows
+	@$(NEEDS_PYTHON)
+	@$(PYTHON) tools/test_lowest.py
 
 lint: $(STAMP) ## ruff, mypy strict, the layers of the rooms, drift of generated files
 	$(BIN)/ruff check .
