@@ -200,3 +200,38 @@ def test_the_writer_of_the_lost_object_does_not_hide_an_adopters_seam_from_behin
         assert await committed(engine, engine.partition("t", 1), 0, 1) == [NEW]
 
     run_virtual(in_cluster(scenario))
+
+
+def test_the_range_before_an_adopters_seam_is_not_rewritten_without_the_marker_right_behind_it() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        engine = await adopted(cluster, [keyed(0, b"aborted")], [ABORT], is_shared=False)
+        before = set(cluster.control.state.objects)
+        await joined(engine, engine.partition("t", 0), slice(1))
+        assert set(cluster.control.state.objects) == before
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_bridge_over_an_adopters_seam_is_bounded_in_bytes() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        engine = await adopted(cluster, [keyed(0, b"aborted")], [ABORT], is_shared=False)
+        ranges = cluster.control.state.stream(engine.partition("t", 0).stream_id).ranges
+        both, seams = {each.object_id for each in ranges}, engine.compactor.reads.seams()
+        assert await seams.bridges([ranges], both, ranges[0].length + 1) == both
+        assert await seams.bridges([ranges], both, ranges[0].length) == set()
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_search_that_a_join_overtakes_passes_over_markers_before_the_seam() -> None:
+    async def scenario() -> None:
+        world = World()
+        await left_open(world)
+        await forgotten(world, [ABORT])
+        async with world.life() as life:  # its blocks are large enough for the whole log
+            partition, _ = await started(life)
+            span = life.control.state.stream(partition.stream_id).ranges[1]
+            await joined(life.running.engine, partition)
+            assert await life.running.engine.reader.aborted.forgotten.aborted(span, {1: 2}) == [(1, 2, 4)]
+
+    run_virtual(scenario())

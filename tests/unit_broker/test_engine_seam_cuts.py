@@ -147,3 +147,20 @@ def test_a_lost_object_of_another_writer_does_not_hold_up_the_one_behind_it() ->
                 assert await rewritten(engine, some, slice(1, 2))
 
     run_virtual(scenario())
+
+
+def test_an_object_with_ranges_on_both_sides_of_a_cut_is_taken_apart() -> None:
+    async def scenario() -> None:
+        world = World()
+        await lived(world, 1, transactional(1, 0, 0, b"open"))
+        await lived(world, 1, one_batch(b"a"), one_batch(b"b"), marker(1, 0, is_commit=False), forgets=True)
+        async with world.life(config=CONFIG) as life:
+            engine, (partition,) = await served(life, 1)
+            assert await rewritten(engine, [partition], slice(0, 3, 2))
+            around, _, same, _ = objects_of(engine, partition)
+            assert around == same
+            assert await rewritten(engine, [partition], slice(2))
+            assert around not in life.control.state.objects
+            assert await committed(engine, partition, 0, 1) == [b"a", b"b"]
+
+    run_virtual(scenario())
