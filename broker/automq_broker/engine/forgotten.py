@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from automq_broker.engine.cold import ColdReader, Piece
 from automq_broker.engine.partition import Partition
-from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamEpoch, StreamId
+from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.tables import unpack_object
@@ -40,6 +40,8 @@ class ForgottenTransactions:
         """By first offset. SAFETY: an abort marker is looked at each time, since the log cleaner may take it away."""
         self._turns: WeakValueDictionary[tuple[StreamId, Offset], asyncio.Lock] = WeakValueDictionary()
         """COST: one search at a seam at a time. Read-ahead would take each step of a second one for a jump."""
+        self._rewritten: set[ObjectId] = set()
+        self._rewritten_max = 0
 
     def lost(self, partition: Partition) -> None:
         """This opening goes on without the state below it."""
@@ -62,9 +64,20 @@ class ForgottenTransactions:
             return head is not None and self._lost_at.get(span.stream_id) == (head.epoch, span.end)
         if following.stream_epoch != span.stream_epoch:
             return True
-        # An adopter goes on at the dead broker's stream epoch.
+        # An adopter goes on at the dead broker's stream epoch. Two adopters of one takeover pass for one writer.
         own, other = (state.object_entries.get(each.object_id) for each in (span, following))
         return own is None or other is None or unpack_object(own).broker_epoch != unpack_object(other).broker_epoch
+
+    def rewrites_last(self, span: RangeView) -> None:
+        """This process writes a stream's last range anew, and a takeover may put a seam behind it before that is committed.
+
+        SAFETY: its object counts as this writer's for as long as it lives: a commit that was given up may still arrive.
+        """
+        self._rewritten.add(span.object_id)
+        if len(self._rewritten) > self._rewritten_max:
+            live = self._metadata.state.object_entries
+            self._rewritten = {each for each in self._rewritten if each in live}
+            self._rewritten_max = 2 * len(self._rewritten)
 
     def seam_hidden_by(self, first: RangeView, epoch: StreamEpoch, writer: BrokerEpoch) -> RangeRow | None:
         """The range before `first`, if the seam between them would not show once `writer` has written that anew at `epoch`."""
@@ -73,7 +86,7 @@ class ForgottenTransactions:
         if before is None or before.end != first.start or before.stream_epoch != epoch:
             return None
         is_same_writer = unpack_object(state.object_entries[before.object_id]).broker_epoch == writer
-        return before if is_same_writer and self.is_seam(before) else None
+        return before if (is_same_writer or before.object_id in self._rewritten) and self.is_seam(before) else None
 
     async def aborted(self, span: RangeView, firsts: Mapping[int, int]) -> list[Aborted]:
         """Those that were aborted, of the transactions that were open at the range's end: first offsets by producer.

@@ -237,6 +237,8 @@ class CompactionReads:
             return []
         last, found = pieces[-1], []
         following = self._aborted.forgotten.following(last)
+        if following is None:
+            self._aborted.forgotten.rewrites_last(last)
         for piece in pieces[:-1] if following is None or following.stream_epoch != last.stream_epoch else pieces:
             with self.blaming(piece.object_id):
                 found += await self._forgotten_at(piece)
@@ -246,7 +248,7 @@ class CompactionReads:
         return found
 
     async def check_seam_before(self, planned: PlannedSlice, writer: BrokerEpoch) -> None:
-        """SAFETY: an adopter's seam is lost from behind too, where the range before it is already this writer's."""
+        """SAFETY: an adopter's seam is lost from behind too, where the range before it is or becomes this writer's."""
         if not has_transactions(self._metadata.state):
             return
         first = planned.pieces[0]
