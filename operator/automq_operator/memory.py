@@ -104,7 +104,7 @@ class Memory:
     postponed_revision: str = ""
     """The wanted form, while it waits for a window since a time when all brokers served: it corrects no later failure."""
     postponed_for: tuple[int, ...] = ()
-    """Wanted brokers that have served meanwhile. The others come with a scale-out, which waits for no window."""
+    """Brokers that have served meanwhile and still have a place. Others come with a scale-out, which waits for no window."""
     moving_since: float | None = None
     """Since when a rollout has been waiting for partitions that move."""
     growing_since: float | None = None

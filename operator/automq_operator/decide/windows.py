@@ -32,7 +32,8 @@ def with_postponed_form(world: World, memory: Memory, windows: tuple[Window, ...
     was_all_well = memory.postponed_revision == world.revision or all(each.node_id in forms for each in world.slots)
     if not was_all_well or world.revision in forms.values() or is_open(windows, now):
         return replace(memory, postponed_revision="", postponed_for=())
-    served = {each.node_id for each in world.slots} & {*forms, *memory.postponed_for}
+    # One that is scaled away keeps its place until its log is recovered, and may have to start for that.
+    served = {each.node_id for each in (*world.slots, *world.places)} & {*forms, *memory.postponed_for}
     return replace(memory, postponed_revision=world.revision, postponed_for=tuple(sorted(served)))
 
 
