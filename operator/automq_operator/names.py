@@ -51,6 +51,8 @@ WAL_SIZE: Final = f"{PREFIX}/wal-size"
 ACCOUNT: Final = f"{PREFIX}/account"
 """Annotation of StatefulSets and brokers' pods: a digest of the ServiceAccount's annotations. Clouds give a pod its identity by
 those when it is made, so others need another pod."""
+FORMER_PLACEMENT: Final = f"{PREFIX}/former-placement"
+"""Annotation of StatefulSets: the revision before a change, and a digest of what its template told the scheduler."""
 RECOVERY: Final = f"{PREFIX}/recovery"
 """Annotation of adopters: which death, granted epoch, survivor and attempt they are about."""
 RESTART: Final = f"{PREFIX}/restart"

@@ -10,7 +10,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.observe import pods as seen_pods
 from automq_operator.observe.complaints import ABSENT_S, missing
 from automq_operator.observe.fields import seconds
-from automq_operator.observe.placement import is_placed_otherwise
+from automq_operator.observe.placement import may_find_node
 from automq_operator.shapes import brokers
 from automq_operator.steps import StartBroker, StopBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Instance, Status
@@ -108,7 +108,7 @@ def _is_spared(node_id: int, waiting: Object, context: StepContext) -> bool:
     is_overdue = age_s >= DOUBT_S
     if context.world.memory.postponed_revision == context.world.revision:
         # Its node may just be late, and there is no way back from a form that is faulty or shuts clients out.
-        may_help = is_placed_otherwise(stateful_set["spec"]["template"], waiting)
+        may_help = may_find_node(stateful_set, waiting)
         if not may_help or (not is_overdue and node_id in context.world.memory.postponed_for):
             return True
     if is_overdue and is_form_ready(context.world, context.world.revision):

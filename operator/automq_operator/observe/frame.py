@@ -14,6 +14,7 @@ from automq_operator.observe.certificates import trusted_by_clients
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
+from automq_operator.observe.placement import former_placement
 from automq_operator.observe.pods import instance, is_outdated, node_id_of, revision_of
 from automq_operator.shapes import brokers, config, zones
 from automq_operator.shapes.cluster import BOOTSTRAP, Cluster, Installation, Manifest, Zone
@@ -223,13 +224,15 @@ def _configurations(look: Look) -> Iterator[str]:
 
 
 def existing_of(look: Look, cluster: Cluster) -> dict[str, Existing]:
-    """What of the StatefulSets stays: the size in their claim templates, and how far a rollout is."""
+    """What of the StatefulSets stays: the size in their claim templates, how far a rollout is and where it began."""
     wanted = revision(cluster)
     found = {}
     for each in look.stateful_sets:
         claims = each["spec"].get("volumeClaimTemplates") or ()
         size = claims[0]["spec"]["resources"]["requests"]["storage"] if claims else None
-        found[_zone(each)] = Existing(strategy=_strategy(look, each, wanted), claim_size=size)
+        found[_zone(each)] = Existing(
+            strategy=_strategy(look, each, wanted), claim_size=size, former_placement=former_placement(each, wanted)
+        )
     return found
 
 

@@ -1,11 +1,45 @@
 """What the scheduler goes by: another image or setting finds a pod no node that it would not find as it is."""
 
+import json
 from typing import Final
 
 from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.observe.pods import revision_of
+from automq_operator.shapes.config import digest
 
 _CONSTRAINTS: Final = ("nodeSelector", "affinity", "topologySpreadConstraints")
+_MERGED_AS: Final = {"matchLabelKeys": "In", "mismatchLabelKeys": "NotIn"}
+
+
+def may_find_node(stateful_set: Object, pod: Object) -> bool:
+    """Whether the StatefulSet's new form might fit where this pod of a former one does not.
+
+    A pod does not tell a selector that admission added from one that the change drops, so templates are compared first.
+    """
+    template = stateful_set["spec"]["template"]
+    return _noted(stateful_set) != _note(revision_of(pod), template) and is_placed_otherwise(template, pod)
+
+
+def former_placement(stateful_set: Object, wanted: str) -> str:
+    """The note for `may_find_node`, taken as the template of a completed rollout is replaced: pods come back in that one.
+
+    Kubernetes keeps it in a ControllerRevision, which the operator has no right to read.
+    """
+    template, status = stateful_set["spec"]["template"], stateful_set.get("status", {})
+    if revision_of(template) != wanted and status.get("currentRevision") == status.get("updateRevision"):
+        return _note(revision_of(template), template)
+    return _noted(stateful_set)
+
+
+def _noted(stateful_set: Object) -> str:
+    return str(stateful_set["metadata"].get("annotations", {}).get(names.FORMER_PLACEMENT, ""))
+
+
+def _note(revision: str, template: Object) -> str:
+    spec = template["spec"]
+    told = [spec.get(key) or None for key in (*_CONSTRAINTS, "tolerations", "priorityClassName")]
+    return f"{revision}/{digest(json.dumps([*told, _requests(spec)], sort_keys=True))}"
 
 
 def is_placed_otherwise(template: Object, pod: Object) -> bool:
@@ -15,11 +49,24 @@ def is_placed_otherwise(template: Object, pod: Object) -> bool:
     """
     wanted, present = template["spec"], pod["spec"]
     return (
-        any((wanted.get(key) or None) != (present.get(key) or None) for key in _CONSTRAINTS)
+        any(_unmerged(wanted.get(key) or None) != _unmerged(present.get(key) or None) for key in _CONSTRAINTS)
         or any(each not in (present.get("tolerations") or ()) for each in wanted.get("tolerations") or ())
         or wanted.get("priorityClassName") not in (None, present.get("priorityClassName"))
         or not _requests(wanted).items() <= _requests(present).items()
     )
+
+
+def _unmerged(value: object) -> object:
+    """Without the expressions that the API server adds to a pod's selectors for their label keys, and not to a template's."""
+    if isinstance(value, list):
+        return [_unmerged(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    if not isinstance(selector := value.get("labelSelector"), dict):
+        return {key: _unmerged(each) for key, each in value.items()}
+    merged = {(key, operator) for field, operator in _MERGED_AS.items() for key in value.get(field) or ()}
+    own = [each for each in selector.get("matchExpressions") or () if (each["key"], each["operator"]) not in merged]
+    return value | {"labelSelector": selector | {"matchExpressions": own}}
 
 
 def _requests(spec: Object) -> Object:
@@ -30,4 +77,4 @@ def _requests(spec: Object) -> Object:
     return {**(given.get("limits") or {}), **(given.get("requests") or {})}
 
 
-__all__ = ["is_placed_otherwise"]
+__all__ = ["former_placement", "is_placed_otherwise", "may_find_node"]

@@ -24,11 +24,17 @@ def chosen_labels(cluster: Cluster, zone: str) -> dict[str, str]:
 
 
 def statefulset(
-    cluster: Cluster, zone: Zone, *, strategy: Manifest | None = None, claim_size: str | None = None
+    cluster: Cluster,
+    zone: Zone,
+    *,
+    strategy: Manifest | None = None,
+    claim_size: str | None = None,
+    former_placement: str = "",
 ) -> Manifest:
     """Brokers of one zone. `claim_size` is that of the existing StatefulSet, which cannot be changed; claims grow alone."""
     labels = names.labels(cluster.name) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
-    noted = {"annotations": {names.ACCOUNT: account_digest(cluster)}}
+    former = {names.FORMER_PLACEMENT: former_placement} if former_placement else {}
+    noted = {"annotations": {names.ACCOUNT: account_digest(cluster)} | former}
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",

@@ -14,6 +14,7 @@ class Existing:
 
     strategy: Manifest | None = None
     claim_size: str | None = None
+    former_placement: str = ""
 
 
 def manifests(cluster: Cluster, existing: Mapping[str, Existing] | None = None) -> list[Manifest]:
@@ -31,7 +32,15 @@ def manifests(cluster: Cluster, existing: Mapping[str, Existing] | None = None) 
     # The empty one of a removed zone follows too: else it would keep its old settings, and bring them back with the zone.
     for zone in (*cluster.zones, *(each for each in cluster.former if each.name in known)):
         kept = known.get(zone.name, Existing())
-        found.append(brokers.statefulset(cluster, zone, strategy=kept.strategy, claim_size=kept.claim_size))
+        found.append(
+            brokers.statefulset(
+                cluster,
+                zone,
+                strategy=kept.strategy,
+                claim_size=kept.claim_size,
+                former_placement=kept.former_placement,
+            )
+        )
     return found
 
 

@@ -1,0 +1,62 @@
+"""What the API server and admission make of a pod does not pass for a change that may find it a node."""
+
+import pytest
+from automq_operator import names
+from automq_operator.kube import Object
+from automq_operator.observe.placement import is_placed_otherwise
+from twins.kube_controllers import Controllers
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_corrections import add_pool
+from unit_operator.test_kubernetes_untried_form import CLOSED
+
+
+def with_term(where: str, keys: str, *expressions: Object) -> Object:
+    term = {keys: ["app"], "labelSelector": {"matchExpressions": list(expressions)} if expressions else {}}
+    preferred = [{"weight": 1, "podAffinityTerm": term}]
+    specs = {
+        "spread": {"topologySpreadConstraints": [term]},
+        "required": {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}},
+        "preferred": {"affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}},
+    }
+    return {"spec": {"containers": [], **specs[where]}}
+
+
+@pytest.mark.parametrize(
+    ("where", "keys", "operator"),
+    [
+        ("spread", "matchLabelKeys", "In"),
+        ("required", "matchLabelKeys", "In"),
+        ("preferred", "mismatchLabelKeys", "NotIn"),
+    ],
+)
+def test_label_keys_that_were_merged_into_a_selector_are_no_change(where: str, keys: str, operator: str) -> None:
+    merged, own = ({"key": key, "operator": operator, "values": ["x"]} for key in ("app", "team"))
+    assert not is_placed_otherwise(with_term(where, keys), with_term(where, keys, merged))
+    assert not is_placed_otherwise(with_term(where, keys, own), with_term(where, keys, own, merged))
+    assert is_placed_otherwise(with_term(where, keys), with_term(where, keys, own, merged))
+
+
+@pytest.mark.parametrize("drops_selector", [False, True])
+def test_a_selector_that_admission_adds_is_told_from_one_that_the_change_drops(
+    drops_selector: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    schedule = Controllers._schedule
+
+    def after_admission(controllers: Controllers) -> None:
+        for pod in controllers.api.of("Pod"):
+            pod["spec"]["nodeSelector"] |= {names.INSTANCE_TYPE: "m7g.large"}
+        schedule(controllers)
+
+    monkeypatch.setattr(Controllers, "_schedule", after_admission)
+    world = KubeWorld.of(0)
+    pool = add_pool(world, "old", "aa")
+    world.create(maintenanceWindows=CLOSED, brokers=pool | {"replicas": 1})
+    world.settle(world.operator())
+    wanted = {} if drops_selector else pool
+    for image in ("automq/broker:2", "automq/broker:3"):
+        world.change(image=image, brokers=wanted | {"replicas": 1})
+        world.run(world.operator(), 3)
+    world.controllers.full = {"n1", "n2"}
+    world.change(brokers=wanted | {"replicas": 2})
+    world.run(world.operator(), 8, seconds=10.0)
+    assert (world.pod(1)["spec"]["containers"][0]["image"] == "automq/broker:3") == drops_selector
