@@ -115,3 +115,14 @@ def test_two_clusters_never_share_a_place_for_logs() -> None:
     assert not [each for each in world.api.of("StatefulSet") if each["metadata"]["name"].startswith("payments")]
     conditions = world.api.objects["AutoMQCluster", "shop", "payments"]["status"]["conditions"]
     assert any("shop/orders" in each["message"] for each in conditions if each["type"] == "Ready")
+
+
+def test_no_volume_is_said_to_be_kept_of_a_dead_broker_that_is_scaled_away() -> None:
+    world, reconciler = running()
+    world.controllers.kill_node(world.pod(2)["spec"]["nodeName"])
+    world.api.remove(world.pod(2), is_forced=True)
+    world.controllers.full = {f"n{number}" for number in range(1, 5)}
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 8, seconds=10.0)
+    assert world.condition("WALRecovered")["status"] == "False"
+    assert world.condition("WALRetained") == {}

@@ -138,6 +138,7 @@ def _while_they_hold(world: World, planned: Plan, failures: Mapping[Step, str]) 
         each.node_id
         for each in world.volumes
         if each.node_id not in wanted and world.instance(each.node_id) is None and not world.is_ending
+        if each.name != names.LOG_IN_BUCKET  # that leaves no claim to pay for or to delete
     ]
     if kept:
         message = f"volumes of brokers that are gone: {', '.join(map(str, kept))}"
