@@ -1,8 +1,11 @@
 """A broker that is no longer wanted, and is not gone yet."""
 
+import pytest
 from automq_operator import names
+from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_corrections import lose_node_of
+from unit_operator.test_kubernetes_failover import running
 from unit_operator.test_kubernetes_untried_form import CLOSED, FAULTS
 
 
@@ -25,3 +28,13 @@ def test_a_dead_one_is_not_taken_for_a_new_one_while_a_change_waits() -> None:
     assert world.brokers[last].clean
     assert world.pod(last) is None
     assert world.harmed == []
+
+
+def test_one_that_takes_its_time_to_stop_is_no_failed_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, reconciler = running()
+    monkeypatch.setattr(Controllers, "_kubelet", lambda *_: None)
+    world.change(brokers={"replicas": 2})
+    world.run(reconciler, 8)
+    assert "deletionTimestamp" in world.pod(2)["metadata"]
+    assert world.condition("Degraded")["status"] == "False", world.condition("Degraded")
+    assert world.condition("Progressing")["status"] == "True"

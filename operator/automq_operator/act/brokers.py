@@ -202,7 +202,7 @@ async def _stop(step: StopBroker, context: StepContext) -> None:
         await _change(stateful_set, "/spec/replicas", index, context)
     elif step.node_id in context.world.lingering:
         await _delete(pod or _waiting(context)[step.node_id], context)
-    else:
+    elif stateful_set["spec"]["replicas"] > index:  # else its place is gone, and the StatefulSet is stopping it
         raise StepFailedError("brokers with higher node ids of its zone have to go first")
 
 
