@@ -3,7 +3,7 @@
 import pytest
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.placement import is_placed_otherwise
+from automq_operator.observe.placement import former_placement, is_placed_otherwise
 from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
 from unit_operator.test_kubernetes_corrections import add_pool
@@ -60,3 +60,13 @@ def test_a_selector_that_admission_adds_is_told_from_one_that_the_change_drops(
     world.change(brokers=wanted | {"replicas": 2})
     world.run(world.operator(), 8, seconds=10.0)
     assert (world.pod(1)["spec"]["containers"][0]["image"] == "automq/broker:3") == drops_selector
+
+
+@pytest.mark.parametrize(("observed", "noted"), [(1, "a"), (2, "b")])
+def test_a_form_that_kubernetes_has_not_seen_yet_does_not_pass_for_completed(observed: int, noted: str) -> None:
+    stateful_set = {
+        "metadata": {"generation": 2, "annotations": {names.FORMER_PLACEMENT: "a/1"}},
+        "spec": {"template": {"metadata": {"annotations": {names.REVISION: "b"}}, "spec": {"containers": []}}},
+        "status": {"observedGeneration": observed, "currentRevision": "x", "updateRevision": "x"},
+    }
+    assert former_placement(stateful_set, "c").startswith(f"{noted}/")

@@ -27,7 +27,9 @@ def former_placement(stateful_set: Object, wanted: str) -> str:
     Kubernetes keeps it in a ControllerRevision, which the operator has no right to read.
     """
     template, status = stateful_set["spec"]["template"], stateful_set.get("status", {})
-    if revision_of(template) != wanted and status.get("currentRevision") == status.get("updateRevision"):
+    is_observed = status.get("observedGeneration") == stateful_set["metadata"].get("generation")
+    is_completed = is_observed and status.get("currentRevision") == status.get("updateRevision")
+    if revision_of(template) != wanted and is_completed:
         return _note(revision_of(template), template)
     return _noted(stateful_set)
 
