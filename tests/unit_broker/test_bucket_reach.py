@@ -27,11 +27,42 @@ def test_an_idle_broker_knows_of_an_outage_for_as_long_as_it_lasts(faults: Fault
         store.faults = faults
         await asyncio.sleep(15)
         assert await verdicts(bucket, 300) == {True}
+        assert bucket.trouble is not None
+        assert bucket.denial is None, "it stays ready"
         store.faults = Faults()
         await asyncio.sleep(13)
         assert await verdicts(bucket, 100) == {False}
         assert bucket.trouble is None
         probes.cancel()
+
+    run_virtual(scenario())
+
+
+def test_a_probe_neither_hides_nor_prolongs_the_trouble_of_other_reads() -> None:
+    async def scenario() -> None:
+        bucket = MeteredBucket(store := MemoryBucket(faults=Faults(denied=True)))
+        with pytest.raises(BucketDenied):
+            await bucket.get("data/a")
+        store.faults = Faults()
+        probes = asyncio.create_task(probe_when_quiet(bucket))
+        await asyncio.sleep(14)
+        assert bucket.count(["get"]) > 1
+        assert bucket.denial is not None
+        await asyncio.sleep(2)
+        assert bucket.trouble is None
+        probes.cancel()
+
+    run_virtual(scenario())
+
+
+def test_any_answer_ends_the_trouble_of_a_probe() -> None:
+    async def scenario() -> None:
+        bucket = MeteredBucket(store := MemoryBucket(faults=Faults(denied=True)))
+        with pytest.raises(BucketDenied):
+            await bucket.probe("a", 1)
+        store.faults = Faults()
+        await bucket.put("a", [b"a"])
+        assert bucket.trouble is None
 
     run_virtual(scenario())
 

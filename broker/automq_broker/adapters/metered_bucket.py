@@ -30,6 +30,9 @@ that was succeeded swaps no head any more."""
 _DELETE_GIVEN_UP_S = 90.0
 """Deletions that the store refused are repeated by the next round, about a minute later."""
 
+_PROBE = "probe"
+"""Counted as a GET, with a trouble of its own: its success says nothing of other objects; any answer outdates its failure."""
+
 
 class MeteredBucket:
     """Delegates to `inner`, errors included. One loop uses it."""
@@ -90,6 +93,10 @@ class MeteredBucket:
         """As the port says."""
         await self._inner.close()
 
+    async def probe(self, key: str, patience_s: float) -> None:
+        """Read one byte to learn whether the bucket answers; raises as `get`. Nobody waits for it, so it makes no `denial`."""
+        await self._count(_PROBE, _within(patience_s, self._inner.get(key, 0, 1)))
+
     @property
     def trouble(self) -> str | None:
         """What the bucket last said to calls that do not work now; None while all do."""
@@ -100,8 +107,8 @@ class MeteredBucket:
     @property
     def denial(self) -> str | None:
         """Its own `trouble`, where retries will not help: bad credentials, no permission, no such bucket."""
-        found = (f"{kind}: {error}" for kind, error in self._troubles.items() if isinstance(error, BucketDenied))
-        return next(found, None)
+        denied = ((kind, error) for kind, error in self._troubles.items() if isinstance(error, BucketDenied))
+        return next((f"{kind}: {error}" for kind, error in denied if kind != _PROBE), None)
 
     @property
     def denies_writes(self) -> bool:
@@ -136,21 +143,22 @@ class MeteredBucket:
 
     async def _count(self, kind: str, call: Awaitable[T], *, keys: int = 1) -> T:
         started = time.monotonic()
+        counted = "get" if kind == _PROBE else kind
         try:
             result = await self._watched(kind, call)
         except AutomqError as error:
             result_name = "BucketDenied" if isinstance(error, BucketDenied) else type(error).__name__
-            self._calls[kind, result_name] += 1
+            self._calls[counted, result_name] += 1
             if isinstance(error, BucketDenied | BucketUnavailable) and not _is_partly_done(error, keys):
                 self._troubled(kind, error)
             else:
                 self._answered(kind)
             raise
-        self._calls[kind, "ok"] += 1
+        self._calls[counted, "ok"] += 1
         self._answered(kind)
-        histogram = self._durations.get(kind)
+        histogram = self._durations.get(counted)
         if histogram is None:
-            histogram = self._durations[kind] = Histogram()
+            histogram = self._durations[counted] = Histogram()
         histogram.observe(time.monotonic() - started)
         return result
 
@@ -182,6 +190,7 @@ class MeteredBucket:
 
     def _answered(self, kind: str) -> None:
         self._answered_at_s = asyncio.get_running_loop().time()
+        self._works(_PROBE)
         self._works(kind)
 
     def _works(self, kind: str) -> None:
@@ -190,6 +199,14 @@ class MeteredBucket:
         self._is_outage_told = False
         seconds = asyncio.get_running_loop().time() - self._troubled_since_s
         log.info("the bucket works again", extra={"seconds": round(seconds)})
+
+
+async def _within(patience_s: float, call: Awaitable[T]) -> T:
+    try:
+        async with asyncio.timeout(patience_s):
+            return await call
+    except TimeoutError:
+        raise BucketUnavailable(f"no answer in {patience_s:.0f} s") from None
 
 
 def _is_partly_done(error: AutomqError, keys: int) -> bool:

@@ -1,6 +1,6 @@
 """Whether this broker reaches its bucket, known also while it has nothing to store or to read.
 
-The idle broker is the one that the balancer fills, and a partition that opens without its producer state takes no idempotent writes.
+The balancer fills the idle broker, and a partition that opens without its producer state takes no idempotent writes.
 """
 
 import asyncio
@@ -24,9 +24,8 @@ async def probe_when_quiet(bucket: MeteredBucket) -> None:
     while True:
         await asyncio.sleep(max(_AGAIN_S, _QUIET_S - bucket.silent_s))
         if bucket.silent_s >= _QUIET_S:
-            with contextlib.suppress(AutomqError, TimeoutError):
-                async with asyncio.timeout(_PATIENCE_S):
-                    await bucket.get(HEAD_KEY, 0, 1)
+            with contextlib.suppress(AutomqError):
+                await bucket.probe(HEAD_KEY, _PATIENCE_S)
 
 
 def is_out_of_reach(bucket: MeteredBucket) -> bool:
