@@ -63,7 +63,9 @@ def test_a_stop_asks_the_log_of_a_broker_that_the_metadata_did_not_tell_of(
     report: bytes | None,
     unflushed: list[int],
 ) -> None:
-    async def inspect(*_: object) -> bytes:
+    async def inspect(command: list[str], _: object) -> bytes:
+        if "meta" in command:
+            return b""
         return await asyncio.Future[bytes]() if report is None else report
 
     monkeypatch.setattr("automq_operator.platforms.local.stop._output_of", inspect)
