@@ -841,6 +841,7 @@ class EpochMonitor:
 
 
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.thorough
 def test_whatever_the_network_the_bucket_and_deaths_do_there_is_one_lineage_and_one_state(seed):
     async def scenario():
         control = ControllerConfig(recent_bytes=20_000, snapshot_commits=40, inline_bytes_max=4_000)

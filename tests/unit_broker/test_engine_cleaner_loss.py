@@ -108,6 +108,7 @@ def test_compaction_goes_on_once_the_records_below_the_told_offset_are_deleted(
 
 
 @pytest.mark.parametrize("where", ["block", "index"])
+@pytest.mark.thorough
 def test_the_complaint_names_the_object_that_is_to_be_restored(where: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         world = World()

@@ -173,6 +173,7 @@ def test_the_settings_of_compaction_reach_its_plans() -> None:
 
 
 @pytest.mark.parametrize("trouble", ["missing", "missing, its index cached", "damaged", "withheld"])
+@pytest.mark.thorough
 def test_an_object_that_cannot_be_read_is_named_once_and_all_others_are_compacted(
     trouble: str, caplog: pytest.LogCaptureFixture
 ) -> None:

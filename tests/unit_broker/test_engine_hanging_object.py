@@ -88,6 +88,7 @@ def test_its_readers_leave_threads_for_those_of_other_objects(objects: int, read
 
 
 @pytest.mark.parametrize(("objects", "partitions"), [(1, 4), (1, 100), (2, 24), (8, 24)])
+@pytest.mark.thorough
 def test_producer_state_in_it_holds_up_no_other_and_is_given_up_in_the_end(objects: int, partitions: int) -> None:
     async def scenario() -> None:
         async with hanging(objects=objects) as w:
