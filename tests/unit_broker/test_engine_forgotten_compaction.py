@@ -12,6 +12,7 @@ from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.wire.records import Record, encode_batch
 from twins import moves_world
+from twins.earlier_controller import refuse_openings_of_adopters
 from twins.engine_world import World
 from twins.moves_world import Cluster, in_cluster, one_batch
 from twins.transactions import NOW, marker
@@ -28,6 +29,12 @@ ABORT = marker(1, 0, is_commit=False)
 @pytest.fixture(autouse=True)
 def clusters_compact(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(moves_world, "TOPICS", TOPICS)
+
+
+@pytest.fixture(params=["present", "earlier"])
+def any_controller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "earlier":
+        refuse_openings_of_adopters(monkeypatch)
 
 
 def plain(value: bytes, key: bytes = b"k") -> bytes:
@@ -142,6 +149,7 @@ async def adopted(cluster: Cluster, lost: list[bytes], in_wal: list[bytes], *, i
 
 
 @pytest.mark.parametrize("is_marker_adopted", [False, True])
+@pytest.mark.usefixtures("any_controller")
 def test_partitions_of_an_object_that_an_adopter_lacked_are_compacted(is_marker_adopted: bool) -> None:
     async def scenario(cluster: Cluster) -> None:
         in_wal = [plain(OLD)] + [ABORT] * is_marker_adopted
@@ -155,6 +163,7 @@ def test_partitions_of_an_object_that_an_adopter_lacked_are_compacted(is_marker_
     run_virtual(in_cluster(scenario))
 
 
+@pytest.mark.usefixtures("any_controller")
 def test_a_pass_that_ends_before_a_transaction_that_an_adopter_forgot_keeps_it_hidden() -> None:
     async def scenario(cluster: Cluster) -> None:
         values = [b"%d" % number for number in range(3000)]
@@ -172,6 +181,7 @@ def test_a_pass_that_ends_before_a_transaction_that_an_adopter_forgot_keeps_it_h
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.usefixtures("any_controller")
 def test_the_writer_of_the_lost_object_does_not_hide_an_adopters_seam_from_behind(is_restored: bool) -> None:
     async def scenario(cluster: Cluster) -> None:
         node, survivor = await cluster.start(1, config=CONFIG), await cluster.start(2, config=CONFIG)
@@ -202,7 +212,9 @@ def test_the_writer_of_the_lost_object_does_not_hide_an_adopters_seam_from_behin
     run_virtual(in_cluster(scenario))
 
 
-def test_the_range_before_an_adopters_seam_is_not_rewritten_without_the_marker_right_behind_it() -> None:
+def test_the_range_before_an_adopters_seam_is_not_rewritten_without_the_marker_right_behind_it(monkeypatch) -> None:
+    refuse_openings_of_adopters(monkeypatch)
+
     async def scenario(cluster: Cluster) -> None:
         engine = await adopted(cluster, [keyed(0, b"aborted")], [ABORT], is_shared=False)
         before = set(cluster.control.state.objects)
@@ -212,7 +224,9 @@ def test_the_range_before_an_adopters_seam_is_not_rewritten_without_the_marker_r
     run_virtual(in_cluster(scenario))
 
 
-def test_a_bridge_over_an_adopters_seam_is_bounded_in_bytes() -> None:
+def test_a_bridge_over_an_adopters_seam_is_bounded_in_bytes(monkeypatch) -> None:
+    refuse_openings_of_adopters(monkeypatch)
+
     async def scenario(cluster: Cluster) -> None:
         engine = await adopted(cluster, [keyed(0, b"aborted")], [ABORT], is_shared=False)
         ranges = cluster.control.state.stream(engine.partition("t", 0).stream_id).ranges

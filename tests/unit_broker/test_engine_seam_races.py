@@ -8,6 +8,7 @@ import pytest
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import ObjectRow
+from twins.earlier_controller import refuse_openings_of_adopters
 from twins.moves_world import Cluster, in_cluster
 from twins.transactions import marker
 from twins.virtual_time import run_virtual
@@ -60,4 +61,5 @@ def test_a_takeover_between_the_rewrite_of_a_last_range_and_its_commit(
         assert len(objects_of(engine, partition)) == 1
         assert await committed(engine, partition, 0, 1) == []
 
+    refuse_openings_of_adopters(monkeypatch)
     run_virtual(in_cluster(scenario))

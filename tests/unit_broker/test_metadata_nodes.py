@@ -388,12 +388,14 @@ def test_a_second_takeover_supersedes_the_first_adopter():
 def test_the_adopter_commits_and_closes_as_the_node_and_is_done_when_nothing_is_open():
     world = cluster_with_open_streams(partitions=1)
     world.epochs[0] = take_over(world)
-    with pytest.raises(NotMine, match="opens none"):
-        world.open(1, 0)
+    world.do(ConfirmWal(node_id=0, broker_epoch=world.epochs[0]))
+    world.open(1, 0)
     with pytest.raises(NotMine, match=r"orders-0 \(stream 1\) at 10"):
         world.do(TakeoverDone(node_id=0, broker_epoch=world.epochs[0]))
     world.append(1, 5)
     world.close(1)
+    with pytest.raises(NotMine, match="opens none"):
+        world.open(1, 0)
     world.do(TakeoverDone(node_id=0, broker_epoch=world.epochs[0]))
     world.do(TakeoverDone(node_id=0, broker_epoch=world.epochs[0]))
     assert world.state.nodes[0].status is NodeStatus.STOPPED

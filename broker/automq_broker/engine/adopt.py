@@ -3,7 +3,7 @@
 Check -> WAL claimed at that epoch -> scan, filtered by committed ends that no broker can move any more -> confirmed -> upload
 -> close every stream at its end -> WAL marked clean -> done. The order is the protocol. After a crash between any two steps the
 same adopter, one at a later epoch, or the broker itself begins anew from what the WAL and the metadata say; no offset is
-given and no stream opened here, so there is nothing to undo.
+given and no closed stream opened here, so there is nothing to undo.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from automq_broker.contract.adopt import AdoptedStream, AdoptOutcome, AdoptReport
+from automq_broker.engine.adopt_seams import mark_seams
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
@@ -93,6 +94,7 @@ async def adopt(adopter: Adopter) -> AdoptReport:
     stages.end("claim")
     contents = await read_wal(adopter.outside.device, owned, committed_ends(adopter.metadata))
     await _confirm(adopter, contents)
+    await mark_seams(adopter.metadata, adopter.node_id, adopter.broker_epoch, contents)
     engine = _engine_of(adopter, owned, contents)
     partitions = engine.open_partitions
     partitions.open_no_more()

@@ -64,7 +64,7 @@ class ForgottenTransactions:
             return head is not None and self._lost_at.get(span.stream_id) == (head.epoch, span.end)
         if following.stream_epoch != span.stream_epoch:
             return True
-        # An adopter goes on at the dead broker's stream epoch. Two adopters of one takeover pass for one writer.
+        # With an earlier release, as adopter or as controller, a takeover goes on at the same epoch (`adopt_seams`).
         own, other = (state.object_entries.get(each.object_id) for each in (span, following))
         return own is None or other is None or unpack_object(own).broker_epoch != unpack_object(other).broker_epoch
 
