@@ -157,6 +157,25 @@ def test_a_group_is_described_while_its_member_has_partitions_that_are_gone(
     assert [row["end_offset"] for row in described.json["partitions"]] == [0 if partitions else None, None]
 
 
+LATE_COORDINATOR = """
+import os, signal, sys
+from automq_broker.commands import group_views, kafka_client
+cluster, pid = kafka_client.Cluster(sys.argv[1], {}), int(sys.argv[2])
+admin = cluster.admin()
+os.kill(pid, signal.SIGSTOP)
+try:
+    assert group_views._by_name(admin, "late") is None
+finally:
+    os.kill(pid, signal.SIGCONT)
+assert not group_views.positions(cluster, admin, "late").exists
+"""
+
+
+def test_a_coordinator_that_is_found_after_the_wait_for_it_does_not_end_the_command(broker: BrokerProcess) -> None:
+    command = [sys.executable, "-c", LATE_COORDINATOR, broker.bootstrap, str(broker.process.pid)]
+    assert subprocess.call(command, timeout=90) == 0
+
+
 def test_a_timeout_before_the_group_let_the_member_in_is_not_taken_for_the_end(
     broker: BrokerProcess, topic: str
 ) -> None:

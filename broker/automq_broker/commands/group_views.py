@@ -1,4 +1,7 @@
-"""What `automq group` shows of groups. librdkafka tells of consumer groups, `other_groups` of the rest."""
+"""What `automq group` shows of groups. librdkafka tells of consumer groups, `other_groups` of the rest.
+
+Waits end here, not by a `request_timeout`: librdkafka 2.16 aborts the process if it finds a coordinator after that is over.
+"""
 
 import warnings
 from itertools import groupby
@@ -21,7 +24,6 @@ NOT_SERVED = "not_served"
 _UNKNOWN = "UNKNOWN"
 """Also what librdkafka makes of the states Assigning and Reconciling."""
 _BY_NAME_S = 2.0
-"""librdkafka asks a coordinator that is away again and again, for so long."""
 
 
 class Positions(NamedTuple):
@@ -87,7 +89,7 @@ def _committed(cluster: Cluster, admin: Any, name: str) -> dict[tuple[str, int],
         trouble = admin.describe_consumer_groups([name])[name].exception(timeout_s)
         if trouble is not None and may_pass(trouble.args[0]):
             raise trouble
-        asked = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)], request_timeout=timeout_s)
+        asked = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])
         return asked[name].result(timeout_s).topic_partitions
 
     places = patiently(cluster, admin, fetched)
@@ -237,8 +239,12 @@ def _by_name(admin: Any, name: str) -> dict[str, Any] | None:
 
     None while the coordinator does not answer.
     """
-    asked = admin.describe_consumer_groups([name], request_timeout=_BY_NAME_S)[name]
-    if (trouble := asked.exception(TIMEOUT_S)) is not None:
+    asked = admin.describe_consumer_groups([name])[name]
+    try:
+        trouble = asked.exception(_BY_NAME_S)
+    except TimeoutError:
+        return None
+    if trouble is not None:
         return None if may_pass(trouble.args[0]) else {}
     return {} if asked.result().state.name == "DEAD" else {name: asked.result()}
 
