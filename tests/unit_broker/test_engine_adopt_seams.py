@@ -1,9 +1,11 @@
 """Where an adopter began shows in the leader epoch, so aborted records stay hidden whatever object it lacked."""
 
 import asyncio
+import contextlib
 import dataclasses
 
 import pytest
+from automq_broker.metadata.commands import AdvanceStart, CommitObject, CommitRefused, OpenStream
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from twins import moves_world
 from twins.moves_world import Cluster, in_cluster
@@ -46,6 +48,59 @@ def test_a_transaction_that_the_second_adopter_of_a_takeover_forgot_ends_as_its_
     run_virtual(in_cluster(scenario))
 
 
+async def unsent_by_an_adopter(cluster: Cluster, epoch: int, kind: type):
+    """Its first command of this kind; it dies with that on the way."""
+    adopter = cluster.node(1, config=dataclasses.replace(CONFIG, upload_batches_max=1))
+    submit, held = adopter.link.submit, asyncio.Queue()
+
+    async def holding(command):
+        if isinstance(command, kind):
+            held.put_nowait(command)
+            await asyncio.Event().wait()
+        return await submit(command)
+
+    adopter.link.submit = holding
+    adopter.run(adopter.adopt(epoch))
+    command = await held.get()
+    await adopter.die()
+    return command
+
+
+@pytest.mark.parametrize("kind", [CommitObject, OpenStream])
+def test_a_dead_adopters_command_arrives_just_before_the_next_ones_commit(kind: type) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        node = await cluster.start(1, config=CONFIG)
+        await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+        streams = await cluster.make_topic("t", 1, owner=1)
+        await node.serves(streams)
+        partition = node.running.engine.partition("t", 0)
+        await stored(node.running.engine, partition, keyed(0, b"a"))
+        for batch in keyed(1, b"b"), marker(1, 0, is_commit=False), plain(NEW):
+            await partition.append(batch)
+        await node.die()
+        survivor, epoch = await cluster.start(2, config=CONFIG), await cluster.take_over(1)
+        late = [await unsent_by_an_adopter(cluster, epoch, kind)]
+        second = cluster.node(1)
+        submit, start = second.link.submit, int(kind is OpenStream)
+
+        async def overtaken(command):
+            if isinstance(command, CommitObject) and late:
+                with contextlib.suppress(CommitRefused):
+                    await submit(late.pop())
+            return await submit(command)
+
+        second.link.submit, second.bucket.faults.latency_s = overtaken, (0.1, 0.1)
+        with newest_object_away(cluster.store, cluster.control.state, streams[0]):
+            await cluster.control.submit(AdvanceStart(stream_id=streams[0], start_offset=start, now_ms=0))
+            await asyncio.wait_for(second.run(second.adopt(epoch)), 20)
+        await second.die()
+        await survivor.serves(streams)
+        engine = survivor.running.engine
+        assert (late, await committed(engine, engine.partition("t", 0), start, 1)) == ([], [NEW])
+
+    run_virtual(in_cluster(scenario))
+
+
 def test_a_transaction_that_an_adopter_forgot_holds_up_no_neighbour(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(cluster: Cluster) -> None:
         engine = await adopted(cluster, [keyed(0, b"open")], [plain(OLD)], is_shared=True)
@@ -57,17 +112,17 @@ def test_a_transaction_that_an_adopter_forgot_holds_up_no_neighbour(monkeypatch:
 
 
 @pytest.mark.parametrize("has_transactions", [False, True])
-def test_adopters_that_fail_take_one_epoch_and_only_where_a_transaction_may_be_open(has_transactions: bool) -> None:
+def test_each_adopter_takes_an_epoch_for_what_it_uploads_and_the_history_does_not_grow(has_transactions: bool) -> None:
     async def scenario(cluster: Cluster) -> None:
         node = await cluster.start(1, config=CONFIG)
         await cluster.make_topic(TRANSACTIONS_TOPIC if has_transactions else "other", 1, owner=1)
-        streams = await cluster.make_topic("t", 4, owner=1)
+        streams = await cluster.make_topic("t", 3, owner=1)
         await node.serves(streams)
         engine = node.running.engine
-        marked, uploaded, without_producers, new = (engine.partition("t", index) for index in range(4))
-        for partition, batch in (marked, keyed(0, b"x")), (uploaded, keyed(0, b"x")), (without_producers, plain(OLD)):
-            await stored(engine, partition, batch)
-        for partition in marked, without_producers, new:
+        continued, uploaded, new = (engine.partition("t", index) for index in range(3))
+        for partition in continued, uploaded:
+            await stored(engine, partition, keyed(0, b"x"))
+        for partition in continued, new:
             await partition.append(plain(NEW))
         await node.die()
         epoch = await cluster.take_over(1)
@@ -78,6 +133,6 @@ def test_adopters_that_fail_take_one_epoch_and_only_where_a_transaction_may_be_o
             await asyncio.sleep(5)
             await adopter.die()
         histories = [list(cluster.control.state.streams[each].epochs()) for each in streams]
-        assert histories == [[(0, 0)] + [(1, 2)] * has_transactions, *[[(0, 0)]] * 3]
+        assert histories == ([[(0, 0), (3, 2)], [(0, 0)], [(0, 0), (3, 1)]] if has_transactions else [[(0, 0)]] * 3)
 
     run_virtual(in_cluster(scenario))
