@@ -1,0 +1,57 @@
+"""An adopter takes its leader epochs in rounds, and the metadata may change between its scan and the last of them."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from automq_broker.engine import adopt_seams
+from automq_broker.metadata.commands import Command, ConfirmWal, DeleteTopic, OpenStream
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
+from twins.moves_world import Cluster, Node, in_cluster, one_batch
+from twins.transactions import marker, transactional
+from twins.virtual_time import run_virtual
+
+
+async def died_with_markers_in_its_log(cluster: Cluster, topics: str) -> list[int]:
+    """One stream for each letter. Only the second of its two ranges has a producer."""
+    node = await cluster.start(1)
+    await cluster.make_topic(TRANSACTIONS_TOPIC, 1, owner=1)
+    streams = [(await cluster.make_topic(name, 1, owner=1))[0] for name in topics]
+    await node.serves(streams)
+    engine = node.running.engine
+    for batch in one_batch(b"plain"), transactional(1, 0, 0, b"open"), marker(1, 0, is_commit=False):
+        await engine.uploader.upload_all()
+        for name in topics:
+            await engine.partition(name, 0).append(bytearray(batch))
+    await node.die()
+    return streams
+
+
+def before_first(kind: type, node: Node, event: Callable[[], Awaitable[object]]) -> None:
+    submit = node.link.submit
+
+    async def overtaken(command: Command[Any]) -> Any:
+        if isinstance(command, kind):
+            node.link.submit = submit
+            await event()
+        return await submit(command)
+
+    node.link.submit = overtaken
+
+
+@pytest.mark.parametrize("before", [ConfirmWal, OpenStream])
+def test_a_topic_that_is_deleted_after_the_scan_costs_no_other_its_epoch(
+    before: type, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        _, *others = await died_with_markers_in_its_log(cluster, "abcd")
+        control, adopter = cluster.control, cluster.node(1)
+        deletion = DeleteTopic(topic_id=control.state.topic_ids["a"], now_ms=0)
+        before_first(before, adopter, lambda: control.submit(deletion))
+        await adopter.run(adopter.adopt(await cluster.take_over(1)))
+        assert control.state.topic("a") is None
+        for stream in map(control.state.stream, others):
+            assert [(each.end, each.stream_epoch) for each in stream.ranges] == [(1, 0), (2, 0), (3, 1)]
+
+    monkeypatch.setattr(adopt_seams, "_OPENS_AT_ONCE", 2)
+    run_virtual(in_cluster(scenario))
