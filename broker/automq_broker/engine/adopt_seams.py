@@ -10,7 +10,7 @@ from itertools import islice
 
 from automq_broker.engine.aborted import has_transactions
 from automq_broker.engine.recover import WalContents
-from automq_broker.kernel.errors import ClientFault, NotMine, Retry
+from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, StreamEpoch
 from automq_broker.metadata.commands import OpenStream
 from automq_broker.ports import Metadata
@@ -43,13 +43,7 @@ async def mark_seams(metadata: Metadata, node_id: NodeId, broker_epoch: BrokerEp
 async def _open(metadata: Metadata, command: OpenStream) -> None:
     """Refused for a deleted topic, and by the controller of an earlier release: no takeover waits for a newer one."""
     with contextlib.suppress(NotMine, ClientFault):
-        while True:
-            try:
-                await metadata.submit(command)
-            except Retry as late:
-                await asyncio.sleep(late.delay_s)
-            else:
-                return
+        await metadata.submit(command)
 
 
 __all__ = ["mark_seams"]
