@@ -28,6 +28,8 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
     unready_s = elapsed(instance.stalled_since, this_round.now)
     if unready_s < PATIENCE_S or status is Status.RECOVERING:
         return None
+    if unready_s < DOUBT_S and _may_just_be_late(case.world, instance):
+        return None
     is_stranded = instance.stranded_since is not None
     may_serve = instance.was_ready or is_stranded or status is Status.ACTIVE
     why_not = _why_not_its_turn(case, this_round) if may_serve else _why_in_doubt(case.world, unready_s)
@@ -42,6 +44,11 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
         return Outcome(gate="log at stake" if is_log_at_stake(case) else "not ready", reason=f"{seen}, but {why_not}")
     this_round.has_restart |= may_serve
     return Outcome(StartBroker(node_id=case.node_id, reason=seen), reason=seen)
+
+
+def _may_just_be_late(world: World, instance: Instance) -> bool:
+    """One with a detail has not run yet. A volume or an image can take minutes, which is no reason to pass a closed window."""
+    return bool(instance.detail) and world.memory.postponed_revision == world.revision
 
 
 def is_log_at_stake(case: Case) -> bool:

@@ -72,11 +72,11 @@ def instance(
 
 
 def _unready_since(pod: Object, started: float) -> float | None:
-    """Each start of its container begins anew."""
+    """Each start of its container begins anew. Until its kubelet's first word, it counts from when it got its node."""
     ready = condition(pod, "Ready")
     if ready.get("status") == "True" or "deletionTimestamp" in pod["metadata"]:
         return None
-    return max(started, seconds(ready.get("lastTransitionTime")))
+    return max(started, seconds((ready or condition(pod, "PodScheduled")).get("lastTransitionTime")))
 
 
 def _reachable_since(pod: Object) -> float | None:

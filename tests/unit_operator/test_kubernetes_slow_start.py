@@ -1,0 +1,43 @@
+"""A broker's container is late, for want of a node, its volume or its image: that says nothing against its form."""
+
+import pytest
+from automq_operator.observe.fields import seconds
+from automq_operator.observe.pods import instance, revision_of
+from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from twins.kube_controllers import Controllers
+from twins.kube_world import KubeWorld
+from unit_operator.test_kubernetes_untried_form import with_fault
+
+
+def test_the_wait_for_a_node_is_no_time_without_readiness() -> None:
+    placed = "2027-01-02T02:30:00Z"
+    pod = {
+        "metadata": {"uid": "u", "creationTimestamp": "2027-01-02T02:00:00Z"},
+        "spec": {"nodeName": "a1"},
+        "status": {"conditions": [{"type": "PodScheduled", "status": "True", "lastTransitionTime": placed}]},
+    }
+    assert instance(pod, 0, None).starting_since == seconds(placed)
+
+
+def with_late_volume(monkeypatch: pytest.MonkeyPatch) -> tuple[KubeWorld, Reconciler]:
+    world, reconciler = with_fault("secret")
+    monkeypatch.setattr(Controllers, "_is_attached", lambda *_: False)
+    world.api.remove(world.pod(2))
+    world.run(reconciler, 8, seconds=20.0)
+    return world, reconciler
+
+
+def test_it_keeps_its_form_while_a_change_waits_for_a_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, reconciler = with_late_volume(monkeypatch)
+    assert revision_of(world.pod(2)) == revision_of(world.pod(0))
+    monkeypatch.undo()
+    world.run(reconciler, 6)
+    assert world.condition("Ready")["status"] == "True"
+
+
+@pytest.mark.parametrize("cause", ["edit", "window", "time"])
+def test_a_change_still_reaches_one_that_never_starts(cause: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, reconciler = with_late_volume(monkeypatch)
+    world.change(**{"edit": {"image": "automq/broker:0.2.0"}, "window": {"maintenanceWindows": []}, "time": {}}[cause])
+    world.run(reconciler, 8, seconds=120.0 if cause == "time" else 2.0)
+    assert revision_of(world.pod(2)) != revision_of(world.pod(0))
