@@ -1,4 +1,4 @@
-"""A broker's container is late, for want of a node, its volume or its image: that says nothing against its form."""
+"""A broker is late, for want of a node, its volume, its image or its bucket: that says nothing against its form."""
 
 import pytest
 from automq_operator.observe.fields import seconds
@@ -6,7 +6,8 @@ from automq_operator.observe.pods import instance, revision_of
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
-from unit_operator.test_kubernetes_untried_form import with_fault
+from unit_operator.test_kubernetes_unready import at
+from unit_operator.test_kubernetes_untried_form import CLOSED, FAULTS, running, with_fault
 
 
 def test_the_wait_for_a_node_is_no_time_without_readiness() -> None:
@@ -41,3 +42,34 @@ def test_a_change_still_reaches_one_that_never_starts(cause: str, monkeypatch: p
     world.change(**{"edit": {"image": "automq/broker:0.2.0"}, "window": {"maintenanceWindows": []}, "time": {}}[cause])
     world.run(reconciler, 8, seconds=120.0 if cause == "time" else 2.0)
     assert revision_of(world.pod(2)) != revision_of(world.pod(0))
+
+
+def restarted_without_bucket(change: dict[str, object], *node_ids: int) -> tuple[KubeWorld, Reconciler]:
+    world, reconciler = running(maintenanceWindows=CLOSED, storage=at("old.example"))
+    world.change(**change)
+    world.run(reconciler, 5)
+    world.controllers.dead_endpoints = {"old.example": world.api.now - 1}
+    for node_id in node_ids:
+        world.api.remove(world.pod(node_id))
+    world.run(reconciler, 24, seconds=10.0)
+    return world, reconciler
+
+
+def test_brokers_that_start_during_an_outage_of_the_bucket_serve_once_it_is_over() -> None:
+    world, reconciler = restarted_without_bucket(FAULTS["pool"], 0, 1, 2)
+    assert not any(world.pod(each)["spec"].get("nodeSelector") for each in range(3))
+    assert "remove the windows" in str(world.api.of("AutoMQCluster"))
+    world.controllers.dead_endpoints = {}
+    world.run(reconciler, 10)
+    assert world.condition("Ready")["status"] == "True"
+
+
+def test_a_waiting_address_is_not_held_back_where_serving_brokers_show_that_the_store_has_moved() -> None:
+    world, _ = restarted_without_bucket({"storage": at("new.example")}, 2)
+    assert not any(world.controllers.lacks_bucket(world.pod(each)) for each in range(3))
+
+
+def test_a_waiting_address_reaches_brokers_in_the_end_where_none_serves() -> None:
+    world, reconciler = restarted_without_bucket({"storage": at("new.example")}, 0, 1, 2)
+    world.run(reconciler, 20, seconds=30.0)
+    assert world.condition("Ready")["status"] == "True"

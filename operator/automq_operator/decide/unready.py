@@ -28,11 +28,10 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
     unready_s = elapsed(instance.stalled_since, this_round.now)
     if unready_s < PATIENCE_S or status is Status.RECOVERING:
         return None
-    if unready_s < DOUBT_S and _may_just_be_late(case.world, instance):
-        return None
     is_stranded = instance.stranded_since is not None
     may_serve = instance.was_ready or is_stranded or status is Status.ACTIVE
     why_not = _why_not_its_turn(case, this_round) if may_serve else _why_in_doubt(case.world, unready_s)
+    why_not = _why_postponed(case.world, instance, this_round.now) or why_not
     if is_log_at_stake(case):
         why_not = (
             "its volume was deleted and may hold the only copy of records: let it reach its bucket, or delete its pod"
@@ -46,9 +45,16 @@ def renew_unready(case: Case, this_round: Round) -> Outcome | None:
     return Outcome(StartBroker(node_id=case.node_id, reason=seen), reason=seen)
 
 
-def _may_just_be_late(world: World, instance: Instance) -> bool:
-    """One with a detail has not run yet. A volume or an image can take minutes, which is no reason to pass a closed window."""
-    return bool(instance.detail) and world.memory.postponed_revision == world.revision
+def _why_postponed(world: World, instance: Instance, now: float) -> str:
+    """Volume, image or bucket can take minutes. A change that was made before is no correction, unless the store has moved."""
+    if world.memory.postponed_revision != world.revision or instance.starting_since is None:
+        return ""
+    has_store_moved = any(each.stranded_since is not None for each in world.instances)
+    if has_store_moved or elapsed(instance.starting_since, now) >= DOUBT_S:
+        return ""
+    return (
+        f"that waits for a maintenance window or {DOUBT_S:.0f} s without readiness; remove the windows to apply it now"
+    )
 
 
 def is_log_at_stake(case: Case) -> bool:
