@@ -1,11 +1,14 @@
 """An adopter takes its leader epochs in rounds, and the metadata may change between its scan and the last of them."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from automq_broker.engine import adopt_seams
-from automq_broker.metadata.commands import Command, ConfirmWal, DeleteTopic, OpenStream
+from automq_broker.kernel.errors import Fenced
+from automq_broker.metadata.commands import CloseStream, Command, CommitObject, ConfirmWal, DeleteTopic, OpenStream
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from twins.moves_world import Cluster, Node, in_cluster, one_batch
 from twins.transactions import marker, transactional
@@ -54,4 +57,36 @@ def test_a_topic_that_is_deleted_after_the_scan_costs_no_other_its_epoch(
             assert [(each.end, each.stream_epoch) for each in stream.ranges] == [(1, 0), (2, 0), (3, 1)]
 
     monkeypatch.setattr(adopt_seams, "_OPENS_AT_ONCE", 2)
+    run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize("rival", ["opens", "closes"])
+def test_an_adopter_that_another_of_its_takeover_overtakes_ends(rival: str) -> None:
+    """Nothing locks a log in a bucket, so two can run at once. The rival is its commands here, and dies after them."""
+
+    async def scenario(cluster: Cluster) -> None:
+        (stream_id,) = await died_with_markers_in_its_log(cluster, "a")
+        control, adopter, epoch = cluster.control, cluster.node(1), await cluster.take_over(1)
+        submit, said = adopter.link.submit, {"stream_id": stream_id, "node_id": 1, "broker_epoch": epoch}
+
+        async def overtaken(command: Command[Any]) -> Any:
+            if not isinstance(command, CommitObject):
+                return await submit(command)
+            adopter.link.submit = submit
+            if rival == "opens":
+                await submit(OpenStream(stream_epoch=2, log_end=3, **said))
+            else:
+                await submit(command)
+                await submit(CloseStream(stream_epoch=1, final_end=3, **said))
+            own = replace(command.object, object_id=command.object.object_id + 1)
+            return await submit(replace(command, object=own))
+
+        adopter.link.submit, adopter.bucket.faults.latency_s = overtaken, (0.1, 0.1)
+        with pytest.raises(Fenced, match="another process"):
+            await asyncio.wait_for(adopter.run(adopter.adopt(epoch)), 10)
+        await adopter.die()
+        last = cluster.node(1)
+        await last.run(last.adopt(epoch))
+        assert (control.state.stream(stream_id).committed_end, control.state.open_streams_of(1)) == (3, [])
+
     run_virtual(in_cluster(scenario))

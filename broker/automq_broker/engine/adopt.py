@@ -23,7 +23,7 @@ from automq_broker.engine.recover import WalContents, claim_wal, read_superblock
 from automq_broker.engine.start import committed_ends, flush
 from automq_broker.engine.supervise import Supervisor
 from automq_broker.engine.wal_rollback import check_neither_is_old
-from automq_broker.kernel.errors import NotMine, Refused, Retry
+from automq_broker.kernel.errors import Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.metadata import orphans
 from automq_broker.metadata.commands import AssignStreams, ConfirmWal, TakeoverDone
@@ -210,9 +210,18 @@ async def _drain(engine: Engine) -> None:
     uploader.is_draining = True
     while uploader.waiting_bytes:
         await uploader.upload_round()
+        _check_not_overtaken(engine)
         if any(map(engine.producers.is_loading, engine.open_partitions.by_stream.values())):
             await engine.closer.close_uploaded()
             await _give_closed_away(engine.metadata, engine.node_id)
+
+
+def _check_not_overtaken(engine: Engine) -> None:
+    """Raises Fenced where every commit would be refused. Nothing locks a log in a bucket, so two may have one grant."""
+    for backlog in engine.cache.uncommitted_streams():
+        held, head = engine.partition_of(backlog.stream_id), engine.metadata.state.stream_head(backlog.stream_id)
+        if held is not None and head is not None and not (head.is_open and head.epoch == held.stream_epoch):
+            raise Fenced(f"another process went on with {held.topic}-{held.index}; if that has failed, run this again")
 
 
 async def _give_closed_away(metadata: Metadata, node_id: NodeId) -> None:
