@@ -6,7 +6,7 @@ from automq_operator.observe.pods import instance, revision_of
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from twins.kube_controllers import Controllers
 from twins.kube_world import KubeWorld
-from unit_operator.test_kubernetes_unready import at
+from unit_operator.test_kubernetes_unready import at, images
 from unit_operator.test_kubernetes_untried_form import CLOSED, FAULTS, running, with_fault
 
 
@@ -51,6 +51,8 @@ def restarted_without_bucket(change: dict[str, object], *node_ids: int) -> tuple
     world.controllers.dead_endpoints = {"old.example": world.api.now - 1}
     for node_id in node_ids:
         world.api.remove(world.pod(node_id))
+    for _ in range(3):  # without watches, an operator that sees no pod at all deletes their ConfigMap
+        world.pass_time()
     world.run(reconciler, 24, seconds=10.0)
     return world, reconciler
 
@@ -71,5 +73,40 @@ def test_a_waiting_address_is_not_held_back_where_serving_brokers_show_that_the_
 
 def test_a_waiting_address_reaches_brokers_in_the_end_where_none_serves() -> None:
     world, reconciler = restarted_without_bucket({"storage": at("new.example")}, 0, 1, 2)
+    assert world.condition("Ready")["status"] == "False"
     world.run(reconciler, 20, seconds=30.0)
     assert world.condition("Ready")["status"] == "True"
+
+
+def test_restarts_of_its_container_do_not_renew_the_ten_minutes() -> None:
+    world, reconciler = restarted_without_bucket({"storage": at("new.example")}, 0, 1, 2)
+    for node_id in range(3):
+        container = world.pod(node_id)["status"]["containerStatuses"][0]
+        container["lastState"] = {"terminated": {"exitCode": 137}}
+        container["state"] = {"running": {"startedAt": world.api.stamp()}}
+    world.run(reconciler, 18, seconds=30.0)
+    assert world.condition("Ready")["status"] == "True"
+
+
+def test_brokers_that_have_served_get_a_waiting_change_soon_after_the_bucket_denies_them() -> None:
+    world, reconciler = running(maintenanceWindows=CLOSED)
+    former = images(world)
+    world.change(image="automq/broker:0.2.0")
+    world.run(reconciler, 5)
+    world.controllers.denied_images = former
+    world.run(reconciler, 24, seconds=10.0)
+    assert images(world) == {"automq/broker:0.2.0"}
+
+
+def test_a_broker_that_has_served_is_unready_from_when_it_ceased_to() -> None:
+    placed, ceased = "2027-01-02T02:00:00Z", "2027-01-02T02:30:00Z"
+    conditions = [
+        {"type": "PodScheduled", "status": "True", "lastTransitionTime": placed},
+        {"type": "Ready", "status": "False", "lastTransitionTime": ceased},
+    ]
+    pod = {
+        "metadata": {"uid": "u", "creationTimestamp": placed},
+        "spec": {"nodeName": "a1"},
+        "status": {"conditions": conditions},
+    }
+    assert instance(pod, 0, None).unready_since == seconds(ceased)
