@@ -110,3 +110,14 @@ def test_a_broker_that_has_served_is_unready_from_when_it_ceased_to() -> None:
         "status": {"conditions": conditions},
     }
     assert instance(pod, 0, None).unready_since == seconds(ceased)
+
+
+def test_the_turn_of_a_new_broker_that_found_no_node_goes_with_its_place() -> None:
+    world, reconciler = with_fault("pool")
+    for replicas, unplaceable in (4, {"orders-broker-3"}), (3, set()), (4, set()):
+        world.controllers.unplaceable = unplaceable
+        world.change(brokers=FAULTS["pool"]["brokers"] | {"replicas": replicas})
+        world.run(reconciler, 12, seconds=10.0)
+        selecting = [each["metadata"]["name"] for each in world.api.of("Pod") if each["spec"].get("nodeSelector")]
+        assert set(selecting) == unplaceable
+    assert world.brokers[3].status == "ACTIVE"

@@ -253,7 +253,9 @@ def _strategy(look: Look, stateful_set: Object, wanted: str) -> Manifest:
         is_needed = (is_under_way and are_current) or _is_one_made_anew(look, stateful_set, pods, wanted)
         return brokers.ON_DELETE if is_needed else brokers.rolling()
     partition = strategy.get("rollingUpdate", {}).get("partition", brokers.ABOVE_ALL)
-    return brokers.rolling(partition if is_under_way else brokers.ABOVE_ALL)
+    # Where all that had their turn were scaled away, the next in their place has had none.
+    has_turns = partition < max(spec.get("replicas", 0), len(pods))
+    return brokers.rolling(partition if is_under_way and has_turns else brokers.ABOVE_ALL)
 
 
 def _is_one_made_anew(look: Look, stateful_set: Object, pods: list[Object], wanted: str) -> bool:
