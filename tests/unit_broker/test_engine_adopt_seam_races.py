@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -57,6 +58,21 @@ def test_a_topic_that_is_deleted_after_the_scan_costs_no_other_its_epoch(
             assert [(each.end, each.stream_epoch) for each in stream.ranges] == [(1, 0), (2, 0), (3, 1)]
 
     monkeypatch.setattr(adopt_seams, "_OPENS_AT_ONCE", 2)
+    run_virtual(in_cluster(scenario))
+
+
+def test_a_deletion_that_the_adopter_has_not_acted_on_yet_is_not_taken_for_a_rival() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        _, other = await died_with_markers_in_its_log(cluster, "ab")
+        control, adopter = cluster.control, cluster.node(1)
+        deletion = DeleteTopic(topic_id=control.state.topic_ids["a"], now_ms=0)
+        subscribe, later = adopter.link.subscribe, asyncio.get_running_loop().call_later
+        adopter.link.subscribe = lambda heard, reloaded=None: subscribe(partial(later, 1, heard), reloaded)
+        before_first(CommitObject, adopter, lambda: control.submit(deletion))
+        await adopter.run(adopter.adopt(await cluster.take_over(1)))
+        assert control.state.topic("a") is None
+        assert (control.state.stream(other).committed_end, control.state.open_streams_of(1)) == (3, [])
+
     run_virtual(in_cluster(scenario))
 
 
