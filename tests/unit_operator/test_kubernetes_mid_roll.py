@@ -287,6 +287,7 @@ def test_an_evicted_broker_comes_back_as_it_was_while_pods_of_the_new_form_are_r
     world.change(brokers=with_cores(4, replicas=2))
     world.run(reconciler, 8, seconds=10.0)
     assert "FailedCreate" in world.condition("Ready")["message"]
+    assert "FailedCreate" in world.condition("RolloutHalted")["message"]
     world.controllers.full = {each["metadata"]["name"] for each in world.api.of("Node") if waits_for_node}
     world.api.remove(world.pod(0))
     world.run(reconciler, 6, seconds=10.0)

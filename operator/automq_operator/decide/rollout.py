@@ -232,8 +232,9 @@ def _why_not_well(world: World, memory: Memory, now: float) -> tuple[str, bool]:
         if _serves(world, slot.node_id):
             continue
         instance = world.instance(slot.node_id)
-        has_failed = instance is not None and _has_failed(instance, now)
-        detail = f" ({instance.detail})" if instance is not None and instance.detail else ""
+        cause = dict(world.unplaced).get(slot.node_id, "") if instance is None else instance.detail
+        has_failed = bool(cause) if instance is None else _has_failed(instance, now)
+        detail = f" ({cause})" if cause else ""
         is_newest = slot.node_id == memory.rolling
         newest = ", which was restarted last," if is_newest else ""
         return f"broker {slot.node_id}{newest} is not well{detail}", is_newest and not has_failed
