@@ -16,10 +16,11 @@ from twins.broker_process import BrokerProcess
 from twins.child_process import ChildProcess, wait_until
 from twins.kafka_peer import KafkaPeer
 
+from bench.java_clients import JavaClients
 from bench.outcome import NotMeasured
 
 Server = BrokerProcess | KafkaPeer
-_MEMORY = Path("/dev/shm")
+MEMORY = Path("/dev/shm")
 _DELETES_AT_ONCE = {"log.initial.task.delay.ms": "1000", "log.segment.delete.delay.ms": "1000"}
 """Else the files of a deleted topic fill the page cache during the next runs, or hold up the disk when they go."""
 
@@ -50,9 +51,12 @@ class Bench:
     subject: str = "automq"
     rounds: int = 3
     scale: float = 1.0
+    has_kafka: bool = True
+    """False makes the small-batch rows measure our broker alone."""
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _kafka: KafkaPeer | None = None
     _ours: Server | None = None
+    _java_clients: JavaClients | None = None
 
     def lanes(self) -> list[Lane]:
         """Ours, Kafka, Kafka with flush.messages=1; the servers are started at the first call."""
@@ -70,6 +74,12 @@ class Bench:
             self._kafka = kafka_peer(self.directory / "kafka")
             self._kafka.start()
         return self._kafka
+
+    def java_clients(self) -> JavaClients:
+        """The JVM of the Java applications, started at the first call and again after a failure."""
+        if self._java_clients is None or not self._java_clients.is_running:
+            self._java_clients = JavaClients(self.directory / "java-clients.log")
+        return self._java_clients
 
     def start_subject(
         self, *, bucket: str | None = None, settings: Mapping[str, str] | None = None, directory: Path | None = None
@@ -97,10 +107,10 @@ class Bench:
     @contextmanager
     def lane_with_bucket_apart(self, settings: Mapping[str, str] | None = None) -> Iterator[Lane]:
         """Ours with its bucket in memory: as with a store elsewhere, uploads do not take the log's disk."""
-        if not _MEMORY.is_dir():
+        if not MEMORY.is_dir():
             raise NotMeasured("the bucket has to lie apart from the log's disk, in memory")
         with (
-            tempfile.TemporaryDirectory(dir=_MEMORY, prefix="bench-bucket-") as bucket,
+            tempfile.TemporaryDirectory(dir=MEMORY, prefix="bench-bucket-") as bucket,
             self.another_subject(bucket=bucket, settings=settings) as server,
         ):
             wait_zeroed(server)
@@ -138,7 +148,7 @@ class Bench:
 
     def close(self) -> None:
         """End the servers."""
-        for server in (self._ours, self._kafka):
+        for server in (self._java_clients, self._ours, self._kafka):
             if server is not None:
                 server.stop()
 
@@ -165,7 +175,7 @@ def create_topic(
         found = admin.list_offsets(ends, request_timeout=10)
         return all(end.exception(10) is None for end in found.values())
 
-    wait_until(is_led, 15, f"{name} has its leaders")
+    wait_until(is_led, 60, f"{name} has its leaders")
 
 
 def wait_zeroed(server: Server) -> None:

@@ -11,21 +11,25 @@ class NotMeasured(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Demand:
-    """What the figure must and should be; `is_least` says whether more is better. None where there is no aim."""
+    """What the figure must and should be; `is_least` says whether more is better. Either limit may be absent."""
 
-    must: float
+    must: float | None = None
     aim: float | None = None
     is_least: bool = True
 
     def verdict(self, value: float) -> str:
-        """ "aim", "must" or "missed"."""
+        """One of "aim", "must" and "missed"; "aim missed" where there is only an aim."""
         if self.aim is not None and self._holds(value, self.aim):
             return "aim"
+        if self.must is None:
+            return "aim missed"
         return "must" if self._holds(value, self.must) else "missed"
 
     def words(self) -> str:
         """The demand in a table's cell."""
         sign = "≥" if self.is_least else "≤"
+        if self.must is None:
+            return f"(aim {sign} {self.aim:g})"
         return f"{sign} {self.must:g}" + ("" if self.aim is None else f" (aim {self.aim:g})")
 
     def _holds(self, value: float, limit: float) -> bool:

@@ -22,6 +22,8 @@ from twins.kafka_peer import missing_tools
 from bench import (
     machine,
     programs,
+    rows_applications,
+    rows_batches,
     rows_cluster,
     rows_compaction,
     rows_groups,
@@ -45,7 +47,16 @@ from bench.outcome import Measure, NotMeasured, Row, not_measured, render
 
 _RESULTS = Path(__file__).resolve().parents[2] / ".cache" / "bench" / "results"
 
+SMALL_BATCH_ROWS: dict[str, Measure] = {
+    "batch_cpu": rows_batches.batch_cpu,
+    "java_defaults": rows_applications.java_defaults,
+    "java_many_partitions": rows_applications.java_many_partitions,
+    "java_secured": rows_applications.java_secured,
+}
+"""`--rows small_batches` selects all of these."""
+
 ROWS: dict[str, Measure] = {
+    **SMALL_BATCH_ROWS,
     "produce_1kb": rows_throughput.produce_1kb,
     "sustained": rows_sustained.sustained,
     "paced": rows_sustained.paced,
@@ -93,7 +104,15 @@ CLUSTER_ROWS: dict[str, Measure] = {
 }
 """Rows of several brokers: no peer has anything like them, so none is started."""
 
-_LATENCY_ROWS = {"steady", "compaction_produce", "login_flood", "login_flood_kafka"}
+_LATENCY_ROWS = {
+    "java_defaults",
+    "java_many_partitions",
+    "java_secured",
+    "steady",
+    "compaction_produce",
+    "login_flood",
+    "login_flood_kafka",
+}
 """Played with the CPUs kept awake, for all lanes alike."""
 
 
@@ -137,9 +156,11 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3, help="measured rounds per row and lane (default 3)")
     parser.add_argument("--scale", type=float, default=1.0, help="size of each run; 0.1 for a first look")
     parser.add_argument("--subject", choices=("automq", "kafka"), default="automq", help="who stands in the first lane")
+    parser.add_argument("--without-kafka", action="store_true", help="small-batch rows measure this broker alone")
     parser.add_argument("--directory", type=Path, help="where the data goes; the disk that is measured")
     arguments = parser.parse_args()
     rows_wanted = arguments.rows or ",".join(CLUSTER_ROWS if arguments.cluster else ROWS)
+    rows_wanted = rows_wanted.replace("small_batches", ",".join(SMALL_BATCH_ROWS))
     names = [name.strip() for name in rows_wanted.split(",") if name.strip()]
     if unknown := [name for name in names if name not in ROWS | CLUSTER_ROWS]:
         parser.error(f"no such rows: {', '.join(unknown)}; there are {', '.join(ROWS | CLUSTER_ROWS)}")
@@ -156,7 +177,13 @@ def main() -> int:
     except OSError as error:
         parser.error(f"no data can go to {place}: {error.strerror}")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # so that gigabytes of data are removed
-    bench = Bench(directory=directory, subject=arguments.subject, rounds=arguments.rounds, scale=arguments.scale)
+    bench = Bench(
+        directory=directory,
+        subject=arguments.subject,
+        rounds=arguments.rounds,
+        scale=arguments.scale,
+        has_kafka=not arguments.without_kafka,
+    )
     steal = machine.Steal()
     try:
         about = machine.describe(directory)
