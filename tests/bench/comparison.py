@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from twins.broker_process import BrokerProcess
-from twins.child_process import ServerFailed, wait_until
+from twins.child_process import ChildProcess, ServerFailed, wait_until
 
 from bench import programs
 from bench.lanes import MEMORY, Bench, Lane, wait_zeroed
@@ -22,18 +22,30 @@ Rounds = dict[str, list[Figures]]
 """The figures of each round, by the name of the lane."""
 
 _WAL_LAP_RECORDS = 1_100_000
-_JIT_CORES_MAX = 0.05
+_JIT_BUSY_SHARE_MAX = 0.1
 _WARM_UP_S_MAX = 60.0
 
 
 class DisposableBroker(BrokerProcess):
     """A broker that `stop` kills: a final upload would cost time, and its failure would discard the row's figures."""
 
+    _is_killed = False
+
+    def spawn(self) -> ChildProcess:
+        """Exec without waiting."""
+        self._is_killed = False
+        return super().spawn()
+
+    def kill(self) -> None:
+        """Send SIGKILL; `stop` does not take this for a crash."""
+        self._is_killed = True
+        super().kill()
+
     def stop(self) -> None:
         """Kill the broker. Raises ServerFailed if it has crashed."""
         if self.process is None:
             return
-        if self.process.exit_code not in (None, 0):
+        if self.process.exit_code not in (None, 0) and not self._is_killed:
             raise ServerFailed(f"the broker exited with {self.process.exit_code}:\n{self.process.log()[-4000:]}")
         self.kill()
 
@@ -94,13 +106,14 @@ def scaled_ms(bench: Bench, seconds: float) -> int:
     return max(500, int(1000 * seconds * bench.scale))
 
 
-def jit_seconds(pid: int) -> float:
-    """CPU time of a JVM's compiler threads; 0 for any other process."""
+def jit_seconds(pid: int, *, with_waiting: bool = False) -> float:
+    """CPU time of a JVM's compiler threads, optionally with the time they waited for a CPU; 0 for any other process."""
     total_ns = 0
     for thread in Path(f"/proc/{pid}/task").iterdir():
         with suppress(FileNotFoundError, ProcessLookupError):  # the thread has exited
             if "CompilerThre" in (thread / "comm").read_text():
-                total_ns += int((thread / "schedstat").read_text().split()[0])
+                running_ns, waiting_ns, _ = map(int, (thread / "schedstat").read_text().split())
+                total_ns += running_ns + (waiting_ns if with_waiting else 0)
     return total_ns / 1e9
 
 
@@ -119,15 +132,28 @@ def warm_up(bench: Bench, pids: Sequence[int], load: Callable[[], object]) -> st
     """Repeat `load` until the JIT compilers of the given JVMs are nearly idle, or time is up. Returns a note for the row."""
     started = time.monotonic()
     while True:
-        pass_started, before = time.monotonic(), [jit_seconds(pid) for pid in pids]
+        # On a busy machine a compiler with much left to do gets little CPU, so its waiting counts too.
+        pass_started, before = time.monotonic(), [jit_seconds(pid, with_waiting=True) for pid in pids]
         load()
         now = time.monotonic()
-        cores = max(jit_seconds(pid) - spent for pid, spent in zip(pids, before, strict=True)) / (now - pass_started)
-        note = f"JVM warm-up of {now - started:.0f} s, in whose last pass the JIT compiler used {cores:.0%} of a core"
-        if cores < _JIT_CORES_MAX:
+        busy_s = max(jit_seconds(pid, with_waiting=True) - spent for pid, spent in zip(pids, before, strict=True))
+        share = busy_s / (now - pass_started)
+        note = f"JVM warm-up of {now - started:.0f} s, in whose last pass the JIT compiler was busy {share:.0%} of the time"
+        if share < _JIT_BUSY_SHARE_MAX:
             return note
         if now - started > _WARM_UP_S_MAX * bench.scale:
             return f"doubtful: {note}"
+
+
+def _reported(lane: str, figures: Figures) -> Figures:
+    listed = ", ".join(f"{key} {value:.4g}" for key, value in figures.items())
+    print(f"#   {lane}: {listed}", file=sys.stderr, flush=True)
+    return figures
+
+
+def repeat(bench: Bench, measure: Callable[[], Figures]) -> Rounds:
+    """The rounds of a row that has only our lane."""
+    return {"ours": [_reported("ours", measure()) for _ in range(bench.rounds)]}
 
 
 def interleave(bench: Bench, lanes: Sequence[Lane], measure: Callable[[Lane], Figures]) -> Rounds:
@@ -135,9 +161,7 @@ def interleave(bench: Bench, lanes: Sequence[Lane], measure: Callable[[Lane], Fi
     rounds: Rounds = {lane.name: [] for lane in lanes}
     for turn in range(bench.rounds):
         for lane in lanes[::-1] if turn % 2 else lanes:
-            rounds[lane.name].append(figures := measure(lane))
-            listed = ", ".join(f"{key} {value:.4g}" for key, value in figures.items())
-            print(f"#   {lane.name}: {listed}", file=sys.stderr, flush=True)
+            rounds[lane.name].append(_reported(lane.name, measure(lane)))
     return rounds
 
 
@@ -162,6 +186,13 @@ def ratio_row(figure: str, unit: str, rounds: Rounds, key: str, demand: Demand |
     assert row.ours is not None
     row.value_unit = "×"
     row.value = None if row.kafka is None else row.ours / row.kafka if row.kafka > 0 else math.inf
+    return row
+
+
+def worst_row(figure: str, unit: str, rounds: Rounds, key: str, demand: Demand, *notes: str) -> Row:
+    """A row whose demand is an upper bound, and so applies to our largest figure."""
+    row = figure_row(figure, unit, rounds, key, demand, *notes)
+    row.ours = row.value = max(row.samples["ours"])
     return row
 
 

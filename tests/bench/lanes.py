@@ -53,6 +53,8 @@ class Bench:
     scale: float = 1.0
     has_kafka: bool = True
     """False makes the small-batch rows measure our broker alone."""
+    baseline: Path | None = None
+    """Another checkout of this project, which replaces Kafka as the peer."""
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _kafka: KafkaPeer | None = None
     _ours: Server | None = None

@@ -76,9 +76,9 @@ def spread(samples: Sequence[float]) -> str:
     return f"{min(samples):.4g} to {max(samples):.4g} in {len(samples)} rounds"
 
 
-def render(rows: Sequence[Row]) -> str:
+def render(rows: Sequence[Row], peer: str = "Kafka") -> str:
     """The table as Markdown, which also reads well in a terminal; notes are numbered below it."""
-    head = ["figure", "unit", "ours", "Kafka", "Kafka flush=1", "measured", "demand", "verdict"]
+    head = ["figure", "unit", "ours", peer, "Kafka flush=1", "measured", "demand", "verdict"]
     body, notes = [], []
     for row in rows:
         marks = ""

@@ -16,7 +16,7 @@ _MIB = 1 << 20
 _SETTLE_S = 5.0
 _PARTITIONS = 10_000
 # The budgets that a laptop's defaults give: tail cache, block cache, in-flight requests, objects on their way to the bucket.
-_BUDGETS = {
+BUDGETS = {
     "s3.wal.cache.size": 128 * _MIB,
     "s3.block.cache.size": 64 * _MIB,
     "queued.max.request.bytes": 64 * _MIB,
@@ -67,7 +67,7 @@ def create_partitions(server: Server, count: int) -> None:
 
 def _under_load(bench: Bench) -> Row:
     """Peak memory while one producer writes as fast as it can and two consumers read the same from the beginning."""
-    settings = {key: str(value) for key, value in _BUDGETS.items()}
+    settings = {key: str(value) for key, value in BUDGETS.items()}
     with bench.another_subject(settings=settings) as server:
         lane = Lane(name="ours", server=server)
         messages = bench.messages(3_000_000)
@@ -88,9 +88,9 @@ def _under_load(bench: Bench) -> Row:
                 consumer.join()
         assert server.process is not None
         peak = server.process.rss_peak_bytes() / _MIB
-    budgets = sum(_BUDGETS.values()) / _MIB
+    budgets = sum(BUDGETS.values()) / _MIB
     row = _row("RSS peak under load above the budgets", peak - budgets, Demand(must=100, aim=50, is_least=False))
-    row.notes.append(f"peak {peak:.0f} MiB; budgets {budgets:.0f} MiB: {', '.join(_BUDGETS)}")
+    row.notes.append(f"peak {peak:.0f} MiB; budgets {budgets:.0f} MiB: {', '.join(BUDGETS)}")
     return row
 
 

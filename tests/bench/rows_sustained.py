@@ -13,7 +13,7 @@ from bench.lanes import Bench, Lane
 from bench.outcome import Demand, Row
 from bench.warm_memory import warm_memory
 
-_SECONDS = 60.0
+SECONDS = 60.0
 _MEMORY_SHARE = 0.75
 """A run ends early when it has written so much of the free memory: the bucket lies there."""
 _WARM_MESSAGES = 300_000
@@ -34,8 +34,10 @@ def sustained(bench: Bench) -> list[Row]:
     disk = [_disk_alone(bench.directory)]
     ours = _ours(bench)
     shown = {
-        "kafka": _produce(bench, Lane(name="kafka", server=kafka)),
-        "kafka_flush": _produce(bench, Lane(name="kafka_flush", server=kafka, topic_configs={"flush.messages": "1"})),
+        "kafka": produce_at_full_speed(bench, Lane(name="kafka", server=kafka)),
+        "kafka_flush": produce_at_full_speed(
+            bench, Lane(name="kafka_flush", server=kafka, topic_configs={"flush.messages": "1"})
+        ),
     }
     disk.append(_disk_alone(bench.directory))
     return _rows(ours, shown["kafka"], shown["kafka_flush"], sum(disk) / len(disk))
@@ -57,17 +59,18 @@ def one_disk(bench: Bench) -> list[Row]:
     """The same with a directory bucket on the log's disk, as on a laptop: each byte is written there twice."""
     disk = _disk_alone(bench.directory)
     with bench.another_subject() as server:
-        rate = _produce(bench, Lane(name="ours", server=server))["megabytes_per_second"]
+        rate = produce_at_full_speed(bench, Lane(name="ours", server=server))["megabytes_per_second"]
     figure = "sustained produce 1 KB, log and bucket on one disk / the disk alone"
     return [Row(figure=figure, unit="MB/s", ours=rate, value=rate / disk, value_unit="×")]
 
 
 def _ours(bench: Bench, settings: Mapping[str, str] | None = None) -> dict[str, Any]:
     with bench.lane_with_bucket_apart(settings) as lane:
-        return _produce(bench, lane)
+        return produce_at_full_speed(bench, lane)
 
 
-def _produce(bench: Bench, lane: Lane) -> dict[str, Any]:
+def produce_at_full_speed(bench: Bench, lane: Lane) -> dict[str, Any]:
+    """One run on a new topic, read back and checked. Returns the loader's figures and the CPU time per GB."""
     acked = bench.directory / "acked"
     load: dict[str, Any] = {
         "size": _RECORD_BYTES, "partitions": _PARTITIONS, "acks": "all", "linger_ms": 5, "batch_size": 262144,
@@ -77,7 +80,7 @@ def _produce(bench: Bench, lane: Lane) -> dict[str, Any]:
         programs.run("rdkafka_load", "produce", lane.server.bootstrap, topic, messages=_WARM_MESSAGES, **load)
     with bench.topic(lane, partitions=_PARTITIONS) as topic:
         messages = int(machine.memory_bytes("MemAvailable") * _MEMORY_SHARE * min(1.0, bench.scale)) // _RECORD_BYTES
-        seconds = max(5.0, _SECONDS * bench.scale)
+        seconds = max(5.0, SECONDS * bench.scale)
         with warm_memory(messages * _RECORD_BYTES):
             cpu, busy = lane.process.cpu_seconds(), machine.Busy()
             shown = programs.run(
@@ -160,4 +163,4 @@ def _disk_alone(directory: Path) -> float:
         probe.unlink()
 
 
-__all__ = ["one_disk", "paced", "sustained"]
+__all__ = ["SECONDS", "one_disk", "paced", "produce_at_full_speed", "sustained"]

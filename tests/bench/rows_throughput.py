@@ -167,7 +167,7 @@ def fetch_from_cache(bench: Bench) -> list[Row]:
     """
     messages, size = bench.messages(300_000), 1024
     cache = {"s3.wal.cache.size": str(512 << 20)}
-    found: dict[str, dict[str, list[dict[str, float]]]] = {name: {"ours": [], "kafka": []} for name in _FETCHERS}
+    found: dict[str, dict[str, list[dict[str, float]]]] = {name: {"ours": [], "kafka": []} for name in FETCHERS}
     with bench.another_subject(settings=cache) as server:
         lanes = [Lane(name="ours", server=server), Lane(name="kafka", server=bench.kafka())]
         with bench.topic(lanes[0]) as ours, bench.topic(lanes[1]) as kafkas:
@@ -180,7 +180,7 @@ def fetch_from_cache(bench: Bench) -> list[Row]:
             wait_zeroed(server)
             for turn in range(-_WARM_FETCHES, bench.rounds):
                 for lane, topic in pairs[:: 1 if turn % 2 else -1]:
-                    for name, fetch in _FETCHERS.items():
+                    for name, fetch in FETCHERS.items():
                         cpu = lane.process.cpu_seconds()
                         shown = fetch(lane, topic, messages)
                         shown["broker_cpu_seconds"] = lane.process.cpu_seconds() - cpu
@@ -201,7 +201,7 @@ def _consume_headers_only(lane: Lane, topic: str, messages: int) -> dict[str, An
     return programs.run("raw_fetch", host, port, topic, records=messages, fetch_bytes=8 << 20)
 
 
-_FETCHERS = {"librdkafka": _consume_with_librdkafka, "batch headers only": _consume_headers_only}
+FETCHERS = {"librdkafka": _consume_with_librdkafka, "batch headers only": _consume_headers_only}
 
 
 def _fetch_row(name: str, found: dict[str, list[dict[str, float]]]) -> Row:

@@ -1,6 +1,8 @@
 """`make bench`: play the rows, print the table with ratios from this very run, keep the figures as JSON.
 
-make bench                                   # one broker beside Kafka, about 20 minutes
+make bench                                   # one broker beside Kafka, about 45 minutes
+make bench ARGS="--rows small_batches"       # many partitions and small batches, about 25 minutes
+make bench ARGS="--baseline ../release"      # four rows against another checkout
 make bench-cluster                           # several brokers: moves, ends, takeover; without a peer
 make bench ARGS="--rows produce_1kb,ack_latency --rounds 5"
 make bench ARGS="--subject kafka --scale 0.2" # check the benchmark itself: Kafka against Kafka
@@ -23,6 +25,8 @@ from bench import (
     machine,
     programs,
     rows_applications,
+    rows_backlog,
+    rows_baseline,
     rows_batches,
     rows_cluster,
     rows_compaction,
@@ -48,12 +52,18 @@ from bench.outcome import Measure, NotMeasured, Row, not_measured, render
 _RESULTS = Path(__file__).resolve().parents[2] / ".cache" / "bench" / "results"
 
 SMALL_BATCH_ROWS: dict[str, Measure] = {
-    "batch_cpu": rows_batches.batch_cpu,
     "java_defaults": rows_applications.java_defaults,
     "java_many_partitions": rows_applications.java_many_partitions,
+    "batch_variants": rows_batches.batch_variants,
+    "batch_cpu": rows_batches.batch_cpu,
+    "idle_partitions": rows_batches.idle_partitions,
     "java_secured": rows_applications.java_secured,
+    "raw_throughput": rows_batches.raw_throughput,
+    "overload": rows_batches.overload,
+    "consumer_behind": rows_backlog.consumer_behind,
+    "stop_after_small_batches": rows_backlog.stop_after_small_batches,
 }
-"""`--rows small_batches` selects all of these."""
+"""`--rows small_batches` selects all of these. The rows that compare CPU come late, when Kafka is warmest."""
 
 ROWS: dict[str, Measure] = {
     **SMALL_BATCH_ROWS,
@@ -139,6 +149,8 @@ def play(bench: Bench, names: list[str]) -> list[Row]:
 
 
 def _measured(bench: Bench, name: str) -> list[Row]:
+    if bench.baseline is not None:
+        return rows_baseline.ROWS[name](bench)
     if name not in _LATENCY_ROWS:
         return (ROWS | CLUSTER_ROWS)[name](bench)
     with machine.awake() as is_awake:
@@ -157,16 +169,26 @@ def main() -> int:
     parser.add_argument("--scale", type=float, default=1.0, help="size of each run; 0.1 for a first look")
     parser.add_argument("--subject", choices=("automq", "kafka"), default="automq", help="who stands in the first lane")
     parser.add_argument("--without-kafka", action="store_true", help="small-batch rows measure this broker alone")
+    parser.add_argument(
+        "--baseline", type=Path, help="compare with this checkout, after its `make setup`, instead of Kafka"
+    )
     parser.add_argument("--directory", type=Path, help="where the data goes; the disk that is measured")
     arguments = parser.parse_args()
-    rows_wanted = arguments.rows or ",".join(CLUSTER_ROWS if arguments.cluster else ROWS)
-    rows_wanted = rows_wanted.replace("small_batches", ",".join(SMALL_BATCH_ROWS))
-    names = [name.strip() for name in rows_wanted.split(",") if name.strip()]
+    rows_wanted = arguments.rows or ",".join(
+        rows_baseline.ROWS if arguments.baseline else CLUSTER_ROWS if arguments.cluster else ROWS
+    )
+    given = [name.strip() for name in rows_wanted.split(",") if name.strip()]
+    names = [name for each in given for name in (SMALL_BATCH_ROWS if each == "small_batches" else [each])]
     if unknown := [name for name in names if name not in ROWS | CLUSTER_ROWS]:
         parser.error(f"no such rows: {', '.join(unknown)}; there are {', '.join(ROWS | CLUSTER_ROWS)}")
     if arguments.rounds < 1 or not arguments.scale > 0:
         parser.error("--rounds and --scale must be above 0")
-    if set(names) & ROWS.keys() and (install := missing_tools()) is not None:
+    if arguments.baseline:
+        if not set(names) <= rows_baseline.ROWS.keys():
+            parser.error(f"--baseline has only the rows {', '.join(rows_baseline.ROWS)}")
+        if not rows_baseline.python_of(arguments.baseline).exists():
+            parser.error(f"{arguments.baseline} has no .venv; run `make setup` there")
+    elif set(names) & ROWS.keys() and (install := missing_tools()) is not None:
         parser.error(f"the peer is Apache Kafka from its jars; bring Java and Maven with: {install}")
     programs.build()
     # Not /tmp: that may be memory, and the disk is half of what is measured.
@@ -183,6 +205,7 @@ def main() -> int:
         rounds=arguments.rounds,
         scale=arguments.scale,
         has_kafka=not arguments.without_kafka,
+        baseline=arguments.baseline and arguments.baseline.resolve(),
     )
     steal = machine.Steal()
     try:
@@ -192,7 +215,7 @@ def main() -> int:
         bench.close()
         shutil.rmtree(directory, ignore_errors=True)
     about.append(f"others took {steal.percent():.1f} % of the CPU time (steal)")
-    print("\n".join(["", *about, "", render(rows)]))
+    print("\n".join(["", *about, "", render(rows, "baseline" if arguments.baseline else "Kafka")]))
     _RESULTS.mkdir(parents=True, exist_ok=True)
     file = _RESULTS / f"{time.strftime('%Y%m%dT%H%M%S')}.json"
     file.write_text(json.dumps({"about": about, "rows": [asdict(row) for row in rows]}, indent=1))

@@ -22,7 +22,8 @@
 #include <sys/socket.h>
 
 static long partitions = 100, producers = 4, batches_per_request = 25, records_per_batch = 1, value_bytes = 1024;
-static long rate, request_limit, reader_count, backlog, period_ms, wait_ms = 500, warm_ms, window_ms = 5000, drain_ms = 2000;
+static long rate, request_limit, reader_count, backlog, period_ms, wait_ms = 500;
+static long warm_ms, window_ms = 5000, drain_ms = 2000, broker_pid;
 
 static const struct {
     const char *key;
@@ -43,6 +44,7 @@ static const struct {
     {"warm.ms", &warm_ms, 0, "duration of the warm-up"},
     {"window.ms", &window_ms, 0, "duration of the measured window"},
     {"drain.ms", &drain_ms, 0, "longest time for the readers to reach the end afterwards"},
+    {"pid", &broker_pid, 0, "process whose CPU time is reported as the broker's"},
 };
 
 enum { PRODUCE = 0, FETCH = 1, LIST_OFFSETS = 2, INIT_PRODUCER_ID = 22 };
@@ -611,10 +613,20 @@ static void *run_reader(void *argument) {
 struct progress {
     int64_t ns;
     long acked, read, read_by_slowest, fetches;
+    double broker_cpu_seconds;
 };
 
+static double broker_cpu_seconds(void) {
+    clockid_t clock;
+    struct timespec spent;
+    if (!broker_pid) return 0;
+    if (clock_getcpuclockid((pid_t)broker_pid, &clock) || clock_gettime(clock, &spent)) fail("no process %ld", broker_pid);
+    return (double)spent.tv_sec + (double)spent.tv_nsec / 1e9;
+}
+
 static struct progress progress_of(struct reader *readers) {
-    struct progress now = {.ns = now_ns(), .acked = acked_batches * records_per_batch, .fetches = fetches};
+    struct progress now = {.ns = now_ns(), .acked = acked_batches * records_per_batch, .fetches = fetches,
+                           .broker_cpu_seconds = broker_cpu_seconds()};
     for (long i = 0; i < reader_count; i++) {
         long records = readers[i].records;
         now.read += records;
@@ -624,9 +636,11 @@ static struct progress progress_of(struct reader *readers) {
 }
 
 static void print_progress(const char *name, struct progress from, struct progress to) {
-    printf("\"%s\": {\"seconds\": %.6f, \"acked\": %ld, \"read\": %ld, \"read_by_slowest\": %ld, \"fetches\": %ld}, ", name,
-           (double)(to.ns - from.ns) / 1e9, to.acked - from.acked, to.read - from.read,
-           to.read_by_slowest - from.read_by_slowest, to.fetches - from.fetches);
+    printf("\"%s\": {\"seconds\": %.6f, \"acked\": %ld, \"read\": %ld, \"read_by_slowest\": %ld, \"fetches\": %ld, "
+           "\"broker_cpu_seconds\": %.6f}, ",
+           name, (double)(to.ns - from.ns) / 1e9, to.acked - from.acked, to.read - from.read,
+           to.read_by_slowest - from.read_by_slowest, to.fetches - from.fetches,
+           to.broker_cpu_seconds - from.broker_cpu_seconds);
 }
 
 __attribute__((noreturn)) static void exit_with_usage(void) {
@@ -680,7 +694,7 @@ int main(int argc, char **argv) {
         if ((errno = pthread_create(&readers[i].thread, NULL, run_reader, &readers[i]))) die("pthread_create");
     }
     pthread_barrier_wait(&all_connected);
-    struct progress start = {.ns = now_ns()};
+    struct progress start = {.ns = now_ns(), .broker_cpu_seconds = broker_cpu_seconds()};
 
     sleep_until(start.ns + warm_ms * MS);
     struct progress window_start = progress_of(readers);
