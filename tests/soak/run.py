@@ -1,12 +1,14 @@
 """`make soak MINUTES=n`: one broker under everything that clients do in a day, for n minutes, on a bucket that stumbles.
 
 Topics are made, written in bursts and pauses by several producers, read from the beginning and by groups whose members come
-and go, compared to the last record, and deleted; one topic lives as long as the run. The bucket says nothing for seconds, again
+and go, compared to the last record, and deleted; one topic lives as long as the run. Other topics get small batches on
+many partitions, and their reader pauses until its records have left the tail cache. The bucket stops responding for seconds, again
 and again. The report has the longest wait for an acknowledgement and the broker's memory. Exit code 0: nothing was wrong.
 """
 
 import argparse
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -14,12 +16,15 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 from statistics import mean
 
+from soak.small_batches import SmallBatchTopicLife
 from soak.topic import Tally, TopicLife
 from twins.broker_process import BrokerProcess
 from twins.forked import NOT_FORKED
@@ -28,6 +33,7 @@ from twins.seaweed import seaweed
 _MIB = 1 << 20
 _SIDE_BY_SIDE = 2
 _TOPIC_S = (10.0, 40.0)
+_SMALL_BATCH_TOPIC_S = (40.0, 90.0)
 _LASTING_BURST = 1000
 _SILENCE_S = (0.5, 12.0)
 _SOUND_S = (2.0, 20.0)
@@ -63,6 +69,8 @@ class Outcome:
     """Resident bytes, once a second."""
     peak: int = 0
     """The most that was ever resident, by the kernel's count: samples miss short peaks."""
+    read_bytes: dict[str, int] = field(default_factory=dict)
+    """What the broker has read for consumers, by source: tail (cache), ring (WAL) or bucket."""
 
     def judge(self) -> None:
         """Add what the whole run tells to the problems."""
@@ -98,15 +106,19 @@ def run(directory: Path, *, seed: int, seconds: float) -> Outcome:
         broker = BrokerProcess(directory / "broker", bucket=store.uri(), settings=_SETTINGS, environment=NOT_FORKED)
         broker.start()
         ends_at = time.monotonic() + seconds
-        with ThreadPoolExecutor(_SIDE_BY_SIDE + 3) as pool:
+        with ThreadPoolExecutor(_SIDE_BY_SIDE + 4) as pool:
             lasting = TopicLife(
                 broker.bootstrap, "lasting", Random(rng.random()), outcome.tally, burst_max=_LASTING_BURST
             )
             lives = [pool.submit(lasting.live, seconds)]
+            bursts = partial(TopicLife, broker.bootstrap, tally=outcome.tally)
             lives += [
-                pool.submit(_topics, broker.bootstrap, f"topic-{place}", Random(rng.random()), outcome.tally, ends_at)
+                pool.submit(_topics, bursts, f"topic-{place}", Random(rng.random()), _TOPIC_S, ends_at)
                 for place in range(_SIDE_BY_SIDE)
             ]
+            cache_bytes = _BUDGETS["s3.wal.cache.size"]
+            small = partial(SmallBatchTopicLife, broker.bootstrap, tally=outcome.tally, tail_cache_bytes=cache_bytes)
+            lives.append(pool.submit(_topics, small, "small", Random(rng.random()), _SMALL_BATCH_TOPIC_S, ends_at))
             around = [
                 pool.submit(_stumble, store.pid, Random(rng.random()), outcome, is_over),
                 pool.submit(_watch, broker, outcome, is_over),
@@ -123,11 +135,17 @@ def run(directory: Path, *, seed: int, seconds: float) -> Outcome:
     return outcome
 
 
-def _topics(bootstrap: str, name: str, rng: Random, tally: Tally, ends_at: float) -> None:
+def _topics(
+    new_life: Callable[[str, Random], TopicLife],
+    name: str,
+    rng: Random,
+    lifetime_s: tuple[float, float],
+    ends_at: float,
+) -> None:
     """One topic after the other."""
     number = 0
     while (left_s := ends_at - time.monotonic()) > 0:
-        TopicLife(bootstrap, f"{name}-{number}", rng, tally).live(min(left_s, rng.uniform(*_TOPIC_S)))
+        new_life(f"{name}-{number}", rng).live(min(left_s, rng.uniform(*lifetime_s)))
         number += 1
 
 
@@ -147,14 +165,22 @@ def _watch(broker: BrokerProcess, outcome: Outcome, is_over: threading.Event) ->
     while not is_over.wait(1.0) and broker.process.is_running:
         outcome.memory.append(broker.process.rss_bytes())
         outcome.peak = broker.process.rss_peak_bytes()
+        metrics = broker.metrics()  # empty if the broker did not respond in time
+        for count in re.findall(r"^automq_wal_bytes_total (\S+)", metrics, re.MULTILINE):
+            outcome.tally.wal_bytes = int(float(count))
+        for source, count in re.findall(r'^automq_read_bytes_total{source="(\w+)"} (\S+)', metrics, re.MULTILINE):
+            outcome.read_bytes[source] = int(float(count))
 
 
 def show(outcome: Outcome) -> None:
     """The report."""
     tally = outcome.tally
+    sources = ", ".join(f"{source} {count // _MIB}" for source, count in outcome.read_bytes.items())
     print(
         f"{tally.topics} topics, {tally.acked} records acknowledged and compared, {tally.read} read by all readers from the "
         f"beginning; {outcome.silences} silences of the bucket, of up to {_SILENCE_S[1]:.0f} s\n"
+        f"{tally.acked_in_small_batches} of the records in small batches; {tally.long_pauses} pauses of readers outlasted the "
+        f"tail cache; MiB read by source: {sources}\n"
         f"longest wait for an acknowledgement {tally.longest_ack_s:.2f} s (limit {_STALL_S_MAX:.0f})\n"
         f"memory at most {outcome.peak // _MIB} MiB (limit {_MEMORY_MAX // _MIB}, with budgets of {sum(_BUDGETS.values()) // _MIB})"
     )

@@ -18,6 +18,8 @@ def test_a_broker_under_everything_at_once_loses_nothing_and_stays_small(tmp_pat
     show(outcome)
     assert outcome.tally.problems == []
     assert outcome.tally.acked > 20_000
+    assert outcome.tally.acked_in_small_batches > 5_000
+    assert outcome.tally.long_pauses
     assert outcome.silences
 
 

@@ -27,7 +27,12 @@ class Tally:
     problems: list[str] = field(default_factory=list)
     topics: int = 0
     acked: int = 0
+    acked_in_small_batches: int = 0
     read: int = 0
+    long_pauses: int = 0
+    """Pauses of readers during which the broker wrote more than its tail cache holds."""
+    wal_bytes: int = 0
+    """What the broker has written to its WAL so far; updated once a second."""
     longest_ack_s: float = 0.0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -35,13 +40,22 @@ class Tally:
 class TopicLife:
     """`live` makes the topic, uses it for `seconds`, compares everything with what was acknowledged, and deletes it."""
 
-    def __init__(self, bootstrap: str, name: str, rng: Random, tally: Tally, *, burst_max: int = _BURST_MAX) -> None:
+    def __init__(
+        self,
+        bootstrap: str,
+        name: str,
+        rng: Random,
+        tally: Tally,
+        *,
+        burst_max: int = _BURST_MAX,
+        partitions: int | None = None,
+    ) -> None:
         self._bootstrap = bootstrap
         self._name = name
         self._rng = rng
         self._tally = tally
         self._burst_max = burst_max
-        self._partitions = rng.choice([1, 4, 8])
+        self._partitions = partitions or rng.choice([1, 4, 8])
         self._acked = [0] * self._partitions
         self._lock = threading.Lock()
         self._is_over = threading.Event()
@@ -126,11 +140,15 @@ class TopicLife:
         def take(messages: list[Message]) -> None:
             for message in messages:
                 reader.take(message.partition() or 0, message.offset() or 0, message.value() or b"")
+            self._after_reading(consumer)
 
         self._follow(consumer, take, lambda: reader.records >= sum(self._acked), reader.name)
         consumer.close()
         with self._tally.lock:
             self._tally.read += reader.records
+
+    def _after_reading(self, consumer: Consumer) -> None:
+        """Called whenever a reader has checked some records. A subclass may pause the reader here."""
 
     def _come_and_go(self, group: Group, rng: Random) -> None:
         """A member for a few seconds, again and again."""
@@ -170,8 +188,8 @@ class TopicLife:
         heard_at = time.monotonic()
         while not (self._is_over.is_set() and has_all()):
             if messages := self._good(consumer.consume(500, 0.2)):
-                heard_at = time.monotonic()
                 take(messages)
+                heard_at = time.monotonic()
             elif self._is_over.is_set() and time.monotonic() - heard_at > _SILENT_S:
                 self._tell(f"{name}: nothing for {_SILENT_S:.0f} s, and not at the end")
                 return
