@@ -363,6 +363,7 @@ class Appender:
                     first, last, lsn, size, max_timestamp, count = place
                     partition.log.durable_to(Offset(last + 1))
                     self._cache.append(partition.stream_id, first, last, lsn, size, max_timestamp, count)
+                    partition.batches_in += 1
                     self.batches_total += 1
                     self.bytes_total += size
                     if partition.is_internal or partition.log.settings.is_compacted:

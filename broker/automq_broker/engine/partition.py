@@ -72,6 +72,7 @@ class Partition:
     """Identity, the log's truth, and whether this broker serves it now. One event loop owns it, so it has no lock."""
 
     __slots__ = (
+        "batches_in",
         "bytes_in",
         "bytes_out",
         "ending",
@@ -120,6 +121,7 @@ class Partition:
         self.in_flight_appends = 0
         self.ending: Counter[int] = Counter()
         """Producers whose markers are on their way to the log, or not told yet to who keeps something until then."""
+        self.batches_in = 0
         self.bytes_in = 0
         self.bytes_out = 0
 

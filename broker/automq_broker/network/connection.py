@@ -13,7 +13,7 @@ from automq_broker.network.order import WAITS_FOR
 from automq_broker.network.receiving import Block
 from automq_broker.network.responding import BARE_TOKEN, Responder
 from automq_broker.network.slot import Slot
-from automq_broker.network.values import API_VERSIONS
+from automq_broker.network.values import API_VERSIONS, PRODUCE
 from automq_broker.network.view import ConnectionView
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
@@ -24,6 +24,7 @@ from automq_broker.wire.frames import (
     decode_request,
     decode_request_header,
 )
+from automq_broker.wire.produce import batch_count
 
 if TYPE_CHECKING:
     from automq_broker.network.shared import Shared
@@ -178,10 +179,14 @@ class Connection(Responder):
                 raise CloseConnection("not authenticated" if is_nobody else "login expired")
             if is_nobody and self._gives_way(slot, frame):
                 return
+            if key == PRODUCE and self._waits_for_intake(slot, frame):
+                return
             self.view.client_id = header.client_id
             self.requests += 1
             request = SaslAuthenticateRequest(auth_bytes=frame) if is_bare else decode_request(header, frame, position)
-            if key == API_VERSIONS:
+            if key == PRODUCE:
+                shared.intake.count_batches(batch_count(request))
+            elif key == API_VERSIONS:
                 self._note_software(request)
             if shared.quotas.is_on:
                 self._answer(slot, shared.quotas.serve(shared.serve, header, request, self.view))
@@ -207,9 +212,18 @@ class Connection(Responder):
         self._shared.turns.queue(self._take_turn)
         return True
 
+    def _waits_for_intake(self, slot: Slot, frame: memoryview) -> bool:
+        """Hold a Produce request until the intake admits it."""
+        has_turn, self._has_turn = self._has_turn, False
+        if has_turn or self._shared.intake.admits(slot.size, self._take_turn):
+            return False
+        self._held = (slot, frame)
+        self._stop_reading(Block.INTAKE)
+        return True
+
     def _take_turn(self) -> None:
         self._has_turn = True
-        self._block &= ~Block.TURN
+        self._block &= ~(Block.TURN | Block.INTAKE)
         self._go_on()
 
     def _is_logging_in(self) -> bool:

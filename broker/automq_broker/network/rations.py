@@ -1,10 +1,12 @@
-"""Connections with many requests at hand share each turn of the loop.
+"""Limits on the work that clients get from one iteration of the event loop.
 
-Heartbeats, timers and the answers to all other clients need several turns. If each connection took all that it may have in
-flight, two dozen producers that do not batch would make one turn last seconds.
+Heartbeats, timers and responses need several iterations, and a consumer gets at most one socket buffer in each. `Rations`
+limits the requests that a connection may start per iteration. `Intake` limits the work of all producers together, so that
+an overloaded broker slows its producers down and its consumers keep up.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -13,6 +15,70 @@ REQUESTS_PER_TURN: Final = 128
 
 USUAL_IN_FLIGHT: Final = 5
 """What Kafka's clients send ahead. A connection that had nothing left at hand may take as many without asking."""
+
+PRODUCED_BYTES_PER_ITERATION: Final = 96 * 1024
+"""The limit for all producers together. It must stay well below the 256 KiB that a consumer's socket takes at once."""
+
+BYTES_PER_BATCH: Final = 256
+"""What each batch counts beside its size. Without it an iteration could take a thousand batches and last 10 ms."""
+
+
+class Intake:
+    """A first-in, first-out queue that admits a fixed amount of Produce work per iteration of the event loop.
+
+    A request is always served whole. If it exceeds the limit, the following iterations admit that much less.
+    """
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._debt_bytes = 0
+        self._waiting: deque[tuple[int, float, Callable[[], None]]] = deque()
+        self._is_scheduled = False
+        self._backlog_counted_at = 0.0
+        self.requests_total = 0
+        self.waited_seconds_total = 0.0
+        """The sum of the times that requests spent in the queue."""
+        self.backlog_seconds_total = 0.0
+        """The time during which the queue was not empty."""
+
+    def admits(self, size_bytes: int, resume: Callable[[], None]) -> bool:
+        """Whether a request may be served now. If not, it is queued, and `resume` is called once it is admitted."""
+        if self._waiting or self._debt_bytes >= PRODUCED_BYTES_PER_ITERATION:
+            now = self._monotonic()
+            if not self._waiting:
+                self._backlog_counted_at = now
+            self._waiting.append((size_bytes, now, resume))
+            return False
+        self.requests_total += 1
+        self._charge(size_bytes)
+        return True
+
+    def count_batches(self, batches: int) -> None:
+        """Charge the batches of an admitted request, whose number is known only after decoding."""
+        self._charge(batches * BYTES_PER_BATCH)
+
+    def _charge(self, size_bytes: int) -> None:
+        self._debt_bytes += size_bytes
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._next_iteration)
+
+    def _next_iteration(self) -> None:
+        loop, waiting = asyncio.get_running_loop(), self._waiting
+        self._debt_bytes = max(0, self._debt_bytes - PRODUCED_BYTES_PER_ITERATION)
+        if waiting:
+            now = self._monotonic()
+            self.backlog_seconds_total += now - self._backlog_counted_at
+            self._backlog_counted_at = now
+            while waiting and self._debt_bytes < PRODUCED_BYTES_PER_ITERATION:
+                size_bytes, since, resume = waiting.popleft()
+                self._debt_bytes += size_bytes
+                self.requests_total += 1
+                self.waited_seconds_total += now - since
+                loop.call_soon(resume)  # one callback each, so that a failure affects no other connection
+        self._is_scheduled = self._debt_bytes > 0
+        if self._is_scheduled:
+            loop.call_soon(self._next_iteration)
 
 
 class Rations:
@@ -34,4 +100,4 @@ class Rations:
             loop.call_soon(go_on, ration)  # a callback each, so that one that fails strands no other
 
 
-__all__ = ["REQUESTS_PER_TURN", "USUAL_IN_FLIGHT", "Rations"]
+__all__ = ["PRODUCED_BYTES_PER_ITERATION", "REQUESTS_PER_TURN", "USUAL_IN_FLIGHT", "Intake", "Rations"]

@@ -51,9 +51,12 @@ class Block:
     RATION = 256
     """It has more requests at hand than its share of a turn of the loop; see rations.py."""
 
+    INTAKE = 512
+    """Its next Produce request waits behind those of other connections; see `rations.Intake`."""
+
     NAMES = (
         (1, "in_flight"), (2, "unsent"), (4, "memory"), (8, "one_at_a_time"), (16, "draining"), (32, "order"),
-        (64, "throttled"), (128, "turn"), (256, "ration"),
+        (64, "throttled"), (128, "turn"), (256, "ration"), (512, "intake"),
     )  # fmt: skip
 
 

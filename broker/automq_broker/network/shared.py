@@ -11,7 +11,7 @@ from automq_broker.network.budget import Budget
 from automq_broker.network.buffers import Buffers
 from automq_broker.network.meters import Meters
 from automq_broker.network.quotas import ClientQuotas
-from automq_broker.network.rations import Rations
+from automq_broker.network.rations import Intake, Rations
 from automq_broker.network.turns import Turns
 from automq_broker.network.values import Limits
 from automq_broker.network.versions import EncodedVersions
@@ -74,6 +74,7 @@ class Shared:
         self.versions = EncodedVersions()
         self.turns = Turns(clock.monotonic)
         self.rations = Rations()
+        self.intake = Intake(clock.monotonic)
         self._dirty: list[Responder] = []
         self._ready: deque[tuple[Slot, Any]] = deque()
 

@@ -153,6 +153,14 @@ def _plain_partitions(view: memoryview, position: int, count: int) -> tuple[list
     return partitions, position
 
 
+def batch_count(request: ProduceRequest) -> int:
+    """The number of batches in a request: one for each partition."""
+    count = 0
+    for topic in request.topic_data:
+        count += len(topic.partition_data)
+    return count
+
+
 _NO_LEADER = LeaderIdAndEpoch()
 
 
@@ -251,4 +259,4 @@ def _write_plain_row(sink: Sink, row: PartitionProduceResponse, version: int) ->
         codec.struct_codec(PartitionProduceResponse, version).write(sink, row)
 
 
-__all__ = ["decode_request", "encode_response", "response_row", "response_topic"]
+__all__ = ["batch_count", "decode_request", "encode_response", "response_row", "response_topic"]
