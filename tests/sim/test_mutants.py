@@ -111,10 +111,8 @@ MUTANTS = {
         (
             Edit(
                 "engine/append.py",
-                "        partition.in_flight_appends += 1\n        self._schedule_kick()\n",
-                "        partition.in_flight_appends += 1\n"
-                "        log.durable_to(Offset(outcome.last_offset + 1))\n"
-                "        self._schedule_kick()\n",
+                "        group = self._forming\n",
+                "        partition.log.durable_to(base_offset + count)\n        group = self._forming\n",
             ),
         ),
         ("I1", "I3", "I4", "I7", "read of"),

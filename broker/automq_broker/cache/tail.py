@@ -6,11 +6,12 @@ when it is read. A batch that is not in the bucket yet stays in the index when i
 from the ring by LSN; a committed one goes with its block.
 """
 
-from collections.abc import Iterable, Iterator
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from automq_broker.cache.entry import Entry
 from automq_broker.cache.run import BatchRun
@@ -18,6 +19,15 @@ from automq_broker.cache.tail_blocks import BLOCK_BYTES, PinnedBlocks, TailBlock
 from automq_broker.cache.tail_stream import ENTRY_BYTES, TailStream
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
+
+IndexRow = tuple[int, int, int, int, int, int]
+"""A batch's base offset, last offset delta, LSN, size in bytes, largest timestamp and number of records."""
+
+_EVICTED_SHARE: Final = 32
+"""One eviction frees 1/32 of the budget. COST: it visits every stream, which would be too much work for each block."""
+
+_BATCHES_PER_READ_MAX: Final = 4096
+"""A bound on the views in one partition's response. The rest comes with the next fetch."""
 
 
 class Backlog(NamedTuple):
@@ -112,31 +122,67 @@ class TailCache:
         max_timestamp: int,
         records_count: int,
     ) -> None:
-        """Add a durable batch, in LSN order over all streams and contiguous in its stream.
+        """Add a durable batch that follows the last one of its stream.
 
         Its bytes are found if the block at its LSN is held, else (recovery) it is indexed only. Raises Bug on a gap in
         the stream's offsets.
         """
+        self.extend(
+            stream_id, [(base_offset, last_offset - base_offset, lsn, size_bytes, max_timestamp, records_count)]
+        )
+
+    def extend(self, stream_id: StreamId, batches: Sequence[IndexRow]) -> int:
+        """Add consecutive batches of one stream as `append` does, and return the sum of their sizes."""
         stream = self._streams.get(stream_id)
         if stream is None:
-            stream = self._streams[stream_id] = TailStream(stream_id, base_offset)
-        elif base_offset != stream.end:
-            raise Bug(f"stream {stream_id}: a batch at offset {base_offset} follows {stream.end}")
-        stream.end = last_offset + 1
-        stream.uncommitted_bytes += size_bytes
-        stream.base.append(base_offset)
-        stream.delta.append(last_offset - base_offset)
-        stream.lsn.append(lsn)
-        stream.size.append(size_bytes)
-        stream.timestamp.append(max_timestamp)
-        stream.count.append(records_count)
-        self._uncommitted_bytes += size_bytes
-        self._batches += 1
-        self.end_lsn = lsn + size_bytes
-        blocks = self._blocks
-        blocks.note(lsn, stream)
-        if blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
+            stream = self._streams[stream_id] = TailStream(stream_id, Offset(batches[0][0]))
+        added_bytes = 0
+        for base_offset, delta, lsn, size, max_timestamp, count in batches:
+            if base_offset != stream.end:
+                raise Bug(f"stream {stream_id}: a batch at offset {base_offset} follows {stream.end}")
+            stream.end = base_offset + delta + 1
+            stream.base.append(base_offset)
+            stream.delta.append(delta)
+            stream.lsn.append(lsn)
+            stream.size.append(size)
+            stream.timestamp.append(max_timestamp)
+            stream.count.append(count)
+            added_bytes += size
+        if lsn >= self.end_lsn:
+            self.end_lsn = lsn + size
+        stream.uncommitted_bytes += added_bytes
+        self._uncommitted_bytes += added_bytes
+        self._batches += len(batches)
+        if self._blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
             self._evict_to_budget()
+        return added_bytes
+
+    def views(
+        self, stream_id: StreamId, offset: int, limit_offset: int, max_bytes: int
+    ) -> tuple[list[memoryview], int, int] | None:
+        """Return the bytes of whole batches from the one that contains `offset`, their size, and the next offset.
+
+        The batches end below `limit_offset` and fit into `max_bytes`, except that the first is returned whatever its size.
+        Returns None if memory does not have the first. The views keep whole WAL buffers alive.
+        """
+        stream = self._streams.get(stream_id)
+        if stream is None or offset >= stream.end:
+            return None
+        base = stream.base
+        start = bisect_right(base, offset, stream.head) - 1
+        if start < stream.head or stream.lsn[start] < self._blocks.held_from:
+            return None
+        end = len(base) if limit_offset >= stream.end else stream.position(limit_offset)
+        if end - start > _BATCHES_PER_READ_MAX:
+            end = start + _BATCHES_PER_READ_MAX
+        sizes = stream.size[start:end]
+        size = sum(sizes)
+        if size > max_bytes and end - start > 1:
+            del sizes[max(1, bisect_right(list(accumulate(sizes)), max_bytes)) :]
+            end, size = start + len(sizes), sum(sizes)
+        if not size:
+            return None
+        return self._blocks.bodies(stream.lsn[start:end], sizes), size, base[end - 1] + stream.delta[end - 1] + 1
 
     def read(
         self, stream_id: StreamId, offset: int, limit_offset: int, max_bytes: int, max_batches: int
@@ -294,11 +340,16 @@ class TailCache:
         )
 
     def _evict_to_budget(self) -> None:
-        """Let the oldest blocks go until the budget holds, and with them the committed batches in them."""
-        blocks = self._blocks
-        while len(blocks) and self.used_bytes > self.budget_bytes:
+        """Evict the oldest blocks, and the committed batches in them, until a part of the budget is free."""
+        blocks, kept_bytes = self._blocks, self.budget_bytes - self.budget_bytes // _EVICTED_SHARE
+        if not len(blocks):
+            return
+        while len(blocks) and self.used_bytes > kept_bytes:
             self._evicted_blocks += 1
-            for stream in blocks.pop():
+            blocks.pop()
+        held_from = blocks.held_from
+        for stream in [each for each in self._streams.values() if each.lsn[each.head] < held_from]:
+            if stream.base[stream.head] < stream.committed_end:
                 self._drop_evicted(stream)
 
     def _drop_evicted(self, stream: TailStream) -> None:
@@ -320,4 +371,4 @@ class TailCache:
         self._uncommitted_bytes -= size
 
 
-__all__ = ["Backlog", "Entry", "TailCache", "TailStatistics"]
+__all__ = ["Backlog", "Entry", "IndexRow", "TailCache", "TailStatistics"]

@@ -1,16 +1,14 @@
 """The newest blocks of the WAL as they were written: the memory that the tail cache serves from."""
 
-from array import array
 from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Final
 
-from automq_broker.cache.tail_stream import TailStream
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn
 
-BLOCK_BYTES: Final = 520
-"""Counted per block beside its bytes: the view, the set of its streams, their places. Measured with tracemalloc."""
+BLOCK_BYTES: Final = 380
+"""Counted per block beside its bytes: the view, the LSN, and their places in two lists. Measured with tracemalloc."""
 
 NOTHING_HELD: Final = 1 << 63
 _HEAD_SLACK: Final = 512
@@ -23,7 +21,7 @@ class Blocks:
         """How far a record's body lies behind its LSN, and behind the start of a block into which it goes on."""
         self._record_header_bytes = record_header_bytes
         self._block_header_bytes = block_header_bytes
-        self._lsns = array("q")
+        self._lsns: list[int] = []  # COST: a list is searched in a third of the time of an array
         self._views: list[memoryview | None] = []
         self._head = 0
         self.held_from: int = NOTHING_HELD
@@ -49,9 +47,15 @@ class Blocks:
     def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
         """As `body`, of several records that are held, one behind the other."""
         views: list[memoryview] = []
-        for body in map(self.body, lsns, sizes):
-            assert body is not None
-            views += body
+        starts, blocks, head = self._lsns, self._views, self._head
+        for lsn, size in zip(lsns, sizes):  # noqa: B905 - COST: the keyword takes longer than a batch
+            i = bisect_right(starts, lsn, head) - 1
+            start = lsn - starts[i] + self._record_header_bytes
+            view = blocks[i][start : start + size]  # type: ignore[index]  # it is held
+            if len(view) == size:
+                views.append(view)
+            else:
+                views += self.body(lsn, size) or ()
         return views
 
 
@@ -62,11 +66,10 @@ class PinnedBlocks(Blocks):
 
 
 class TailBlocks(Blocks):
-    """The blocks that the cache holds now, and whose batches lie in them."""
+    """The blocks that the cache holds now."""
 
     def __init__(self, record_header_bytes: int, block_header_bytes: int) -> None:
         super().__init__(record_header_bytes, block_header_bytes)
-        self._streams: list[set[TailStream]] = []
         self.cost_bytes = 0
         """Of all blocks: their bytes, and BLOCK_BYTES for each."""
 
@@ -94,29 +97,20 @@ class TailBlocks(Blocks):
             self.held_from = lsn
         self._lsns.append(lsn)
         self._views.append(view)
-        self._streams.append(set())
         self.cost_bytes += len(view) + BLOCK_BYTES
 
-    def note(self, lsn: int, stream: TailStream) -> None:
-        """A batch of `stream` begins at `lsn`: when the block that holds it goes, `pop` names the stream."""
-        if lsn >= self.held_from:
-            at = -1 if lsn >= self._lsns[-1] else bisect_right(self._lsns, lsn, self._head) - 1
-            self._streams[at].add(stream)
-
-    def pop(self) -> set[TailStream]:
-        """Let go of the oldest block; returns the streams that were noted in it."""
+    def pop(self) -> None:
+        """Let go of the oldest block."""
         head = self._head
-        view, streams = self._views[head], self._streams[head]
+        view = self._views[head]
         assert view is not None
         self.cost_bytes -= len(view) + BLOCK_BYTES
         self._views[head] = None
-        self._streams[head] = set()
         self._head = head = head + 1
         self.held_from = self._lsns[head] if head < len(self._lsns) else NOTHING_HELD
         if head == len(self._lsns) or (head > _HEAD_SLACK and head * 2 > len(self._lsns)):
-            del self._lsns[:head], self._views[:head], self._streams[:head]
+            del self._lsns[:head], self._views[:head]
             self._head = 0
-        return streams
 
 
 __all__ = ["BLOCK_BYTES", "PinnedBlocks", "TailBlocks"]

@@ -70,8 +70,12 @@ class Admission:
         self.timed_out_total = 0
 
     def is_free(self, size_bytes: int) -> bool:
-        """Whether an append of this size enters without waiting; the hot path asks only this."""
-        return not self._clients and not self._internal and self._free_bytes() - size_bytes > self._soft_free
+        """Whether an append of this size enters without waiting."""
+        return size_bytes < self.bytes_without_waiting()
+
+    def bytes_without_waiting(self) -> int:
+        """Appends that are together smaller than this enter at once."""
+        return 0 if self._clients or self._internal else self._free_bytes() - self._soft_free
 
     def enter_or_wait(
         self,

@@ -7,21 +7,23 @@ WAL. The high watermark moves at the same moment and never earlier. A failed wri
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 
-from automq_broker.cache.tail import TailCache
+from automq_broker.cache.tail import IndexRow, TailCache
 from automq_broker.contract.histogram import Histogram
 from automq_broker.engine.admission import Admission
 from automq_broker.engine.batch_header import checked_header
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.engine.sender import Sender
+from automq_broker.engine.waiting import Waiters
 from automq_broker.kernel.errors import Bug, ClientFault
-from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset
+from automq_broker.kernel.ids import Lsn, Offset
 from automq_broker.log.admission import check_batch
 from automq_broker.log.partition import Duplicate
 from automq_broker.ports import Buffer, Clock, WalDevice, WalWriteFailed
-from automq_broker.wal.format import BLOCK_ALIGNMENT, RecordHeader, RecordKind
+from automq_broker.wal.format import BLOCK_ALIGNMENT
 from automq_broker.wal.writer import WalWriter, Write
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -30,20 +32,22 @@ from automq_broker.wire.markers import Marker
 Done = Callable[[Appended | BaseException], None]
 """Called once, on the loop: with the place when the batch is durable, or with the ClientFault that refused it."""
 
-_Place = tuple[Offset, Offset, Lsn, int, int, int]
-"""(first offset, last offset, LSN, size in bytes, max timestamp, records) of a batch: what the tail cache indexes."""
-
-_Ack = tuple[Partition | None, _Place | None, Appended, Done]
-"""(partition, what to index, answer, whom to tell): what a group owes when it is durable. A retry indexes nothing."""
-
-_NOWHERE = Appended(Offset(-1), -1, Offset(-1))
-
 RECORD_OVERHEAD_BYTES = 4096 + 128
 """What a lone record may cost in the ring beyond its batch: a block header, its own header, padding."""
 
 
+@dataclass(slots=True)
+class _Group:
+    """The batches that go to the device together, and the callbacks that run once they are durable."""
+
+    batches: dict[Partition, list[IndexRow]] = field(default_factory=dict)
+    acks: list[Callable[[], None]] = field(default_factory=list)
+    end_lsn: int = 0
+    started_at: float = 0.0
+
+
 class Appender:
-    """The only writer of the WAL. `on_durable` gets partitions and sizes of each group; `fail(error)` ends the process.
+    """The only writer of the WAL. `on_durable()` is called after each group; `fail(error)` ends the process.
 
     `send_answers` is called behind the acks of writes that ended together, when appending is safe again.
     `when_ours(tell)` calls `tell` once it is certain that the log was still this process's when it was asked.
@@ -58,8 +62,8 @@ class Appender:
         admission: Admission,
         config: EngineConfig,
         clock: Clock,
-        broker_epoch: BrokerEpoch,
-        on_durable: Callable[[list[tuple[Partition, int]]], None],
+        waiters: Waiters,
+        on_durable: Callable[[], None],
         send_answers: Callable[[], None],
         when_ours: Callable[[Callable[[], None]], None],
         fail: Callable[[BaseException], None],
@@ -70,14 +74,14 @@ class Appender:
         self._admission = admission
         self._config = config
         self._clock = clock
-        self._broker_epoch = broker_epoch
+        self._waiters = waiters
         self._on_durable = on_durable
         self._send_answers = send_answers
         self._when_ours = when_ours
         self._fail = fail
         self._loop = asyncio.get_running_loop()
-        self._forming: list[_Ack] = []
-        self._groups: deque[tuple[Lsn, list[_Ack], float]] = deque()
+        self._forming: _Group | None = None
+        self._groups: deque[_Group] = deque()
         self._kick_scheduled = False
         self._next_group_at = 0.0
         self._pace_timer: asyncio.TimerHandle | None = None
@@ -166,18 +170,30 @@ class Appender:
         """
         self._when_ours(partial(done, gap))
 
+    def write(self, partition: Partition, batch: Buffer, base_offset: Offset, count: int, max_timestamp: int) -> None:
+        """Copy a batch to which its log has just given offsets into the next group. The ring must have room for it."""
+        lsn = self._writer.append_batch(partition.stream_id, partition.stream_epoch, base_offset, count, batch)
+        group = self._forming
+        if group is None:
+            group = self._forming = _Group()
+        group.batches.setdefault(partition, []).append((base_offset, count - 1, lsn, len(batch), max_timestamp, count))
+        if not self._kick_scheduled:  # at the end of this iteration, so that one burst of requests becomes one group
+            self._kick_scheduled = True
+            self._loop.call_soon(self._end_turn)
+
+    def when_durable(self, ack: Callable[[], None]) -> None:
+        """Call `ack` when everything written so far is durable; at once if it already is."""
+        if self._forming is not None:
+            self._forming.acks.append(ack)
+        elif self._groups:
+            self._groups[-1].acks.append(ack)
+        else:
+            ack()
+
     def wait_durable(self) -> "asyncio.Future[None]":
         """Resolves when everything appended so far is durable (at once if it already is)."""
         future: asyncio.Future[None] = self._loop.create_future()
-        if not self._forming and not self._groups:
-            future.set_result(None)
-            return future
-
-        def done(_: Appended | BaseException) -> None:
-            if not future.done():
-                future.set_result(None)
-
-        self._join_last_group((None, None, _NOWHERE, done))
+        self.when_durable(lambda: None if future.done() else future.set_result(None))
         return future
 
     @property
@@ -236,19 +252,13 @@ class Appender:
             self._answer_duplicate(partition, outcome, done)
             return
         base_offset, append_time_ms = outcome.base_offset, outcome.append_time_ms
-        max_timestamp, count = header.max_timestamp, header.records_count
+        max_timestamp = header.max_timestamp
         if append_time_ms >= 0:
             max_timestamp = append_time_ms
             batch = _writable(batch)
             records.stamp_log_append_time(batch, append_time_ms)
-        epoch = partition.stream_epoch
-        fields = RecordKind.BATCH, partition.stream_id, epoch, self._broker_epoch, base_offset, count
-        lsn, _, segments = self._writer.append(tuple.__new__(RecordHeader, fields), batch)
-        records.stamp(segments[0], base_offset, epoch)
-        place = (base_offset, outcome.last_offset, lsn, len(batch), max_timestamp, count)
-        self._forming.append((partition, place, Appended(base_offset, append_time_ms, log.start_offset), done))
-        partition.in_flight_appends += 1
-        self._schedule_kick()
+        self.write(partition, batch, base_offset, header.records_count, max_timestamp)
+        self.when_durable(partial(done, Appended(base_offset, append_time_ms, log.start_offset)))
 
     def _answer_duplicate(self, partition: Partition, outcome: Duplicate, done: Done) -> None:
         """A retry is answered with the original place, but not before the original is durable."""
@@ -260,17 +270,7 @@ class Appender:
                 f"producer state is ahead of the log: stream {partition.stream_id} lacks offset {outcome.last_offset}"
             )
         else:
-            partition.in_flight_appends += 1
-            self._join_last_group((partition, None, answer, done))
-
-    def _join_last_group(self, ack: _Ack) -> None:
-        (self._forming if self._forming else self._groups[-1][1]).append(ack)
-
-    def _schedule_kick(self) -> None:
-        """At the end of this turn of the loop, so that one burst of requests becomes one group."""
-        if not self._kick_scheduled:
-            self._kick_scheduled = True
-            self._loop.call_soon(self._end_turn)
+            self.when_durable(partial(done, answer))
 
     def _end_turn(self) -> None:
         """COST: a write that is over at once is acknowledged at once; a later turn would read and write the next first."""
@@ -284,10 +284,11 @@ class Appender:
         if self._config.group_interval_s and self._is_too_early():
             return
         writes = self._writer.cut(self.durable_lsn)
-        if self._forming:
-            end_lsn = writes[-1].end_lsn if writes else self._writer.appended_lsn
-            self._groups.append((end_lsn, self._forming, self._loop.time()))
-            self._forming = []
+        if (group := self._forming) is not None:
+            group.end_lsn = writes[-1].end_lsn if writes else self._writer.appended_lsn
+            group.started_at = self._loop.time()
+            self._groups.append(group)
+            self._forming = None
             self.groups_total += 1
         self._hand_over(writes)
 
@@ -339,10 +340,8 @@ class Appender:
         if write.lsn is not None:
             self._cache.hold(write.lsn, write.data)  # ORDER: before the batches that lie in it
         self.durable_lsn = self._writer.completed(write)
-        while self._groups and self._groups[0][0] <= self.durable_lsn:
-            _, acks, started = self._groups.popleft()
-            self.write_seconds.observe(self._loop.time() - started)
-            self._acknowledge(acks)
+        while self._groups and self._groups[0].end_lsn <= self.durable_lsn:
+            self._acknowledge(self._groups.popleft())
         if self._forming or self._writer.has_pending:
             self._kick()
         elif self._quiet is not None:
@@ -354,24 +353,30 @@ class Appender:
         if self._quiet is not None and not self._quiet.done() and self._writer.is_quiet:
             self._quiet.set_result(None)
 
-    def _acknowledge(self, acks: list[_Ack]) -> None:
-        durable: list[tuple[Partition, int]] = []
-        for partition, place, answer, done in acks:
-            if partition is not None:
-                partition.in_flight_appends -= 1
-                if place is not None and partition.is_held:
-                    first, last, lsn, size, max_timestamp, count = place
-                    partition.log.durable_to(Offset(last + 1))
-                    self._cache.append(partition.stream_id, first, last, lsn, size, max_timestamp, count)
-                    partition.batches_in += 1
-                    self.batches_total += 1
-                    self.bytes_total += size
-                    if partition.is_internal or partition.log.settings.is_compacted:
-                        self.compacted_bytes_total += size
-                    durable.append((partition, size))
-            done(answer)
+    def _acknowledge(self, group: _Group) -> None:
+        """Make the batches of a durable group readable, once for each partition, and acknowledge them."""
+        self.write_seconds.observe(self._loop.time() - group.started_at)
+        awaited = []
+        for partition, batches in group.batches.items():
+            if not partition.is_held:
+                continue
+            log, last = partition.log, batches[-1]
+            log.durable_to(last[0] + last[1] + 1)
+            size = self._cache.extend(partition.stream_id, batches)
+            partition.batches_in += len(batches)
+            self.batches_total += len(batches)
+            self.bytes_total += size
+            if partition.is_internal or log.is_compacted:
+                self.compacted_bytes_total += size
+            if partition.waits:
+                awaited.append((partition, size))
+        for ack in group.acks:
+            ack()
         # COST: fetches are woken last, or each ack would wait for the answers to all consumers of its partition.
-        self._on_durable(durable)
+        for partition, size in awaited:
+            if partition.waits:
+                self._waiters.appended(partition, size)
+        self._on_durable()
 
     def _arm_idle_block(self) -> None:
         """After the last ack of a burst, one more block proves it durable to a later recovery."""

@@ -70,7 +70,8 @@ class Closer:
 
     def _can_go(self, partition: Partition) -> bool:
         """Whether it is to go still, and its last records can be uploaded: not while its producers' state is being read."""
-        has_rest = partition.in_flight_appends > 0 or self._uploader.waiting_bytes_of(partition.stream_id) > 0
+        is_appending = partition.log.end_offset > partition.log.high_watermark
+        has_rest = is_appending or self._uploader.waiting_bytes_of(partition.stream_id) > 0
         is_loading = has_rest and not partition.log.producers.is_complete
         return self._open_partitions.is_unwanted(partition) and not is_loading
 

@@ -100,10 +100,10 @@ class TransactionalAppends:
             self._engine.append(partition, batch, done, timeout_s=timeout_s)  # refused there, in Kafka's words
             return
         key = (partition, header.producer_id, header.producer_epoch)
-        line = self._lines.get(key)
-        if line is None and _is_open(partition, header):
+        if self.is_verified(*key):
             self._engine.append(partition, batch, done, timeout_s=timeout_s)
             return
+        line = self._lines.get(key)
         if self._is_full and (line is None or self._clock.monotonic() < line.overdue_at):
             self._make_room()
         if self._is_full:
@@ -116,6 +116,10 @@ class TransactionalAppends:
             return
         line = self._lines[key] = _Line(who, self._clock.monotonic() + _OVERDUE_S, [waiting])
         self._start_task("first records of a transaction", self._join(partition, line, header))
+
+    def is_verified(self, partition: Partition, producer_id: int, epoch: int) -> bool:
+        """Whether the producer's transaction is open in the partition, and none of its batches waits for the coordinator."""
+        return (partition, producer_id, epoch) not in self._lines and partition.open_epoch(producer_id) == epoch
 
     async def enter(self, partition: Partition, who: Transacting, entrant: Entrant) -> None:
         """Have a partition take part; the records must be appended in the step in which this returns.

@@ -227,7 +227,7 @@ class OpenPartitions:
         if not partition.is_open:
             return
         partition.is_open = False
-        self._waiters.closed(partition.stream_id)
+        self._waiters.closed(partition)
         for callback in self._closed_callbacks:
             callback(partition)
 

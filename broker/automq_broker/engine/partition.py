@@ -29,6 +29,13 @@ class Appended:
     is_duplicate: bool = False
 
 
+class Wait(Protocol):
+    """A fetch that waits for records."""
+
+    def appended(self, size_bytes: int) -> None: ...
+    def wake(self) -> None: ...
+
+
 class _Read(Protocol):
     @property
     def segments(self) -> list[memoryview]: ...
@@ -77,7 +84,6 @@ class Partition:
         "bytes_out",
         "ending",
         "engine",
-        "in_flight_appends",
         "index",
         "is_held",
         "is_internal",
@@ -88,6 +94,7 @@ class Partition:
         "stream_id",
         "topic",
         "topic_id",
+        "waits",
     )
 
     engine: DataPath
@@ -118,7 +125,8 @@ class Partition:
         """Serves clients: takes appends, answers fetches."""
         self.is_held = True
         """Its records are this broker's to upload; while it closes it is still held, and not open any more."""
-        self.in_flight_appends = 0
+        self.waits: dict[Wait, None] = {}
+        """The fetches that wait for its next records, oldest first; see `engine.waiting`."""
         self.ending: Counter[int] = Counter()
         """Producers whose markers are on their way to the log, or not told yet to who keeps something until then."""
         self.batches_in = 0

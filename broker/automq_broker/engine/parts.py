@@ -12,11 +12,11 @@ from automq_broker.engine.append import Appender
 from automq_broker.engine.closing import Closer
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.fast_append import FastAppender
 from automq_broker.engine.given import Budgets, Identity, Outside, TopicSettings
 from automq_broker.engine.marker_orders import MarkerOrders
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.open_close import OpenPartitions
-from automq_broker.engine.partition import Partition
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.producer_ids import ProducerIds
 from automq_broker.engine.producer_state import ProducerStateReader
@@ -158,12 +158,6 @@ class Parts:
     @cached_property
     def appender(self) -> Appender:
         """From a checked batch to a durable one."""
-
-        def wake(batches: list[tuple[Partition, int]]) -> None:
-            for partition, size_bytes in batches if self.waiters.waiting else ():
-                self.waiters.appended(partition, size_bytes)
-            self.uploader.trigger.wake()
-
         return Appender(
             writer=self.writer,
             device=self.outside.device,
@@ -171,11 +165,22 @@ class Parts:
             admission=self.admission,
             config=self.config,
             clock=self.outside.clock,
-            broker_epoch=self.broker_epoch,
-            on_durable=wake,
+            waiters=self.waiters,
+            on_durable=lambda: self.uploader.trigger.wake(),  # noqa: PLW0108 - it needs what needs this
             send_answers=self.outside.send_answers,
             when_ours=lambda tell: self.ring_keeper.when_ours(tell),  # noqa: PLW0108 - it needs what needs this
             fail=self.supervisor.fail,
+        )
+
+    @cached_property
+    def fast_appender(self) -> FastAppender:
+        """Appends the usual batches of a Produce request in one loop."""
+        return FastAppender(
+            open_partitions=self.open_partitions,
+            admission=self.admission,
+            validator=self.validator,
+            appender=self.appender,
+            clock=self.outside.clock,
         )
 
     @cached_property

@@ -110,20 +110,11 @@ class Reader:
         limit = log.readable_end(isolation)
         if offset >= limit or max_bytes <= 0:
             return _answer(log, [], 0)
-        tail_start = self._cache.tail_start(partition.stream_id)
-        if tail_start is None or offset < tail_start or (transactions and offset < transactions.aborted_from):
+        if transactions and offset < transactions.aborted_from:
             return None
-        entries = self._cache.read(partition.stream_id, offset, limit, max_bytes, _BATCHES_IN_MEMORY_MAX)
-        segments: list[memoryview] = []
-        size, end = 0, offset
-        for entry in entries:
-            if entry.segments is None:
-                break
-            segments.extend(entry.segments)
-            size += entry.size_bytes
-            end = Offset(entry.last_offset + 1)
-        if not segments:
+        if (found := self._cache.views(partition.stream_id, offset, limit, max_bytes)) is None:
             return None
+        segments, size, end = found
         self.tail_bytes_total += size
         aborted = () if transactions is None else transactions.aborted_among(offset, end)
         return _answer(log, segments, size, aborted, end < limit)

@@ -9,7 +9,7 @@ Another codec may make many times as much of it: that has a budget until the bat
 import asyncio
 import uuid
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Container, Coroutine
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -99,6 +99,8 @@ class Validator:
         self._onward = onward
         self._start_task = start_task
         self._lanes: dict[StreamId, deque[_Waiting]] = {}
+        self.busy_streams: Container[StreamId] = self._lanes
+        """A live view of the partitions for which `is_busy` holds."""
         self._grown = ByteGate(config.grown_bytes_max)
         self._grown_of: WeakValueDictionary[uuid.UUID, ByteGate] = WeakValueDictionary()
         """By topic, while it has batches here."""
@@ -209,6 +211,21 @@ class Validator:
             del self._lanes[partition.stream_id]
 
 
+def is_stored_as_sent(batch: Buffer, fields: tuple[int, ...], settings: LogSettings) -> bool:
+    """A quick test that `look` would accept a small batch unchanged, given a valid header with these fields.
+
+    False means only that `look` has to decide.
+    """
+    _, _, _, _, _, attributes, _, first_ms, max_ms, _, _, _, count = fields
+    return (
+        not attributes & batches.COMPRESSION_MASK
+        and count <= INLINE_RECORDS
+        and settings.compression_type in ("producer", "uncompressed")
+        and 0 <= first_ms <= max_ms
+        and records.largest_delta_if_keyed(batch, count) == max_ms - first_ms
+    )
+
+
 def _is_small(header: records.BatchHeader, settings: LogSettings) -> bool:
     return (
         not header.compression
@@ -260,4 +277,4 @@ def _check_size(size: int, settings: LogSettings) -> None:
         )
 
 
-__all__ = ["Validator", "look"]
+__all__ = ["Validator", "is_stored_as_sent", "look"]

@@ -2,69 +2,77 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 
 from automq_broker.engine.partition import Partition
-from automq_broker.kernel.ids import StreamId
 
 
 class _Wait:
-    __slots__ = ("future", "left", "streams", "timer")
+    __slots__ = ("future", "left", "partitions")
 
-    def __init__(self, streams: list[StreamId], left: int, future: "asyncio.Future[None]") -> None:
-        self.streams = streams
+    def __init__(self, partitions: Sequence[Partition], left: int, future: "asyncio.Future[None]") -> None:
+        self.partitions = partitions
         self.left = left
         self.future = future
-        self.timer: asyncio.TimerHandle | None = None
+
+    def appended(self, size_bytes: int) -> None:
+        """Count bytes that became readable in one of the partitions."""
+        self.left -= size_bytes
+        if self.left <= 0:
+            self.wake()
+
+    def wake(self) -> None:
+        """End the wait. COST: it leaves its partitions at once, so that the rest of a WAL write does not visit it."""
+        if not self.future.done():
+            self.future.set_result(None)
+        self.leave()
+
+    def leave(self) -> None:
+        """Remove the wait from its partitions."""
+        partitions, self.partitions = self.partitions, ()
+        for partition in partitions:
+            partition.waits.pop(self, None)
 
 
 class Waiters:
-    """Bytes are counted per wait, so a fetch with min_bytes wakes once. An append without waiters costs one lookup."""
+    """The long polls of one broker. Bytes are counted per wait, so a fetch with min_bytes wakes once.
+
+    Each partition lists its waits in `Partition.waits`, so an append without waiters costs one test.
+    """
 
     def __init__(self) -> None:
-        self._by_stream: dict[StreamId, dict[_Wait, None]] = {}
+        self._waits: set[_Wait] = set()
 
     def wait(self, partitions: Sequence[Partition], min_bytes: int, deadline: float) -> "asyncio.Future[None]":
         """Resolves after `min_bytes` became readable in these partitions together, or at `deadline` (loop time)."""
         loop = asyncio.get_running_loop()
-        wait = _Wait([partition.stream_id for partition in partitions], max(1, min_bytes), loop.create_future())
-        for stream_id in wait.streams:
-            self._by_stream.setdefault(stream_id, {})[wait] = None
-        wait.timer = loop.call_at(deadline, self._wake, wait)
-        wait.future.add_done_callback(lambda _: self._forget(wait))  # a cancelled fetch leaves nothing behind
+        wait = _Wait(tuple(partitions), max(1, min_bytes), loop.create_future())
+        for partition in partitions:
+            partition.waits[wait] = None
+        self._waits.add(wait)
+        wait.future.add_done_callback(partial(self._forget, wait, loop.call_at(deadline, wait.wake)))
         return wait.future
 
     def appended(self, partition: Partition, size_bytes: int) -> None:
         """These bytes became readable."""
-        waits = self._by_stream.get(partition.stream_id)
-        if waits:
-            for wait in list(waits):
-                wait.left -= size_bytes
-                if wait.left <= 0:
-                    self._wake(wait)
+        for wait in list(partition.waits):
+            wait.appended(size_bytes)
 
-    def closed(self, stream_id: StreamId) -> None:
+    def closed(self, partition: Partition) -> None:
         """The partition is not served here any more: waiting fetches must look again."""
-        for wait in list(self._by_stream.get(stream_id, ())):
-            self._wake(wait)
+        for wait in list(partition.waits):
+            wait.wake()
 
     @property
     def waiting(self) -> int:
-        """Distinct streams that a fetch waits for."""
-        return len(self._by_stream)
+        """Distinct partitions that a fetch waits for."""
+        return len({partition for wait in self._waits for partition in wait.partitions})
 
-    def _wake(self, wait: _Wait) -> None:
-        if not wait.future.done():
-            wait.future.set_result(None)
-
-    def _forget(self, wait: _Wait) -> None:
-        if wait.timer is not None:
-            wait.timer.cancel()
-        for stream_id in wait.streams:
-            waits = self._by_stream.get(stream_id)
-            if waits is not None:
-                waits.pop(wait, None)
-                if not waits:
-                    del self._by_stream[stream_id]
+    def _forget(self, wait: _Wait, timer: asyncio.TimerHandle, _future: object) -> None:
+        """Also called for a cancelled fetch, which so leaves nothing behind."""
+        timer.cancel()
+        wait.leave()
+        self._waits.remove(wait)
 
 
 __all__ = ["Waiters"]

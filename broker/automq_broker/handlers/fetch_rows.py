@@ -24,7 +24,7 @@ from automq_broker.wire.fetch import response_row
 _IDS_SINCE = 13
 _ENDPOINTS_SINCE = 16
 
-_COPIED_BYTES_MAX = 1 << 20
+COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
 holds no more than it is while it is unread; a large one holds little beside itself."""
 
@@ -139,7 +139,7 @@ def fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     is_taken = budget.take(answer, limit)
     ask.is_short = not is_taken or limit < ask.want.partition_max_bytes
     if is_taken:
-        is_copied = budget.room <= _COPIED_BYTES_MAX and answer.size_bytes > 0
+        is_copied = budget.room <= COPIED_BYTES_MAX and answer.size_bytes > 0
         row.records = [memoryview(b"".join(answer.segments))] if is_copied else answer.segments
         ask.size_bytes = answer.size_bytes
         if answer.aborted:
@@ -206,4 +206,4 @@ def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) 
         )
 
 
-__all__ = ["fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]
+__all__ = ["COPIED_BYTES_MAX", "fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]

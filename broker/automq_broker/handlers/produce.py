@@ -1,5 +1,6 @@
 """Produce (key 0), versions 3-13; 0-2 are advertised and refused, as Kafka does for old librdkafka's compression check.
 
+Usual batches take `engine.fast_append`; every other batch takes `_produce`, in the order of the request.
 Checked: acks, one v2 batch per partition, CRC, size, timestamps, sequence (log/ and engine/append), zstd only from v7,
 topic ids from v13, writes to internal topics. Transactional batches go through `engine.joining`; while the cluster has no
 transactions they are TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
@@ -14,6 +15,9 @@ marker counts as unknown there, where Kafka demands sequence 0; under transactio
 Behind an unknown producer's batch of several records that is too large, those in flight get NOT_ENOUGH_REPLICAS once: Kafka
 appends them, and then refuses the parts in which Java's producer sends that batch again.
 """
+
+from collections.abc import Iterator
+from functools import partial
 
 from automq_broker.engine.append import Done
 from automq_broker.engine.joining import Transacting
@@ -43,6 +47,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.produce import response_row, response_topic
 
 _ZSTD, _ZSTD_SINCE = 4, 7
+_CODECS, _CODECS_BEFORE_ZSTD = frozenset(range(_ZSTD + 1)), frozenset(range(_ZSTD))
 _IDS_SINCE = 13
 _MAGIC_AT, _ATTRIBUTES_AT = 16, 22
 _WITHOUT_LOG_START = frozenset(
@@ -69,7 +74,7 @@ _ADMIN_CLIENT_ID = "__admin_client"
 class _Pending(Later):
     """One request's partitions on their way to the WAL; resolves the answer, if one is sent, when the last has arrived."""
 
-    __slots__ = ("context", "is_silent", "left", "response")
+    __slots__ = ("context", "has_usual", "is_silent", "left", "response")
 
     def __init__(self, request: ProduceRequest, context: RequestContext) -> None:
         Later.__init__(self)
@@ -77,6 +82,8 @@ class _Pending(Later):
         self.context = context
         self.response = ProduceResponse()
         self.left = 1
+        """One for the request with all batches of the fast path, and one for each other batch."""
+        self.has_usual = False
 
     def arrived(self) -> None:
         self.left -= 1
@@ -99,13 +106,56 @@ def handle(request: ProduceRequest, context: RequestContext) -> Later | ProduceR
         answered = response_topic(topic, rows)
         response.responses.append(answered)
         name = _permitted(topic, context)
-        for data in topic.partition_data:
+        batches = iter(topic.partition_data)
+        while (data := _append_usual(name, batches, pending, request, answered)) is not None:
             row = response_row(data.index)
             rows.append(row)
             _produce(name, data, row, pending, request, answered)
-    pending.arrived()
+    if pending.has_usual:
+        context.services.engine.appender.when_durable(pending.arrived)
+    else:
+        pending.arrived()
     answer = _finish(request, context, response)
     return answer if pending.is_done else pending
+
+
+def _append_usual(
+    name: str | ClientFault,
+    batches: Iterator[PartitionProduceData],
+    pending: _Pending,
+    request: ProduceRequest,
+    topic: TopicProduceResponse,
+) -> PartitionProduceData | None:
+    """Append a topic's next batches on the fast path. Returns the first that needs `_produce`, or None at the end."""
+    if isinstance(name, ClientFault):
+        return next(batches, None)
+    context, rows = pending.context, topic.partition_responses
+    attributes = _CODECS if context.api_version >= _ZSTD_SINCE else _CODECS_BEFORE_ZSTD
+    is_transactional = bool(request.transactional_id) and has_transactions(context)
+    if is_transactional:
+        attributes = frozenset(codec | TRANSACTIONAL for codec in attributes)
+    has_refusals = context.connection_id in context.services.refused_batches.connections
+    passes = partial(_waits_for_nothing, topic, context) if is_transactional or has_refusals else None
+    before = len(rows)
+    unusual = context.services.engine.fast_appender.append(name, batches, rows, attributes, passes)
+    pending.has_usual |= len(rows) > before
+    return unusual
+
+
+def _waits_for_nothing(
+    topic: TopicProduceResponse, context: RequestContext, partition: Partition, data: PartitionProduceData
+) -> bool:
+    """Whether a batch depends neither on an earlier refusal nor on an answer of its transaction coordinator."""
+    services = context.services
+    position = position_of(context.connection_id, topic, data.index, data.records)
+    if position is None:
+        return True
+    if services.refused_batches.concerns(position):
+        return False
+    if services.transactions is None or not _is_transactional(data.records):
+        return True
+    _, _, _, producer_id, epoch = position[0]
+    return services.transactions.appends.is_verified(partition, producer_id, epoch)
 
 
 def _is_id_denied(transactional_id: str, request: ProduceRequest, context: RequestContext) -> bool:

@@ -61,12 +61,19 @@ class RefusedBatches:
     def __init__(self) -> None:
         self._codes: OrderedDict[tuple[_Pipeline, int], int] = OrderedDict()
         """Each under the sequence that follows the refused batch."""
+        self.connections: dict[int, int] = {}
+        """The number of refusals of each connection that has any."""
+
+    def concerns(self, position: Position) -> bool:
+        """Whether `check` has anything to do for this batch."""
+        pipeline, first, following = position
+        return (pipeline, first) in self._codes or (pipeline, following) in self._codes
 
     def check(self, position: Position) -> None:
         """A batch arrives. Raises the ClientFault of the batch before it, if that was refused and has not come again."""
         if self._codes:
             pipeline, first, following = position
-            self._codes.pop((pipeline, following), None)
+            self._pop(pipeline, following)
             if (fault := self._passed_on(pipeline, first)) is not None:
                 raise fault
 
@@ -91,12 +98,20 @@ class RefusedBatches:
             self._note(pipeline, following, ErrorCode.NOT_ENOUGH_REPLICAS)
 
     def _note(self, pipeline: _Pipeline, following: int, code: int) -> None:
+        if (pipeline, following) not in self._codes:
+            self.connections[pipeline[0]] = self.connections.get(pipeline[0], 0) + 1
         self._codes[pipeline, following] = code
         if len(self._codes) > REFUSALS_MAX:
-            self._codes.popitem(last=False)
+            self._pop(*next(iter(self._codes)))
+
+    def _pop(self, pipeline: _Pipeline, sequence: int) -> int | None:
+        code = self._codes.pop((pipeline, sequence), None)
+        if code is not None and (left := self.connections.pop(pipeline[0]) - 1):
+            self.connections[pipeline[0]] = left
+        return code
 
     def _passed_on(self, pipeline: _Pipeline, sequence: int) -> ClientFault | None:
-        code = self._codes.pop((pipeline, sequence), None)
+        code = self._pop(pipeline, sequence)
         return None if code is None else ClientFault(code, "the batch before this one was refused, and comes first")
 
 

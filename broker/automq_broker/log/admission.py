@@ -1,8 +1,8 @@
 """What a batch must look like to enter a partition, and Kafka's exact refusal when it does not.
 
-The order of the checks is Kafka's, since a batch with two faults must get the code of the first. The common good
-batch never comes here: `PartitionLog.prepare` recognises it with one expression and asks `check_batch` only when that
-says no; a property test holds the two together.
+The order of the checks is Kafka's, since a batch with two faults must get the code of the first. The usual good
+batch never comes here: `PartitionLog.prepare_usual` recognises it with one expression. A property test checks that it
+accepts nothing that `check_batch` refuses.
 Source: Kafka's UnifiedLog.analyzeAndValidateRecords, LogValidator.validateBatch, ProduceRequest.validateRecords.
 """
 

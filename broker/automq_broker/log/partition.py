@@ -7,6 +7,7 @@ ends the process (ARCHITECTURE, law 4).
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Final
 
 from automq_broker.kernel.errors import Bug, Corrupt
 from automq_broker.kernel.ids import Offset, StreamId
@@ -20,8 +21,10 @@ from automq_broker.log.admission import (
 )
 from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.producers import ProducerStates
-from automq_broker.wire.batches import LOG_OVERHEAD_BYTES, MAGIC, BatchHeader
+from automq_broker.wire.batches import LOG_OVERHEAD_BYTES, MAGIC, TRANSACTIONAL, BatchHeader
 from automq_broker.wire.markers import Marker
+
+NOT_USUAL: Final = Offset(-1)
 
 
 class Isolation(IntEnum):
@@ -84,6 +87,7 @@ class PartitionLog:
         "end_offset",
         "has_transactions",
         "high_watermark",
+        "is_compacted",
         "leader_epoch",
         "looks_inside",
         "producers",
@@ -152,6 +156,7 @@ class PartitionLog:
     def configure(self, settings: LogSettings) -> None:
         """Use other topic settings from the next batch on."""
         self._settings = settings
+        self.is_compacted = settings.is_compacted
         self.looks_inside = settings.looks_inside
         self._is_log_append_time = settings.is_log_append_time
         self._batch_length_max = settings.max_message_bytes - LOG_OVERHEAD_BYTES
@@ -166,30 +171,11 @@ class PartitionLog:
         The offsets are taken and the producer's state moves at once: the caller must append exactly this batch, in the
         order of the calls. Raises ClientFault with Kafka's code; then nothing has changed. The CRC is the caller's.
         """
-        delta = header.last_offset_delta
-        producer_id = header.producer_id
+        check_batch(header, self._settings, now_ms)
         is_log_append_time = self._is_log_append_time
-        if not (
-            0 <= header.attributes <= ZSTD
-            and header.magic == MAGIC
-            and header.base_offset == 0
-            and 0 <= delta == header.records_count - 1
-            and BATCH_LENGTH_MIN <= header.batch_length <= self._batch_length_max
-            and RECORD_BYTES_MIN * (delta + 1)
-            <= (header.batch_length - BATCH_LENGTH_MIN) * (SHRINK_MAX if header.attributes else 1)
-            and (producer_id < 0 or header.base_sequence >= 0)
-            and (
-                is_log_append_time
-                or (
-                    header.max_timestamp - now_ms <= self._after_max_ms
-                    and now_ms - header.base_timestamp <= self._before_max_ms
-                )
-            )
-        ):
-            check_batch(header, self._settings, now_ms)
         base_offset = self.end_offset
-        last_offset = Offset(base_offset + delta)
-        if producer_id >= 0:
+        last_offset = Offset(base_offset + header.last_offset_delta)
+        if header.producer_id >= 0:
             producers = self.producers
             seen = producers.check(header, now_ms)
             if seen is not None:
@@ -198,6 +184,34 @@ class PartitionLog:
             producers.update(header, last_offset, now_ms if is_log_append_time else header.max_timestamp, now_ms)
         self.end_offset = Offset(last_offset + 1)
         return Accepted(base_offset, last_offset, now_ms if is_log_append_time else -1)
+
+    def prepare_usual(self, fields: tuple[int, ...], now_ms: int) -> Offset:
+        """Do what `prepare` does for the usual batch, at a third of the cost, and return its base offset.
+
+        `fields` are those of a BatchHeader. The usual batch is valid, keeps its own timestamps, and is the next one of
+        its producer. For any other batch this returns NOT_USUAL and changes nothing, and `prepare` decides.
+        """
+        zero, length, _, magic, _, attributes, delta, first_ms, max_ms, producer_id, epoch, sequence, count = fields
+        codec = attributes & ~TRANSACTIONAL
+        if not (
+            0 <= codec <= ZSTD
+            and magic == MAGIC
+            and zero == 0
+            and 0 <= delta == count - 1
+            and length <= self._batch_length_max
+            and RECORD_BYTES_MIN * count <= (length - BATCH_LENGTH_MIN) * (SHRINK_MAX if codec else 1)
+            and 0 <= max_ms <= now_ms + self._after_max_ms
+            and now_ms - first_ms <= self._before_max_ms
+            and not self._is_log_append_time
+        ):
+            return NOT_USUAL
+        base_offset = self.end_offset
+        if producer_id >= 0 and not self.producers.advance(
+            producer_id, epoch, sequence, delta, base_offset + delta, max_ms, now_ms, codec != attributes
+        ):
+            return NOT_USUAL
+        self.end_offset = base_offset + count  # type: ignore[assignment]  # COST: Offset() is a call
+        return base_offset
 
     def prepare_marker(self, header: BatchHeader, marker: Marker, now_ms: int) -> Accepted:
         """As `prepare`, for the batch with which a coordinator ends a transaction. A repeated one takes an offset, too.
@@ -228,13 +242,13 @@ class PartitionLog:
         self.end_offset = self.high_watermark = Offset(last_offset + 1)
         self._transactions.settle(self.high_watermark)
 
-    def durable_to(self, offset: Offset) -> bool:
+    def durable_to(self, offset: int) -> bool:
         """All below `offset` is durable now; True if that moves the high watermark. Raises Bug above the end."""
         if offset > self.end_offset:
             raise Bug(f"stream {self.stream_id}: durable to {offset}, but the log ends at {self.end_offset}")
         if offset <= self.high_watermark:
             return False
-        self.high_watermark = offset
+        self.high_watermark = offset  # type: ignore[assignment]  # COST: Offset() is a call
         self._transactions.settle(offset)
         return True
 
@@ -271,4 +285,4 @@ class PartitionLog:
         self.producers.check_invariants()
 
 
-__all__ = ["Accepted", "Duplicate", "Isolation", "LogStatistics", "PartitionLog"]
+__all__ = ["NOT_USUAL", "Accepted", "Duplicate", "Isolation", "LogStatistics", "PartitionLog"]

@@ -2,6 +2,7 @@
 
 from array import array
 from collections.abc import Iterator
+from struct import Struct
 from typing import Final, NamedTuple
 
 WINDOW_BATCHES: Final = 5
@@ -18,6 +19,9 @@ EPOCH_MAX: Final = 32767
 NO_TRANSACTION: Final = -1
 EVICTED_SHARE: Final = 16
 """Where producers are too many, 1/16 of them go at once, which makes the search for those cheap per producer."""
+
+_pack_fields: Final = Struct(f"={FIELDS}q").pack
+"""COST: an array takes packed bytes in half the time that it needs for four integers."""
 
 
 class BatchSeen(NamedTuple):
@@ -102,7 +106,7 @@ class Producer:
             self.window = window + array("q", batch)  # COST: `extend` would reserve room that is never used
         else:
             del window[:FIELDS]
-            window.extend(batch)
+            window.frombytes(_pack_fields(*batch))
 
     def batches(self) -> Iterator[BatchSeen]:
         """The last five, oldest first."""

@@ -15,6 +15,7 @@ from automq_broker.log import checkpoint
 from automq_broker.log.entries import Entries
 from automq_broker.log.producer import (
     EVICTED_SHARE,
+    FIELDS,
     KEPT_FIELDS,
     NO_EPOCH,
     NO_TRANSACTION,
@@ -160,6 +161,37 @@ class ProducerStates:
         self.changes += 1
         if changes_count:
             self._keep_budget()
+
+    def advance(
+        self,
+        producer_id: int,
+        epoch: int,
+        sequence: int,
+        delta: int,
+        last_offset: int,
+        timestamp: int,
+        now_ms: int,
+        is_transactional: bool,
+    ) -> bool:
+        """Do `check` and `update` in one step for the usual batch: the next one of a known producer.
+
+        Returns False and changes nothing for any other batch, also for one that would begin a transaction.
+        """
+        entry = self._table.get(producer_id)
+        if (
+            entry is None
+            or entry.epoch != epoch
+            or not entry.window
+            or entry.window[-FIELDS] + 1 != sequence
+            or (entry.transaction_start != NO_TRANSACTION) != is_transactional
+            or (is_transactional and producer_id in self.entering.late)
+            or producer_id in self.resends.skipped
+        ):
+            return False
+        entry.note(((sequence + delta) & SEQUENCE_MAX, delta, last_offset, timestamp))
+        entry.active_ms = now_ms
+        self.changes += 1
+        return True
 
     def expire(self, now_ms: int) -> int:
         """Forget producers that were silent for the expiration time; the number forgotten. O(producers).

@@ -98,6 +98,10 @@ class Transactions:
         later = self._aborted[bisect_left(self._aborted, offset, key=_MARKER) :]
         return [each for each in later if each.first_offset < end]
 
+    def is_free_of_aborts(self, offset: int, end: int) -> bool:
+        """Whether it is known here that a reader of [offset, end) meets no aborted transaction."""
+        return offset >= self.aborted_from and not (self._aborted and self.aborted_among(offset, end))
+
     def aborted_at(self, start: int, end: int) -> list[Aborted]:
         """Those whose marker lies in [start, end)."""
         first, last = (bisect_left(self._aborted, offset, key=_MARKER) for offset in (start, end))

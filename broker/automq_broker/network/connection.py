@@ -5,7 +5,7 @@ Source for close-or-answer: Kafka's SocketServer; frames too large, undecodable 
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from automq_broker.kernel.errors import CloseConnection
 from automq_broker.network.answers import ALWAYS_BYTES
@@ -177,21 +177,12 @@ class Connection(Responder):
             is_nobody = self.view.principal is None
             if (is_nobody or self.active_at > self.view.expires_at) and key not in shared.limits.before_authentication:
                 raise CloseConnection("not authenticated" if is_nobody else "login expired")
-            if is_nobody and self._gives_way(slot, frame):
-                return
-            if key == PRODUCE and self._waits_for_intake(slot, frame):
+            if (is_nobody and self._gives_way(slot, frame)) or (key == PRODUCE and self._waits_for_intake(slot, frame)):
                 return
             self.view.client_id = header.client_id
             self.requests += 1
             request = SaslAuthenticateRequest(auth_bytes=frame) if is_bare else decode_request(header, frame, position)
-            if key == PRODUCE:
-                shared.intake.count_batches(batch_count(request))
-            elif key == API_VERSIONS:
-                self._note_software(request)
-            if shared.quotas.is_on:
-                self._answer(slot, shared.quotas.serve(shared.serve, header, request, self.view))
-            else:
-                self._answer(slot, shared.serve(header, request, self.view))
+            self._answer(slot, self._dispatch(header, request))
         except UnsupportedVersion:
             self._refuse(slot, "unsupported")
         except WireError:
@@ -201,6 +192,17 @@ class Connection(Responder):
         except BaseException:
             slot.release()
             raise
+
+    def _dispatch(self, header: RequestHeader, request: Any) -> Any:
+        """Pass a decoded request to its handler, and return what that returns."""
+        shared = self._shared
+        if header.api_key == PRODUCE:
+            shared.intake.count_batches(batch_count(request))
+        elif header.api_key == API_VERSIONS:
+            self._note_software(request)
+        if shared.quotas.is_on:
+            return shared.quotas.serve(shared.serve, header, request, self.view)
+        return shared.serve(header, request, self.view)
 
     def _gives_way(self, slot: Slot, frame: memoryview) -> bool:
         """Hold a request of a login until its turn, unless that has come."""

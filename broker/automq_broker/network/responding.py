@@ -35,6 +35,9 @@ BARE_TOKEN = RequestHeader(SASL_AUTHENTICATE, 0, 0, None)
 _JOINED_BYTES_MAX = 16 * 1024
 """Answers up to here together are copied into one piece, which costs less than handing over the pieces."""
 
+_JOINED_PIECE_BYTES = 4096
+"""So are larger answers whose pieces have at most this size on average, as those with many small batches."""
+
 _CHECK_S = 1.0
 """`check` is called as often as this, and looks after whatever takes longer."""
 _TIMER_S = 0.002
@@ -225,7 +228,7 @@ class Responder(Receiver):
         self._out, self._out_bytes = [], 0
         if len(out) == 1:
             transport.write(out[0])
-        elif size <= _JOINED_BYTES_MAX or self._must_copy(transport):
+        elif size <= max(_JOINED_BYTES_MAX, len(out) * _JOINED_PIECE_BYTES) or self._must_copy(transport):
             transport.write(b"".join(out))
         else:
             self._keep(0 if self.view.is_tls else max(0, kept_alive(out) - size))  # TLS sends an encrypted copy

@@ -14,7 +14,7 @@ covered whole by the record's CRC. Record CRCs are seeded with LSN and generatio
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -46,6 +46,9 @@ _BLOCK_MAGIC = 0x4B424C57  # "WLBK"
 _BLOCK = struct.Struct("<II QqQQ IIIIII")
 _BLOCK_CRC = struct.Struct("<I")
 _RECORD = struct.Struct("<IB3x qqqq iI")
+_BATCH_START = struct.Struct(">qii")
+"""Base offset, length and leader epoch of a Kafka batch. The length counts the bytes after `_BATCH_LENGTH_END`."""
+_BATCH_LENGTH_END = 12
 _ZEROS = bytes(BLOCK_ALIGNMENT)
 assert _BLOCK.size == BLOCK_HEADER_BYTES
 assert _RECORD.size == RECORD_HEADER_BYTES
@@ -64,13 +67,11 @@ class RecordKind(IntEnum):
 
 
 _KINDS = {int(kind): kind for kind in RecordKind}
+_BATCH = int(RecordKind.BATCH)
 
 
 class RecordHeader(NamedTuple):
-    """Says whose batch this is; it covers the offsets [base_offset, base_offset + count).
-
-    COST: a named tuple, since one is made per batch on the produce path; a frozen dataclass takes three times as long.
-    """
+    """Says whose batch this is; it covers the offsets [base_offset, base_offset + count)."""
 
     kind: RecordKind
     stream_id: StreamId
@@ -132,9 +133,26 @@ def decode_block_header(data: Bytes, at: int = 0) -> BlockHeader | None:
 
 
 def encode_record_header(target: memoryview, at: int, record: RecordHeader, length: int) -> None:
-    """Write a record's header with an empty CRC; `seal_record` fills it in when the batch is final."""
+    """Write a record's header with an empty CRC; `seal_records` fills it in when the batch is final."""
     kind, stream_id, stream_epoch, broker_epoch, base_offset, count = record
     _RECORD.pack_into(target, at, 0, kind, stream_id, stream_epoch, broker_epoch, base_offset, count, length)
+
+
+def encode_batch_record(
+    target: memoryview,
+    at: int,
+    stream_id: int,
+    stream_epoch: int,
+    broker_epoch: int,
+    base_offset: int,
+    count: int,
+    batch: Bytes,
+) -> None:
+    """Write a whole record for a Kafka batch, with the base offset and leader epoch set in the copy of the batch."""
+    size, start = len(batch), at + RECORD_HEADER_BYTES
+    _RECORD.pack_into(target, at, 0, _BATCH, stream_id, stream_epoch, broker_epoch, base_offset, count, size)
+    target[start : start + size] = batch
+    _BATCH_START.pack_into(target, start, base_offset, size - _BATCH_LENGTH_END, stream_epoch)
 
 
 def decode_record_header(data: Bytes, at: int) -> tuple[int, RecordHeader, int] | None:
@@ -161,11 +179,23 @@ def record_crc(data: Bytes, at: int, lsn: int, generation: int, whole_body: Sequ
     return crc
 
 
-def seal_record(target: memoryview, at: int, lsn: int, generation: int, whole_body: Sequence[Bytes] | None) -> int:
-    """Fill in the record's CRC and return it."""
-    crc = record_crc(target, at, lsn, generation, whole_body)
-    _BLOCK_CRC.pack_into(target, at, crc)
-    return crc
+def seal_records(
+    block: memoryview, lsn: int, generation: int, positions: Sequence[int], bodies: Mapping[int, Sequence[Bytes]]
+) -> list[int]:
+    """Fill in and return the CRCs of the records at `positions` of the block at `lsn`.
+
+    `bodies` has the whole body of each record that is not a Kafka batch. COST: for batches, `record_crc` is written out.
+    """
+    crcs = []
+    for at in positions:
+        if at in bodies:
+            crc = record_crc(block, at, lsn + at, generation, bodies[at])
+        else:
+            seed = ((lsn + at) // BLOCK_ALIGNMENT ^ generation) & 0xFFFFFFFF
+            crc = crc32c(block[at + 4 : at + RECORD_HEADER_BYTES + BATCH_CRC_FROM], seed)
+        _BLOCK_CRC.pack_into(block, at, crc)
+        crcs.append(crc)
+    return crcs
 
 
 def batch_crc_is_valid(segments: Sequence[Bytes]) -> bool:
@@ -206,9 +236,10 @@ __all__ = [
     "combined_crc",
     "decode_block_header",
     "decode_record_header",
+    "encode_batch_record",
     "encode_block_header",
     "encode_record_header",
     "is_zero",
     "record_crc",
-    "seal_record",
+    "seal_records",
 ]

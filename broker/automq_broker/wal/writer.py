@@ -1,16 +1,16 @@
 """Groups of records become blocks: copied once into aligned memory, sealed when cut, durable in the order of the log.
 
-The engine appends, stamps offsets into the views that it gets back, and cuts; what `cut` returns goes to the device in
-that order, and each confirmed write comes back through `completed`. Nothing here waits.
+The engine appends and cuts; what `cut` returns goes to the device in that order,
+and each confirmed write comes back through `completed`. Nothing here waits.
 """
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from automq_broker.kernel.errors import Bug, Corrupt, Retry
-from automq_broker.kernel.ids import Lsn
+from automq_broker.kernel.ids import BrokerEpoch, Lsn, Offset, StreamEpoch, StreamId
 from automq_broker.wal.extract import extract_record
 from automq_broker.wal.format import (
     BATCH_BYTES_MIN,
@@ -25,12 +25,14 @@ from automq_broker.wal.format import (
     RecordKind,
     aligned,
     combined_crc,
+    encode_batch_record,
     encode_block_header,
     encode_record_header,
-    seal_record,
+    seal_records,
 )
 from automq_broker.wal.ring import ReadAt, Ring
 from automq_broker.wal.superblock import SUPERBLOCK_BYTES, Superblock, encode_superblock
+from automq_broker.wire.batches import stamp
 
 Slab = memoryview
 """Writable memory, aligned to 4 KiB, a multiple of 4 KiB long. Views of it live on in caches."""
@@ -74,8 +76,12 @@ class _Block:
     view: memoryview
     first_record: int
     used: int
-    records: list[tuple[int, tuple[memoryview, ...] | None]]
-    """(position in the block, whole body or None for a Kafka batch) of each record that starts here."""
+    usable: int
+    """The bytes that it may use without a new check of the free space in the ring."""
+    records: list[int] = field(default_factory=list)
+    """The position of each record that starts here."""
+    raw_bodies: dict[int, tuple[memoryview, ...]] = field(default_factory=dict)
+    """The bodies of those that are not Kafka batches, by position."""
 
 
 class WalWriter:
@@ -109,6 +115,25 @@ class WalWriter:
 
     # appending
 
+    def append_batch(
+        self, stream_id: StreamId, stream_epoch: StreamEpoch, base_offset: Offset, count: int, batch: Bytes
+    ) -> int:
+        """Append a checked Kafka batch, set its base offset and leader epoch in the copy, and return its LSN.
+
+        Raises Retry as `append` does.
+        """
+        block = self._open
+        if block is not None and (end := block.used + RECORD_HEADER_BYTES + len(batch)) <= block.usable:
+            at = block.used
+            encode_batch_record(block.view, at, stream_id, stream_epoch, self._epoch, base_offset, count, batch)
+            block.records.append(at)
+            block.used = end
+            return block.lsn + at
+        record = RecordHeader(RecordKind.BATCH, stream_id, stream_epoch, BrokerEpoch(self._epoch), base_offset, count)
+        lsn, _, segments = self.append(record, batch)
+        stamp(segments[0], base_offset, stream_epoch)
+        return lsn
+
     def append(self, record: RecordHeader, batch: Bytes) -> Placed:
         """Copy one record behind the last one and return the views of its body inside the ring's memory.
 
@@ -135,7 +160,9 @@ class WalWriter:
             segments: tuple[memoryview, ...] = (target,)
         else:
             segments = self._append_spanning(block, body)
-        block.records.append((at, None if record.kind is RecordKind.BATCH else segments))
+        block.records.append(at)
+        if record.kind is not RecordKind.BATCH:
+            block.raw_bodies[at] = segments
         last = self._open
         assert last is not None
         return tuple.__new__(Placed, (lsn, last.lsn + last.used, segments))
@@ -171,7 +198,8 @@ class WalWriter:
             self._slab = self._allocate(wanted)
         lsn = self._ring.end_lsn
         size = min(BLOCK_BYTES_MAX, len(self._slab), self._ring.bytes_to_end(lsn))
-        self._open = _Block(lsn, self._slab[:size], 0, BLOCK_HEADER_BYTES, [])
+        usable = min(size, self._ring.limit_lsn - lsn - _RESERVE_BYTES)
+        self._open = _Block(lsn, self._slab[:size], 0, BLOCK_HEADER_BYTES, usable)
         return self._open
 
     def _close(self) -> None:
@@ -285,7 +313,7 @@ class WalWriter:
 
     def _seal(self, block: _Block, durable_upto: Lsn, end_lsn: Lsn) -> Write:
         view = block.view
-        crcs = [seal_record(view, at, block.lsn + at, self._generation, body) for at, body in block.records]
+        crcs = seal_records(view, block.lsn, self._generation, block.records, block.raw_bodies)
         view[block.used :] = _ZEROS[: len(view) - block.used]
         self._ring.chain = encode_block_header(
             view,

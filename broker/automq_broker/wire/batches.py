@@ -18,7 +18,9 @@ LOG_OVERHEAD_BYTES = 12
 """Base offset and length field: what `batch_length` does not count."""
 
 MAGIC = 2
-_MAGIC_AT, _CRC_AT, _CHECKED_FROM, _MAX_TIMESTAMP_AT, _LEADER_EPOCH_AT = 16, 17, 21, 35, 12
+_MAGIC_AT, _CRC_AT, _MAX_TIMESTAMP_AT, _LEADER_EPOCH_AT = 16, 17, 35, 12
+CHECKED_FROM = 21
+"""The CRC covers the bytes from here to the end of the batch."""
 
 COMPRESSION_MASK = 0x07
 LOG_APPEND_TIME = 0x08
@@ -110,7 +112,7 @@ def crc_is_valid(view: Buffer) -> bool:
     if len(view) < BATCH_HEADER_BYTES:
         return False
     (stated,) = _UINT32.unpack_from(view, _CRC_AT)
-    return bool(crc32c(memoryview(view)[_CHECKED_FROM:]) == stated)
+    return bool(crc32c(memoryview(view)[CHECKED_FROM:]) == stated)
 
 
 def stamp(buffer: bytearray | memoryview, base_offset: int, leader_epoch: int) -> None:
@@ -121,30 +123,30 @@ def stamp(buffer: bytearray | memoryview, base_offset: int, leader_epoch: int) -
 
 def stamp_log_append_time(buffer: bytearray | memoryview, timestamp_ms: int) -> None:
     """Make `timestamp_ms` the timestamp of every record of one whole batch, in place, and renew the checksum."""
-    attributes = _INT16.unpack_from(buffer, _CHECKED_FROM)[0] | LOG_APPEND_TIME
-    _INT16.pack_into(buffer, _CHECKED_FROM, attributes)
+    attributes = _INT16.unpack_from(buffer, CHECKED_FROM)[0] | LOG_APPEND_TIME
+    _INT16.pack_into(buffer, CHECKED_FROM, attributes)
     _INT64.pack_into(buffer, _MAX_TIMESTAMP_AT, timestamp_ms)
     stamp_crc(buffer)
 
 
 def stamp_create_time(buffer: bytearray | memoryview, max_timestamp_ms: int) -> None:
     """Let every record of one whole batch keep its own timestamp, the largest being `max_timestamp_ms`, in place."""
-    attributes = _INT16.unpack_from(buffer, _CHECKED_FROM)[0] & ~LOG_APPEND_TIME
-    _INT16.pack_into(buffer, _CHECKED_FROM, attributes)
+    attributes = _INT16.unpack_from(buffer, CHECKED_FROM)[0] & ~LOG_APPEND_TIME
+    _INT16.pack_into(buffer, CHECKED_FROM, attributes)
     _INT64.pack_into(buffer, _MAX_TIMESTAMP_AT, max_timestamp_ms)
     stamp_crc(buffer)
 
 
 def clear_delete_horizon(buffer: bytearray | memoryview) -> None:
     """Take the delete horizon off one whole batch, in place; its records keep their timestamps."""
-    _INT16.pack_into(buffer, _CHECKED_FROM, _INT16.unpack_from(buffer, _CHECKED_FROM)[0] & ~DELETE_HORIZON)
+    _INT16.pack_into(buffer, CHECKED_FROM, _INT16.unpack_from(buffer, CHECKED_FROM)[0] & ~DELETE_HORIZON)
     stamp_crc(buffer)
 
 
 def stamp_crc(buffer: bytearray | memoryview) -> None:
     """Write the checksum of one whole batch in place."""
     view = memoryview(buffer)
-    _UINT32.pack_into(view, _CRC_AT, crc32c(view[_CHECKED_FROM:]))
+    _UINT32.pack_into(view, _CRC_AT, crc32c(view[CHECKED_FROM:]))
 
 
 def empty_batch(base_offset: int, count: int, leader_epoch: int, timestamp_ms: int) -> bytes:
@@ -192,6 +194,7 @@ def iter_headers(view: Buffer) -> Iterator[tuple[int, BatchHeader]]:
 
 __all__ = [
     "BATCH_HEADER_BYTES",
+    "CHECKED_FROM",
     "COMPRESSION_MASK",
     "CONTROL",
     "DELETE_HORIZON",

@@ -7,6 +7,8 @@ Source: FetchRequest.json, FetchResponse.json.
 """
 
 import struct
+from collections.abc import Sequence
+from functools import lru_cache
 
 from automq_broker.wire import codec
 from automq_broker.wire.apis.k01_fetch import (
@@ -25,6 +27,7 @@ from automq_broker.wire.apis.k01_fetch import (
 )
 from automq_broker.wire.primitives import (
     MAX_ITEMS,
+    Buffer,
     Cursor,
     Sink,
     WireError,
@@ -38,7 +41,7 @@ from automq_broker.wire.tuned import check_count, compact_count, compact_end, pl
 
 _new = object.__new__
 _REQUEST_FROM = 9
-_RESPONSE_FROM = 11
+_RESPONSE_FROM = PLAIN_ROWS_FROM = 11
 _FLEXIBLE_FROM = 12
 _TOPIC_IDS_FROM = 13
 _REPLICA_STATE_FROM = 15
@@ -185,6 +188,9 @@ _ANSWER_PLAIN = struct.Struct(">ihqqqiii")
 _ANSWER_FLEXIBLE = struct.Struct(">ihqqqBi")
 """The same with a compact count of aborted transactions; the length of the records follows as a varint."""
 
+_ANSWER_FLEXIBLE_EMPTY = struct.Struct(">i2xqqqBiBx")
+"""A whole flexible row without an error, records or tagged fields."""
+
 _NO_DIVERGENCE, _NO_LEADER, _NO_SNAPSHOT = EpochEndOffset(), LeaderIdAndEpoch(), SnapshotId()
 
 
@@ -198,6 +204,20 @@ def response_row(index: int, aborted: list[AbortedTransaction] | None) -> Partit
     row.aborted_transactions = aborted
     row.records = []
     return row
+
+
+class PlainRows(list[tuple[int, int, int, int, int, Sequence[Buffer]]]):
+    """Rows of a topic that have no error, tagged field or aborted transaction. They replace its list of PartitionData.
+
+    Each is (index, high watermark, last stable offset, log start offset, size of the records, their segments). Only for
+    versions from PLAIN_ROWS_FROM. COST: a tuple is made and encoded in a third of the time of a PartitionData.
+    """
+
+    __slots__ = ("is_read_committed",)
+
+    def __init__(self, *, is_read_committed: bool) -> None:
+        self.is_read_committed = is_read_committed
+        """The list of aborted transactions is empty instead of null."""
 
 
 def encode_response(sink: Sink, message: FetchResponse, version: int) -> None:
@@ -234,8 +254,32 @@ def _write_flexible_topic(sink: Sink, topic: FetchableTopicResponse, version: in
         write_uvarint(sink.head, len(name) + 1)
         sink.head += name
     write_uvarint(sink.head, len(topic.partitions) + 1)
-    _write_flexible_rows(sink, topic.partitions, version)
+    if isinstance(topic.partitions, PlainRows):
+        _write_flexible_tuples(sink, topic.partitions)
+    else:
+        _write_flexible_rows(sink, topic.partitions, version)
     sink.head.append(0)
+
+
+def _write_flexible_tuples(sink: Sink, rows: PlainRows) -> None:
+    parts: list[Buffer] = []
+    aborted = int(rows.is_read_committed)
+    for index, high_watermark, stable, start, size, segments in rows:
+        if size:
+            parts.append(_ANSWER_FLEXIBLE.pack(index, 0, high_watermark, stable, start, aborted, -1) + _length(size))
+            parts += segments
+            parts.append(b"\0")
+        else:
+            parts.append(_ANSWER_FLEXIBLE_EMPTY.pack(index, high_watermark, stable, start, aborted, -1, 1))
+    sink.pass_through(parts)
+
+
+@lru_cache(maxsize=1024)
+def _length(size: int) -> bytes:
+    """The compact length of so many bytes."""
+    encoded = bytearray()
+    write_uvarint(encoded, size + 1)
+    return bytes(encoded)
 
 
 def _write_flexible_rows(sink: Sink, rows: list[PartitionData], version: int) -> None:
@@ -279,7 +323,19 @@ def _encode_plain(sink: Sink, message: FetchResponse) -> None:
         sink.head += _INT16.pack(len(name))
         sink.head += name
         sink.head += _INT32.pack(len(topic.partitions))
-        _write_plain_rows(sink, topic.partitions)
+        if isinstance(topic.partitions, PlainRows):
+            _write_plain_tuples(sink, topic.partitions)
+        else:
+            _write_plain_rows(sink, topic.partitions)
+
+
+def _write_plain_tuples(sink: Sink, rows: PlainRows) -> None:
+    parts: list[Buffer] = []
+    aborted = 0 if rows.is_read_committed else -1
+    for index, high_watermark, stable, start, size, segments in rows:
+        parts.append(_ANSWER_PLAIN.pack(index, 0, high_watermark, stable, start, aborted, -1, size))
+        parts += segments
+    sink.pass_through(parts)
 
 
 def _write_plain_rows(sink: Sink, rows: list[PartitionData]) -> None:
@@ -296,4 +352,4 @@ def _write_plain_rows(sink: Sink, rows: list[PartitionData]) -> None:
             sink.pass_through(segments)
 
 
-__all__ = ["decode_request", "encode_response", "response_row"]
+__all__ = ["PLAIN_ROWS_FROM", "PlainRows", "decode_request", "encode_response", "response_row"]

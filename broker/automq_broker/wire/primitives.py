@@ -63,9 +63,8 @@ class Sink:
         self.parts.append(self.head)
         self.parts_size += len(self.head)
         self.head = bytearray()
-        for segment in segments:
-            self.parts.append(segment)
-            self.parts_size += len(segment)
+        self.parts += segments
+        self.parts_size += sum(map(len, segments))
 
 
 Reader = Callable[[Cursor], Any]

@@ -171,12 +171,14 @@ def response_topic(asked: TopicProduceData, rows: list[PartitionProduceResponse]
     return topic
 
 
-def response_row(index: int) -> PartitionProduceResponse:
+def response_row(index: int, base_offset: int = 0, log_start_offset: int = -1) -> PartitionProduceResponse:
     """A partition's row with its defaults. Replace its `current_leader`, never change it: all rows share one."""
     row = _new(PartitionProduceResponse)
     row.index = index
-    row.error_code = row.base_offset = 0
-    row.log_append_time_ms = row.log_start_offset = -1
+    row.error_code = 0
+    row.base_offset = base_offset
+    row.log_append_time_ms = -1
+    row.log_start_offset = log_start_offset
     row.record_errors = []
     row.error_message = None
     row.current_leader = _NO_LEADER
@@ -215,8 +217,7 @@ def _encode_flexible(sink: Sink, message: ProduceResponse, version: int) -> None
             write_uvarint(head, len(name) + 1)
             head += name
         write_uvarint(head, len(topic.partition_responses) + 1)
-        for row in topic.partition_responses:
-            _write_flexible_row(sink, row, version)
+        _write_flexible_rows(sink, topic.partition_responses, version)
         head.append(0)
     head += _INT32.pack(message.throttle_time_ms)
     write_tags = codec.struct_codec(ProduceResponse, version).write_tags
@@ -226,14 +227,13 @@ def _encode_flexible(sink: Sink, message: ProduceResponse, version: int) -> None
         head.append(0)
 
 
-def _write_flexible_row(sink: Sink, row: PartitionProduceResponse, version: int) -> None:
-    leader = row.current_leader
-    is_short = not row.record_errors and row.error_message is None
-    if not is_short or leader.leader_id != -1 or leader.leader_epoch != -1:
-        codec.struct_codec(PartitionProduceResponse, version).write(sink, row)
-        return
-    append_time, start = row.log_append_time_ms, row.log_start_offset
-    sink.head += _ROW_FLEXIBLE.pack(row.index, row.error_code, row.base_offset, append_time, start, 1, 0, 0)
+def _write_flexible_rows(sink: Sink, rows: list[PartitionProduceResponse], version: int) -> None:
+    for row in rows:
+        if row.record_errors or row.error_message is not None or row.current_leader is not _NO_LEADER:
+            codec.struct_codec(PartitionProduceResponse, version).write(sink, row)
+        else:
+            append_time, start = row.log_append_time_ms, row.log_start_offset
+            sink.head += _ROW_FLEXIBLE.pack(row.index, row.error_code, row.base_offset, append_time, start, 1, 0, 0)
 
 
 def _encode_plain(sink: Sink, message: ProduceResponse, version: int) -> None:

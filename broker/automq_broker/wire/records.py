@@ -1,6 +1,6 @@
 """Records inside a batch (format v2): written by the broker for its own topics, read only where a question demands it.
 
-Produce and fetch never come here: they need the header alone (`batches`, whose names this module repeats).
+Produce and fetch need the header alone, except on compacted topics (`batches`, whose names this module repeats).
 Source: DefaultRecord, DefaultRecordBatch (Kafka).
 """
 
@@ -190,6 +190,47 @@ def iter_glances(header: BatchHeader, body: memoryview) -> Iterator[tuple[int, b
         _refuse(f"{whole - position} bytes after the last record")
 
 
+def largest_delta_if_keyed(batch: Buffer, count: int) -> int:
+    """Return the largest timestamp delta of an uncompressed batch whose `count` records are well-formed and have keys.
+
+    Returns -1 for any other batch, and for some rare good ones: a negative delta, or a varint of unusual length.
+    `iter_glances` decides on those. COST: a fifth of what that takes.
+    """
+    position, largest = BATCH_HEADER_BYTES, 0
+    try:
+        for _ in range(count):
+            size = batch[position]
+            position += 1
+            if size > 0x7F:
+                size, position = _long_zigzag(batch, position)
+            end = position + (size >> 1)
+            delta = batch[position + 1]
+            position += 2
+            if delta > 0x7F:
+                delta, position = _long_zigzag(batch, position)
+            offset_delta, key_size = batch[position], batch[position + 1]
+            position += 2
+            if key_size > 0x7F:
+                key_size, position = _long_zigzag(batch, position)
+            if (size | delta | key_size) & 1 or offset_delta > 0x7F or position + (key_size >> 1) > end:
+                return -1
+            if delta > largest:  # noqa: PLR1730 - COST: `max` is a call
+                largest = delta
+            position = end
+    except IndexError:
+        return -1
+    return largest >> 1 if position == len(batch) else -1
+
+
+def _long_zigzag(batch: Buffer, position: int) -> tuple[int, int]:
+    """Read a varint whose second byte is at `position`, without decoding its sign. Above three bytes it reads as -1."""
+    value, byte = batch[position - 1] & 0x7F, batch[position]
+    if byte < 0x80:
+        return value | byte << 7, position + 1
+    last = batch[position + 1]
+    return (value | (byte & 0x7F) << 7 | last << 14 if last < 0x80 else 1), position + 2
+
+
 def refold(batch_view: Buffer, body: memoryview, kind: int, level: int | None = None) -> bytearray:
     """The same batch with its unfolded records compressed by another codec; a valid checksum, all else as it was."""
     payload = compression.compress(kind, body, level) if kind else body
@@ -294,6 +335,7 @@ __all__ = [
     "iter_glances",
     "iter_headers",
     "iter_records",
+    "largest_delta_if_keyed",
     "read_batch_header",
     "refold",
     "stamp",

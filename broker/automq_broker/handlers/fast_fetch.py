@@ -1,0 +1,160 @@
+"""The fast path of Fetch: a consumer that is up to date, so that all its new records are in memory and fit the response.
+
+Such a consumer names all its partitions in every request, and most have few records or none. One loop reads them all
+without an object per partition or batch. If any partition needs more than that (an error, an older epoch, an aborted
+transaction, records outside the tail cache, more bytes than the limits allow), `handlers.fetch` answers the whole request.
+A differential test checks that both give the same responses.
+"""
+
+import asyncio
+import math
+from dataclasses import dataclass
+from typing import Any
+
+from automq_broker.engine.partition import Partition
+from automq_broker.handlers import fetch
+from automq_broker.handlers.access import Operation, topic_named
+from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.fetch_asks import budget_of
+from automq_broker.handlers.fetch_rows import COPIED_BYTES_MAX
+from automq_broker.handlers.long_poll import LongPoll
+from automq_broker.log.partition import Isolation
+from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchRequest, FetchResponse, FetchTopic
+from automq_broker.wire.fetch import PLAIN_ROWS_FROM, PlainRows
+
+_IDS_SINCE = 13
+
+_Topics = list[tuple[FetchTopic, list[Partition]]]
+"""The topics of a request, each with the partition for each of its rows."""
+
+
+@dataclass(slots=True)
+class _Read:
+    """A response, and what it takes from each partition that has records."""
+
+    response: FetchResponse
+    sizes: list[tuple[Partition, int]]
+    size_bytes: int = 0
+    has_open_transaction: bool = False
+    """A read_committed consumer is held back in some partition."""
+
+
+def handle(request: FetchRequest, context: RequestContext) -> Any:
+    """Answer at once or after a long poll, or pass the request to `handlers.fetch`."""
+    topics = _resolve(request, context)
+    read = None if topics is None else _read(request, topics, context)
+    if topics is None or read is None:
+        return fetch.handle(request, context)
+    if request.max_wait_ms <= 0 or _missing_bytes(request, read, context) <= 0:
+        return _finished(read, context)
+    wait_s = min(request.max_wait_ms, context.services.settings.fetch_max_wait_ms) / 1000
+    poll = LongPoll(asyncio.get_running_loop().time() + wait_s)
+    context.peer.end_long_poll = poll.end
+    # ORDER: the wait begins now. The coroutine starts an iteration later, and would miss what became durable in between.
+    _wait(request, topics, read, poll, context)
+    return _poll(request, topics, poll, context)
+
+
+def _resolve(request: FetchRequest, context: RequestContext) -> _Topics | None:
+    """Look up the partitions; None if the request as a whole is not for the fast path."""
+    if request.session_id or context.api_version < PLAIN_ROWS_FROM or context.peer.fetches_next is not None:
+        return None
+    topics: _Topics = []
+    by_name = context.services.engine.open_partitions.by_name
+    for topic in request.topics:
+        name = topic.topic
+        if context.api_version >= _IDS_SINCE:
+            row = context.services.metadata.state.topic_by_id(topic.topic_id)
+            if row is None:
+                return None
+            name = row.name
+        if not topic.partitions or not context.would_allow(Operation.READ, topic_named(name)):
+            return None
+        try:
+            topics.append((topic, [by_name[name, want.partition] for want in topic.partitions]))
+        except KeyError:
+            return None
+    return topics or None
+
+
+def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _Read | None:
+    """Read everything that is readable now; None if some partition is not for the fast path."""
+    budget, views = budget_of(request, context), context.services.engine.cache.views
+    is_committed = request.isolation_level == Isolation.READ_COMMITTED
+    read = _Read(FetchResponse(), [])
+    for topic, partitions in topics:
+        rows = PlainRows(is_read_committed=is_committed)
+        read.response.responses.append(
+            FetchableTopicResponse(topic=topic.topic, topic_id=topic.topic_id, partitions=rows)
+        )
+        for want, partition in zip(topic.partitions, partitions, strict=True):
+            log, offset = partition.log, want.fetch_offset
+            if not (
+                partition.is_open
+                and log.is_stability_known
+                and want.current_leader_epoch in (log.leader_epoch, -1)
+                and want.last_fetched_epoch in (log.leader_epoch, -1)
+                and log.start_offset <= offset <= log.high_watermark
+            ):
+                return None
+            end, stable = log.high_watermark, log.last_stable_offset
+            if is_committed and stable < end:
+                end, read.has_open_transaction = stable, True
+            if offset >= end:
+                rows.append((want.partition, log.high_watermark, stable, log.start_offset, 0, ()))
+                continue
+            limit = min(want.partition_max_bytes, budget.left - read.size_bytes)
+            found = views(partition.stream_id, offset, end, limit)
+            if found is None or (is_committed and not log.producers.transactions.is_free_of_aborts(offset, end)):
+                return None
+            segments, size, next_offset = found
+            if next_offset < end or size > limit:
+                return None
+            if budget.room <= COPIED_BYTES_MAX:
+                segments = [memoryview(b"".join(segments))]
+            rows.append((want.partition, log.high_watermark, stable, log.start_offset, size, segments))
+            read.sizes.append((partition, size))
+            read.size_bytes += size
+    return read
+
+
+def _missing_bytes(request: FetchRequest, read: _Read, context: RequestContext) -> int:
+    """How many more bytes the response should wait for. As in Kafka, it waits for no more than it may hold."""
+    min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
+    if read.size_bytes and min_bytes > read.size_bytes and context.peer.room() < min_bytes:
+        return 0
+    return int(min_bytes - read.size_bytes)
+
+
+def _wait(request: FetchRequest, topics: _Topics, read: _Read, poll: LongPoll, context: RequestContext) -> None:
+    # A transaction marker makes older bytes readable, so any append may be enough while one is missing.
+    missing_bytes = 1 if read.has_open_transaction else _missing_bytes(request, read, context)
+    partitions = [partition for _, of_topic in topics for partition in of_topic]
+    poll.news = context.services.engine.waiters.wait(partitions, missing_bytes, poll.deadline)
+
+
+async def _poll(request: FetchRequest, topics: _Topics, poll: LongPoll, context: RequestContext) -> FetchResponse:
+    loop = asyncio.get_running_loop()
+    while True:
+        assert poll.news is not None
+        await poll.news
+        read = _read(request, topics, context)
+        if read is None:
+            break
+        if loop.time() >= poll.deadline or _missing_bytes(request, read, context) <= 0:
+            return _finished(read, context)
+        _wait(request, topics, read, poll, context)
+        del read  # its views would keep WAL buffers alive
+    request.max_wait_ms = math.ceil((poll.deadline - loop.time()) * 1000)
+    answer = fetch.handle(request, context)
+    return answer if isinstance(answer, FetchResponse) else await answer
+
+
+def _finished(read: _Read, context: RequestContext) -> FetchResponse:
+    for partition, size in read.sizes:
+        partition.bytes_out += size
+    context.services.engine.reader.tail_bytes_total += read.size_bytes
+    return read.response
+
+
+__all__ = ["handle"]
