@@ -35,6 +35,7 @@ from twins.virtual_time import LoopClock
 CAPACITY_BYTES = 4 << 20
 ENGINE_CONFIG = EngineConfig(
     upload_threshold_bytes=1 << 30,
+    upload_cache_share=float("inf"),
     upload_interval_s=1e6,
     retention_interval_s=1e6,
     sweep_interval_s=1e6,

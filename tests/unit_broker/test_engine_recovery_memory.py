@@ -4,16 +4,12 @@ import asyncio
 import uuid
 
 from automq_broker.engine.recover import read_superblock, read_wal
-from automq_broker.engine.recovered_batches import RecoveredBatch, RecoveredBatches
-from automq_broker.kernel.ids import Lsn, Offset, StreamId
+from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic
-from automq_broker.wire.markers import read_marker
-from automq_broker.wire.records import read_batch_header
 from twins.engine_world import Life, World
 from twins.group_broker import story
 from twins.heap import traced_heap
 from twins.moves_world import one_batch
-from twins.transactions import marker, transactional
 
 GROUPS, BATCHES_PER_GROUP = 21, 500
 
@@ -47,12 +43,3 @@ async def test_a_scan_keeps_less_of_the_batches_than_their_index_took() -> None:
         assert await bytes_kept_by_a_scan(life) < index_bytes
         await life.start()
         assert list(life.running.engine.cache.uncommitted(stream_id)) == indexed
-
-
-def test_packed_markers_keep_their_outcome_and_their_coordinators_epoch() -> None:
-    sent = [transactional(1, 2, 0, b"a"), *(marker(1, 2, is_commit=how, coordinator_epoch=9) for how in (True, False))]
-    batches = [RecoveredBatch(Lsn(64), StreamId(3), read_batch_header(each), read_marker(each)) for each in sent]
-    kept = RecoveredBatches()
-    for batch in batches:
-        kept.add(batch)
-    assert list(kept.drain()) == batches

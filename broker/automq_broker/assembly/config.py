@@ -1,8 +1,10 @@
 """Settings cut into the small frozen values that each room takes. No room below reads the settings themselves."""
 
+import math
 from dataclasses import replace
 
 from automq_broker.adapters.wal_bulks import BULK_BYTES_MAX, BULKS_IN_FLIGHT_MAX
+from automq_broker.cache.tail_stream import ENTRY_BYTES
 from automq_broker.cluster.balance import Aim, Goal, Rules
 from automq_broker.cluster.moves import Pacing
 from automq_broker.controller.balancer import BalancerConfig
@@ -31,6 +33,8 @@ def engine_config(settings: Settings) -> EngineConfig:
     """When to upload, compact, expire, delete; and how a log without a disk is written."""
     config = EngineConfig(
         upload_threshold_bytes=settings.upload_threshold_bytes,
+        upload_cache_share=_cache_share(settings),
+        waiting_batches_max=settings.cache.wal_cache_size // ENTRY_BYTES,
         upload_wave_bytes=_wave_bytes(settings),
         upload_interval_s=settings.bucket.upload_interval_ms / 1000,
         split_size_bytes=settings.bucket.split_size,
@@ -67,6 +71,12 @@ def cleaning_config(settings: Settings) -> CleaningConfig:
         map_bytes_max=max(given.dedupe_buffer_size, MIB),  # with a few keys a pass, compaction never catches up
         bytes_per_s=given.io_max_bytes_per_second if given.io_max_bytes_per_second > 0 else float("inf"),
     )
+
+
+def _cache_share(settings: Settings) -> float:
+    """The default share, unless s3.wal.upload.threshold is set above it: that asks for larger uploads than the cache allows."""
+    share = EngineConfig().upload_cache_share
+    return math.inf if settings.bucket.upload_threshold > share * settings.cache.wal_cache_size else share
 
 
 def _wave_bytes(settings: Settings) -> int:

@@ -2,7 +2,7 @@
 
 from array import array
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from automq_broker.cache.entry import Entry
 from automq_broker.kernel.ids import Lsn, Offset
@@ -22,6 +22,7 @@ class BatchRun:
     size: "array[int]"
     timestamp: "array[int]"
     count: "array[int]"
+    _size_bytes: int = field(default=-1, init=False, repr=False, compare=False)
 
     def __len__(self) -> int:
         return len(self.base)
@@ -45,8 +46,10 @@ class BatchRun:
 
     @property
     def size_bytes(self) -> int:
-        """Of all batches."""
-        return sum(self.size)
+        """The size of all batches; it is summed only once."""
+        if self._size_bytes < 0:
+            self._size_bytes = sum(self.size)
+        return self._size_bytes
 
     def entries(self) -> Iterator[Entry]:
         """Batch by batch, without segments."""

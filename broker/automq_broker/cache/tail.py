@@ -6,7 +6,7 @@ when it is read. A batch that is not in the bucket yet stays in the index when i
 from the ring by LSN; a committed one goes with its block.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import attrgetter
@@ -49,7 +49,7 @@ class TailCache:
     """The durable batches of every stream that are held or not yet committed, within `budget_bytes`.
 
     The budget covers blocks and index; it holds after every call. Only the index of un-committed batches can push it
-    over (40 bytes per batch): nothing is lost then, and `index_bytes` tells the engine to upload early.
+    over (40 bytes per batch); the engine limits their number.
     """
 
     def __init__(self, budget_bytes: int, *, record_header_bytes: int, block_header_bytes: int) -> None:
@@ -58,6 +58,7 @@ class TailCache:
         self._streams: dict[StreamId, TailStream] = {}
         self._blocks = TailBlocks(record_header_bytes, block_header_bytes)
         self._batches = 0
+        self._committed_batches = 0
         self._evicted_blocks = 0
         self._uncommitted_bytes = 0
         self.end_lsn = 0
@@ -77,6 +78,16 @@ class TailCache:
     def uncommitted_bytes(self) -> int:
         """Bytes of all batches that are not in the bucket yet, evicted ones included."""
         return self._uncommitted_bytes
+
+    @property
+    def uncommitted_batches(self) -> int:
+        """The number of batches that are not in the bucket yet, evicted ones included."""
+        return self._batches - self._committed_batches
+
+    def bytes_to_hold(self, lsn: int) -> int:
+        """The budget needed to hold the log from `lsn` on, with record headers and padding, and the uncommitted index."""
+        blocks_bytes = max(0, self.end_lsn - lsn) + self._blocks.count_from(lsn) * BLOCK_BYTES
+        return blocks_bytes + self.uncommitted_batches * ENTRY_BYTES
 
     @property
     def held_from(self) -> int:
@@ -138,6 +149,18 @@ class TailCache:
         if blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
             self._evict_to_budget()
 
+    def extend(self, stream_id: StreamId, run: BatchRun) -> None:
+        """Index recovered batches of one stream, before any block is held. Raises Bug on a gap in the stream's offsets."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            stream = self._streams[stream_id] = TailStream(stream_id, run.start_offset)
+        elif run.start_offset != stream.end:
+            raise Bug(f"stream {stream_id}: a batch at offset {run.start_offset} follows {stream.end}")
+        stream.extend(run)
+        self._uncommitted_bytes += run.size_bytes
+        self._batches += len(run)
+        self.end_lsn = max(self.end_lsn, run.lsn[-1] + run.size[-1])
+
     def read(
         self, stream_id: StreamId, offset: int, limit_offset: int, max_bytes: int, max_batches: int
     ) -> list[Entry]:
@@ -192,7 +215,7 @@ class TailCache:
         start = stream.position(start_offset)
         return stream.run(start, min(stream.position(end_offset), stream.below_lsn(end_lsn), start + batches_max))
 
-    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
+    def bodies(self, lsns: Sequence[int], sizes: Sequence[int]) -> list[memoryview]:
         """Views of the bytes of batches from `held_from` on. They keep whole WAL buffers alive: drop them soon."""
         return self._blocks.bodies(lsns, sizes)
 
@@ -263,7 +286,7 @@ class TailCache:
         """Raises Bug with the first broken invariant; run after each step of a test or a simulation."""
         if self.used_bytes > self.budget_bytes and len(self._blocks):
             raise Bug(f"tail cache uses {self.used_bytes} of {self.budget_bytes} bytes")
-        batches = uncommitted = 0
+        batches = uncommitted = committed_batches = 0
         for stream_id, stream in self._streams.items():
             entries = [self._entry(stream, i) for i in range(stream.head, len(stream.base))]
             if not entries:
@@ -278,6 +301,9 @@ class TailCache:
             if entries[0].segments is None and entries[0].last_offset < stream.committed_end:
                 raise Bug(f"stream {stream_id}: a committed batch without bytes was kept")
             uncommitted += pending
+            committed_batches += sum(entry.last_offset < stream.committed_end for entry in entries)
+        if committed_batches != self._committed_batches:
+            raise Bug(f"{committed_batches} batches are committed, {self._committed_batches} counted")
         if (batches, uncommitted) != (self._batches, self._uncommitted_bytes):
             raise Bug(f"{batches} batches, {uncommitted} un-committed bytes; counted {self.statistics()}")
 
@@ -308,13 +334,17 @@ class TailCache:
             self._drop_to(stream, min(evicted, stream.position(stream.committed_end)))
 
     def _drop_to(self, stream: TailStream, index: int) -> None:
-        self._batches -= stream.drop_to(index)
+        dropped = stream.drop_to(index)  # only committed batches are dropped
+        self._batches -= dropped
+        self._committed_batches -= dropped
         if not len(stream) and self._streams.get(stream.stream_id) is stream:
             del self._streams[stream.stream_id]
 
     def _settle_uncommitted(self, stream: TailStream, committed_end: int) -> None:
         """Move the committed end, and take the bytes below it from the un-committed ones."""
-        size = stream.size_between(stream.position(stream.committed_end), stream.position(committed_end))
+        start, end = stream.position(stream.committed_end), stream.position(committed_end)
+        size = stream.size_between(start, end)
+        self._committed_batches += end - start
         stream.committed_end = committed_end
         stream.uncommitted_bytes -= size
         self._uncommitted_bytes -= size

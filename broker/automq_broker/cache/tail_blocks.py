@@ -1,8 +1,8 @@
 """The newest blocks of the WAL as they were written: the memory that the tail cache serves from."""
 
 from array import array
-from bisect import bisect_right
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from typing import Final
 
 from automq_broker.cache.tail_stream import TailStream
@@ -46,12 +46,24 @@ class Blocks:
             start = self._block_header_bytes
             i += 1
 
-    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
-        """As `body`, of several records that are held, one behind the other."""
+    def bodies(self, lsns: Sequence[int], sizes: Sequence[int]) -> list[memoryview]:
+        """As `body`, for several held records in ascending order; the views of all are in one list.
+
+        COST: uploads call this for every batch, so the loop calls no Python function for a record within one block.
+        """
         views: list[memoryview] = []
-        for body in map(self.body, lsns, sizes):
-            assert body is not None
-            views += body
+        block_lsns, blocks, header_bytes = self._lsns, self._views, self._record_header_bytes
+        behind = self._head
+        last = bisect_right(block_lsns, lsns[-1], behind) if lsns else behind
+        for lsn, size in zip(lsns, sizes, strict=True):
+            behind = bisect_right(block_lsns, lsn, behind, last)
+            block = blocks[behind - 1]
+            assert block is not None
+            start = lsn - block_lsns[behind - 1] + header_bytes
+            if start + size <= len(block):
+                views.append(block[start : start + size])
+            else:
+                views += self.body(lsn, size) or ()
         return views
 
 
@@ -72,6 +84,10 @@ class TailBlocks(Blocks):
 
     def __len__(self) -> int:
         return len(self._lsns) - self._head
+
+    def count_from(self, lsn: int) -> int:
+        """The number of held blocks that begin at or after `lsn`."""
+        return len(self._lsns) - bisect_left(self._lsns, lsn, self._head)
 
     def pinned(self, first_lsn: int, last_lsn: int, last_size: int) -> PinnedBlocks:
         """Those that are held of the blocks from the record at `first_lsn` to the whole of the one at `last_lsn`."""

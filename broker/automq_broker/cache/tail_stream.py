@@ -69,6 +69,17 @@ class TailStream:
         columns = self.base, self.delta, self.lsn, self.size, self.timestamp, self.count
         return BatchRun(*(column[start:end] for column in columns))
 
+    def extend(self, run: BatchRun) -> None:
+        """Add uncommitted batches that begin at `end`."""
+        self.base += run.base
+        self.delta += run.delta
+        self.lsn += run.lsn
+        self.size += run.size
+        self.timestamp += run.timestamp
+        self.count += run.count
+        self.end = run.end_offset
+        self.uncommitted_bytes += run.size_bytes
+
     def size_between(self, start: int, end: int) -> int:
         """Bytes of the batches with indexes start .. end-1."""
         return sum(self.size[start:end])

@@ -15,7 +15,7 @@ from automq_broker.settings import Settings
 
 if TYPE_CHECKING:
     from automq_broker.commands.wal_bulks import LogSize
-    from automq_broker.wal.blocks import RecoveredRecord
+    from automq_broker.wal.blocks import BlockRecords
     from automq_broker.wal.inspect import WalReport
     from automq_broker.wal.recovery import Deliver
     from automq_broker.wal.ring import ReadAt
@@ -152,7 +152,7 @@ def _lister(listed: list[dict[str, Any]] | None) -> "Deliver | None":
     if listed is None:
         return None
 
-    def see(records: "list[RecoveredRecord]") -> None:
+    def see(records: "BlockRecords") -> None:
         listed.extend(
             {
                 "lsn": record.lsn,

@@ -7,6 +7,9 @@ Between the two marks each append takes time from those behind it: the part of `
 left. The less room, the slower, and a ring that is drained at a steady rate settles where producers get that rate. It
 follows from what is free now alone. Nothing is learned from the past, which an idle hour or an outage would spoil, and no
 append holds the next one back for longer than `ring_spread_s`.
+
+Every uncommitted batch also takes memory in the tail cache's index. A ring full of small batches would need more than the
+cache's budget, so the ring counts as at least as full as that index.
 """
 
 import asyncio
@@ -48,13 +51,22 @@ class Admission:
     """First in, first out, so that a partition's batches keep their order. All times are the loop's.
 
     `capacity_bytes` is the ring's size, `free_bytes()` what it could take now. `press()` asks for an upload at once.
+    `waiting_batches()` is the number of uncommitted batches.
     """
 
     def __init__(
-        self, *, config: EngineConfig, capacity_bytes: int, free_bytes: Callable[[], int], press: Callable[[], None]
+        self,
+        *,
+        config: EngineConfig,
+        capacity_bytes: int,
+        free_bytes: Callable[[], int],
+        press: Callable[[], None],
+        waiting_batches: Callable[[], int] = lambda: 0,
     ) -> None:
         self.capacity_bytes = capacity_bytes
-        self._free_bytes = free_bytes
+        self._ring_free_bytes = free_bytes
+        self._waiting_batches = waiting_batches
+        self._batches_max = config.waiting_batches_max
         self._press = press
         self._soft_free = int(capacity_bytes * (1 - config.ring_soft_fraction))
         self._hard_free = int(capacity_bytes * (1 - config.ring_hard_fraction))
@@ -118,7 +130,7 @@ class Admission:
     @property
     def used_bytes(self) -> int:
         """Bytes of the ring that are not free for new records."""
-        return max(0, self.capacity_bytes - self._free_bytes())
+        return max(0, self.capacity_bytes - self._ring_free_bytes())
 
     @property
     def is_slowing(self) -> bool:
@@ -136,6 +148,11 @@ class Admission:
         for waiting in [each for line in self._lines.get(stream_id, {}).values() for each in line]:
             self._leave(waiting).enter()
         self._advance()  # what waited behind them may fit
+
+    def _free_bytes(self) -> int:
+        """The free bytes of the ring, or the share of the ring that is free of the index, whichever is less."""
+        capacity = self.capacity_bytes
+        return min(self._ring_free_bytes(), capacity - capacity * self._waiting_batches() // self._batches_max)
 
     def _advance(self) -> None:
         """Let in what fits, internal topics first."""

@@ -15,6 +15,12 @@ class EngineConfig:
     upload_threshold_bytes: int = 341 * MIB
     """Upload when this much is durable and not yet in the bucket (s3.wal.upload.threshold)."""
 
+    upload_threshold_batches: int = 200_000
+    """Upload when this many batches wait. It bounds the time of a stop, a move and a recovery, which cost CPU per batch."""
+
+    upload_cache_share: float = 0.5
+    """Upload when the waiting records take this share of the tail cache. The rest takes what arrives until the commit."""
+
     upload_wave_bytes: int = 64 * MIB
     """Upload so much at a time while records come fast: little enough that the tail cache still has it."""
 
@@ -58,6 +64,9 @@ class EngineConfig:
     wal_heartbeat_s: float = 1.0
     """A WAL to which nothing was written for this long is written to, to know that its volume is still there."""
 
+    waiting_batches_max: int = 3_000_000
+    """Uncommitted batches whose index fits the tail cache's budget. With this many the WAL counts as full."""
+
     ring_soft_fraction: float = 0.75
     """Above this fill, produce is slowed, the more the less room is left."""
 
@@ -98,8 +107,8 @@ class EngineConfig:
     grown_bytes_max: int = 32 * MIB
     """What recompressing adds to batches that are not answered yet; half of what all requests may hold."""
 
-    upload_batches_max: int = 100_000
-    """Batches of one upload round (some 400 bytes of memory each); what is left goes with the next one."""
+    upload_batches_max: int = 600_000
+    """Batches that are being uploaded at the same time; each has a copy of its index entry. The rest waits for a later cut."""
 
     compaction_interval_s: float = 300.0
     """How often object compaction is planned (s3.stream.set.object.compaction.interval.minutes)."""

@@ -152,6 +152,7 @@ class Parts:
             config=self.config,
             capacity_bytes=self.contents.scan.superblock.capacity_bytes,
             free_bytes=lambda: self.writer.free_bytes,
+            waiting_batches=lambda: self.cache.uncommitted_batches,
             press=lambda: self.uploader.press(),  # noqa: PLW0108 - the uploader needs what needs this
         )
 
@@ -326,6 +327,7 @@ class Parts:
             prepare_producers=self.producers.prepare,
             on_committed=self.ring_keeper.committed,
             is_room_needed=lambda: self.admission.waiting > 0,
+            start_lsn=self.contents.scan.superblock.trim_lsn,
         )
 
     @cached_property

@@ -12,20 +12,17 @@ from typing import TypeVar
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.open_close import Recovered
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.recovered_batches import RecoveredBatch, RecoveredBatches
+from automq_broker.engine.recovered_batches import RecoveredBatches
+from automq_broker.engine.replay import replay_batches
 from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import BrokerEpoch, Offset, StreamEpoch, StreamId
+from automq_broker.log.partition import PartitionLog
 from automq_broker.ports import Clock, WalDevice
 from automq_broker.wal import recovery
 from automq_broker.wal.ring import ReadAt
 from automq_broker.wal.superblock import SUPERBLOCK_BYTES, Superblock, claimed, encode_superblock
-from automq_broker.wire import records
-from automq_broker.wire.markers import read_marker
 
 T = TypeVar("T")
-
-_BATCHES_PER_MS = 100
-"""The log keeps no times. Dated back at this pace, its batches still tell which producers were silent longest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,67 +95,35 @@ async def read_wal(
     `committed_end` may lag behind the truth: committed ends only grow, so what it drops is droppable for ever. Makes
     the device durable first, so that nothing counts that a power cut could still take back. Raises Corrupt on damage.
     """
-    kept = RecoveredBatches()
-    starts: dict[StreamId, Offset] = {}
-    ends: dict[StreamId, Recovered] = {}
-    last_ends: dict[StreamId, Offset] = {}
-    last_epochs: dict[StreamId, StreamEpoch] = {}
-
-    def deliver(found: list[recovery.RecoveredRecord]) -> None:
-        for record in found:
-            stream_id = record.header.stream_id
-            end = Offset(record.header.base_offset + record.header.count)
-            last_ends[stream_id], last_epochs[stream_id] = end, record.header.stream_epoch
-            known = committed_end(stream_id)
-            if known is None or end <= known:
-                continue
-            header = _header(record)
-            marker = read_marker(b"".join(record.segments)) if header.is_control else None
-            kept.add(RecoveredBatch(record.lsn, stream_id, header, marker))
-            if stream_id not in ends or ends[stream_id].end_offset < record.header.base_offset:
-                starts[stream_id] = Offset(record.header.base_offset)
-            ends[stream_id] = Recovered(end)
-
+    kept = RecoveredBatches(committed_end)
     await device.sync()
-    scan = await _drive(recovery.recover(superblock, deliver), device)
-    return WalContents(scan, kept, starts, ends, last_ends, last_epochs)
+    scan = await _drive(recovery.recover(superblock, kept.add), device)
+    kept.close_page()
+    last = scan.last_records
+    return WalContents(
+        scan,
+        kept,
+        kept.starts,
+        {stream_id: Recovered(end) for stream_id, end in kept.ends.items()},
+        {stream_id: Offset(record.base_offset + record.count) for stream_id, record in last.items()},
+        {stream_id: record.stream_epoch for stream_id, record in last.items()},
+    )
 
 
 def replay(
     contents: WalContents, partition_of: Callable[[StreamId], Partition | None], cache: TailCache, clock: Clock
 ) -> int:
-    """Put what is not committed back into logs and index, in LSN order; returns the number of batches.
+    """Put what is not committed back into logs and index; returns the number of batches.
 
     Filtered by the committed end that the open was answered with. A record that overlaps it was uploaded
     before the crash and its commit confirmed meanwhile. `contents.records` is empty afterwards.
     """
-    replayed = 0
-    now_ms = clock.now_ms()
-    records_left = contents.records
-    for record in records_left.drain():
-        partition = partition_of(record.stream_id)
-        if partition is None or record.header.last_offset < partition.log.end_offset:
-            continue
-        header = record.header
-        partition.log.replay(header, now_ms - len(records_left) // _BATCHES_PER_MS, record.marker)
-        cache.append(
-            record.stream_id,
-            Offset(header.base_offset),
-            Offset(header.last_offset),
-            record.lsn,
-            header.size_bytes,
-            header.max_timestamp,
-            header.records_count,
-        )
-        replayed += 1
-    return replayed
 
+    def log_of(stream_id: StreamId) -> PartitionLog | None:
+        partition = partition_of(stream_id)
+        return None if partition is None else partition.log
 
-def _header(record: recovery.RecoveredRecord) -> records.BatchHeader:
-    first = record.segments[0]
-    if len(first) < records.BATCH_HEADER_BYTES:  # the batch's own header spans two blocks
-        first = memoryview(b"".join(record.segments))
-    return records.read_batch_header(first)
+    return replay_batches(contents.records, log_of, cache, clock.now_ms())
 
 
 async def _drive(scan: Generator[ReadAt, memoryview, T], device: WalDevice) -> T:

@@ -29,8 +29,8 @@ from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects.upload_plan import PlannedPart, WaitingStream, plan_upload
 from automq_broker.ports import Clock, Metadata
 
-_BEHIND_ROUNDS = 2
-"""A backlog of so many thresholds ends the rests: large waves, small batches or a busy loop make them cost too much."""
+_BEHIND = 1.5
+"""A backlog of this many thresholds ends the rests: uploads then get more of the loop, and producers less."""
 
 _GONE_DELAY_S = 0.1
 
@@ -41,6 +41,7 @@ class _Travelling(NamedTuple):
     stored: "asyncio.Task[ObjectRow]"
     parts: list[Part]
     cut_at: float
+    cut_lsn: int
 
 
 class Uploader:
@@ -62,6 +63,7 @@ class Uploader:
         prepare_producers: Callable[[Sequence[Partition]], Awaitable[None]],
         on_committed: Callable[[], None],
         is_room_needed: Callable[[], bool],
+        start_lsn: int,
     ) -> None:
         self.writer = writer
         self._metadata = metadata
@@ -76,7 +78,11 @@ class Uploader:
         self._prepare_producers = prepare_producers
         self._on_committed = on_committed
         self._is_room_needed = is_room_needed
-        self.trigger = UploadTrigger(cache=cache, pace=pace, config=config, is_room_needed=is_room_needed)
+        self.trigger = UploadTrigger(
+            cache=cache, pace=pace, config=config, is_room_needed=is_room_needed, start_lsn=start_lsn
+        )
+        self._committed_lsn = start_lsn
+        """Where the cut ended whose objects were committed last."""
         self._cutter = UploadCutter(cache, config)
         self._round = asyncio.Lock()
         self._waiting_for_round = 0
@@ -113,7 +119,7 @@ class Uploader:
     def is_hurried(self) -> bool:
         """Whether a stop, a move or an append waits for uploads, or appends soon would."""
         is_awaited = self.is_draining or self._is_alone or self._waiting_for_round > 0 or self._is_room_needed()
-        is_behind = self._is_catching_up or self.waiting_bytes >= _BEHIND_ROUNDS * self._config.upload_threshold_bytes
+        is_behind = self._is_catching_up or self.trigger.backlog(self._committed_lsn) >= _BEHIND
         return is_awaited or is_behind or self._pace.is_very_fast
 
     def waiting_bytes_of(self, stream_id: StreamId) -> int:
@@ -229,6 +235,7 @@ class Uploader:
             size_bytes = self.waiting_bytes - self._taken_bytes
             cut = self._cutter.next(waiting, room, size_bytes=size_bytes, is_fast=self._pace.is_fast())
             self._is_cut_short, self._is_catching_up = cut.is_short, cut.is_catching_up
+            self.trigger.cut_lsn = min(cut.rest_lsn, self._cache.end_lsn)
         else:
             cut = self._cutter.whole(waiting, room)
         if cut.is_full:
@@ -304,7 +311,7 @@ class Uploader:
             stored = tasks.create_task(self.writer.store(object_id, parts, wave), name=f"put {object_id}")
             if wave is not None:
                 stored.add_done_callback(wave.stored)
-            under_way.append(_Travelling(stored, parts, cut_at))
+            under_way.append(_Travelling(stored, parts, cut_at, self.trigger.cut_lsn))
             for part in parts:
                 self._taken[part.partition.stream_id] = part.batches.end_offset
                 self._taken_bytes += part.size_bytes
@@ -329,6 +336,8 @@ class Uploader:
                 await self._begin_anew([refusal for _, refusal in refused])
             break
         self.last_round_s = self._clock.monotonic() - stored[-1].cut_at
+        if not self._is_refused:
+            self._committed_lsn = stored[-1].cut_lsn
 
     async def _commit_together(self, objects: Sequence[_Travelling]) -> list[tuple[_Travelling, CommitRefused]]:
         """Returns those that were refused."""
@@ -378,6 +387,7 @@ class Uploader:
     async def _begin_anew(self, refusals: Sequence[CommitRefused]) -> None:
         """They tell the true ends; the next round starts from these under new ids."""
         self._is_refused = True
+        self.trigger.cut_lsn = self._committed_lsn
         self._ids.give_up()
         for refused in refusals:
             for stream_id, end in refused.ends.items():

@@ -25,6 +25,9 @@ _SLAB_BYTES = 4 << 20
 _JOINED_FROM = 16
 """COST: so many pieces are joined in C before they are copied, which is quicker than copying each."""
 
+_PIECE_BATCHES = TURN_BATCHES // 2
+"""A data block has thousands of small batches; they are gathered this many at a time."""
+
 _Found = dict[int, memoryview]
 """Batches that were read from the ring, by LSN."""
 
@@ -87,12 +90,10 @@ class UploadBodies:
         blocks: list[list[Batch]] = [[] for _ in runs]
         for run, of_run in zip(runs, blocks, strict=True):
             for block in self._blocks(run):
-                # Looked up when its turn comes: the cache may have let go of more meanwhile.
-                evicted, segments = self._held(block, pinned, copies)
+                evicted, segments = await self._held(block, pinned, copies)
                 if evicted:
                     gaps.append((block[:evicted], segments))
                 of_run.append(_as_batch(block, segments))
-                await self._turns.after(len(block), 0 if copies is None else block.size_bytes)
         await self._fill(gaps, {} if stretch is None else await stretch.from_ring())
         return blocks
 
@@ -102,17 +103,26 @@ class UploadBodies:
             yield run[start:end]
             start = end
 
-    def _held(
+    async def _held(
         self, block: BatchRun, pinned: PinnedBlocks | None, copies: "_Copies | None"
     ) -> tuple[int, list[memoryview]]:
-        """How many of its first batches have left memory, and the bytes of the others."""
+        """How many of its first batches have left memory, and the bytes of the others.
+
+        It goes from the last batch to the first, because the cache may evict more between two turns of the loop.
+        """
         source = self._cache if pinned is None else pinned
-        evicted = bisect_left(block.lsn, source.held_from)
-        views = source.bodies(block.lsn[evicted:], block.size[evicted:])
-        if copies is None:
-            return evicted, views
-        copies.expect_less(sum(block.size[:evicted]))
-        return evicted, copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
+        segments: list[memoryview] = []
+        end = len(block)
+        while (start := bisect_left(block.lsn, source.held_from, max(0, end - _PIECE_BATCHES), end)) < end:
+            views = source.bodies(block.lsn[start:end], block.size[start:end])
+            if copies is not None:
+                views = copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
+            segments[:0] = views
+            await self._turns.after(end - start, 0 if copies is None else sum(map(len, views)))
+            end = start
+        if copies is not None:
+            copies.expect_less(sum(block.size[:end]))
+        return end, segments
 
     async def _fill(self, gaps: Sequence[tuple[BatchRun, list[memoryview]]], found: _Found) -> None:
         """Put the batches that only the ring has before the rest of their blocks. It is read once, in its own order."""

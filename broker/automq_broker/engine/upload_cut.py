@@ -34,14 +34,19 @@ class Cut(NamedTuple):
 
     runs: dict[StreamId, BatchRun]
 
-    is_short: bool = False
-    """It leaves some of the waiting batches behind."""
+    rest_lsn: int = _ENDLESS
+    """No waiting batch that it leaves behind lies below this LSN."""
 
     is_catching_up: bool = False
     """It is short only so that the log is read once: the rest should follow without waiting for more."""
 
     is_full: bool = False
     """It has as many batches as were allowed."""
+
+    @property
+    def is_short(self) -> bool:
+        """Whether it leaves some of the waiting batches behind."""
+        return self.rest_lsn < _ENDLESS
 
 
 class UploadCutter:
@@ -103,10 +108,17 @@ class UploadCutter:
             if len(run):
                 runs[each.stream_id] = run
                 room -= len(run)
-        is_short = any(
-            each.stream_id not in runs or runs[each.stream_id].end_offset < each.end_offset for each in waiting
+        left = (
+            each for each in waiting if each.stream_id not in runs or runs[each.stream_id].end_offset < each.end_offset
         )
-        return Cut(runs, is_short=is_short, is_full=room <= 0)
+        rest_lsn = min((self._first_left(each, runs.get(each.stream_id)) for each in left), default=_ENDLESS)
+        return Cut(runs, rest_lsn=rest_lsn, is_full=room <= 0)
+
+    def _first_left(self, waiting: Waiting, taken: BatchRun | None) -> int:
+        """The LSN of the stream's first batch that a cut leaves behind."""
+        if taken is None:
+            return waiting.first_lsn
+        return next(self._cache.uncommitted(waiting.stream_id, start_offset=taken.end_offset)).lsn
 
 
 __all__ = ["DENSE", "Cut", "UploadCutter", "Waiting"]

@@ -1,6 +1,5 @@
 """One object on its way to the bucket: batches gathered, laid out, stored; within the memory that uploads may take."""
 
-import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -18,8 +17,12 @@ from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.objects import keys, objects
 from automq_broker.ports import Clock, Metadata
 
-_TURN_STREAMS = 100
-"""Checkpoints of producers that are made in one turn of the loop."""
+_PINNED_BATCH_BYTES = 4096
+"""COST: smaller batches are copied together. As views, each would be an object, a checksum call and a piece of the PUT."""
+
+_CHECKPOINT_BATCHES = 10
+_PRODUCER_BATCHES = 2
+"""COST: a checkpoint, and each producer in it, takes as long as gathering this many batches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,13 +80,13 @@ class ObjectWriter:
     def wave(self, objects: Sequence[Sequence[Part]]) -> Wave | None:
         """The memory of objects that are to be stored at once, if it has room now and they gain from sharing it.
 
-        They do where they are most of a stretch of the log, or some of it has to be read from the ring. `Wave.stored` must be
-        called for each of them.
+        They do where large batches are most of a stretch of the log, or some of it has to be read from the ring.
+        `Wave.stored` must be called for each of them.
         """
         runs = [part.batches for each in objects for part in each]
         size = sum(part.size_bytes for each in objects for part in each)
         log_bytes = max(run.lsn[-1] + run.size[-1] for run in runs) - min(run.lsn[0] for run in runs)
-        is_dense = size >= log_bytes * DENSE
+        is_dense = size >= log_bytes * DENSE and size >= sum(map(len, runs)) * _PINNED_BATCH_BYTES
         if is_dense and self.gate.enter_at_once(log_bytes):
             return Wave(self._bodies.stretch(runs, is_pinned=True), len(objects), partial(self.gate.leave, log_bytes))
         if not self._bodies.has_all(runs) and self.gate.enter_at_once(size):
@@ -106,7 +109,8 @@ class ObjectWriter:
 
     async def _put_object(self, object_id: ObjectId, parts: list[Part], stretch: Stretch | None = None) -> ObjectRow:
         async with self._turns.of_one_object():
-            slices = await _slices(parts, await self._bodies.gather([part.batches for part in parts], stretch))
+            blocks = await self._bodies.gather([part.batches for part in parts], stretch)
+            slices = [await self._slice(part, of_part) for part, of_part in zip(parts, blocks, strict=True)]
             header = objects.ObjectHeader(
                 cluster_id=self._metadata.state.cluster_id,
                 node_id=self._node_id,
@@ -121,6 +125,20 @@ class ObjectWriter:
         self.objects_total += 1
         return object_row(header, encoded)
 
+    async def _slice(self, part: Part, blocks: Sequence[objects.Batch]) -> objects.StreamSlice:
+        partition, batches = part.partition, part.batches
+        producers = partition.log.producers
+        await self._turns.after(_CHECKPOINT_BATCHES + _PRODUCER_BATCHES * len(producers))
+        return objects.StreamSlice(
+            stream_id=partition.stream_id,
+            topic_id=partition.topic_id,
+            topic=partition.topic,
+            partition=partition.index,
+            stream_epoch=partition.stream_epoch,
+            batches=blocks,
+            checkpoint=producers.snapshot(batches.end_offset, batches.start_offset),
+        )
+
     async def _encode(
         self, header: objects.ObjectHeader, slices: Sequence[objects.StreamSlice]
     ) -> objects.EncodedObject:
@@ -132,26 +150,6 @@ class ObjectWriter:
                 encoded: objects.EncodedObject = end.value
                 return encoded
             await self._turns.after(segments, summed_bytes=size_bytes)
-
-
-async def _slices(parts: Sequence[Part], blocks: Sequence[Sequence[objects.Batch]]) -> list[objects.StreamSlice]:
-    slices = []
-    for part, of_part in zip(parts, blocks, strict=True):
-        partition, batches = part.partition, part.batches
-        slices.append(
-            objects.StreamSlice(
-                stream_id=partition.stream_id,
-                topic_id=partition.topic_id,
-                topic=partition.topic,
-                partition=partition.index,
-                stream_epoch=partition.stream_epoch,
-                batches=of_part,
-                checkpoint=partition.log.producers.snapshot(batches.end_offset, batches.start_offset),
-            )
-        )
-        if len(slices) % _TURN_STREAMS == 0:
-            await asyncio.sleep(0)
-    return slices
 
 
 def object_row(header: objects.ObjectHeader, encoded: objects.EncodedObject) -> ObjectRow:

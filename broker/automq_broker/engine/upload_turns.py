@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 
-TURN_BATCHES = 500
+TURN_BATCHES = 1000
 """COST: handled in one turn of the loop, in about half a millisecond."""
 
 _TURN_BYTES = 1 << 20

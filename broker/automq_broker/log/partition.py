@@ -228,6 +228,10 @@ class PartitionLog:
         self.end_offset = self.high_watermark = Offset(last_offset + 1)
         self._transactions.settle(self.high_watermark)
 
+    def replay_to(self, offset: Offset) -> None:
+        """Take the durable batches below `offset` without noting their producers: later batches overwrite that state."""
+        self.end_offset = self.high_watermark = offset
+
     def durable_to(self, offset: Offset) -> bool:
         """All below `offset` is durable now; True if that moves the high watermark. Raises Bug above the end."""
         if offset > self.end_offset:

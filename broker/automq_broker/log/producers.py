@@ -86,6 +86,11 @@ class ProducerStates:
         """Producers without an open transaction: no bound counts the others."""
         return len(self._table) - self.transactions.open_count
 
+    def has_room(self, here: int, in_broker: int) -> bool:
+        """Whether no producer is forgotten if `here` more come to this partition, and `in_broker` to all together."""
+        budget = self._budget
+        return self._surplus + here < 0 and (budget is None or budget.count + in_broker <= budget.producers_max)
+
     def all(self) -> Iterable[Producer]:
         """Every producer with state, in no order; the live objects: look, do not keep."""
         return self._table.values()

@@ -98,6 +98,8 @@ def _ends(sizes: Sequence[int], size_max: int) -> Iterator[int]:
 
 
 def _cut(stream: WaitingStream, object_bytes_max: int) -> list[PlannedPart]:
+    if stream.sizes and (size := sum(stream.sizes)) <= object_bytes_max:
+        return [PlannedPart(stream_id=stream.stream_id, first=0, end=len(stream.sizes), size_bytes=size)]
     parts: list[PlannedPart] = []
     first = 0
     for end in _ends(stream.sizes, object_bytes_max):

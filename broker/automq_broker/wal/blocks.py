@@ -1,13 +1,19 @@
 """One block's payload as records: all of it checked, or the reason why the block does not count."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from automq_broker.kernel.ids import Lsn
+from crc32c import crc32c
+
+from automq_broker.kernel.ids import Lsn, StreamId
 from automq_broker.wal.format import (
     BATCH_BYTES_MIN,
+    BATCH_CRC_FROM,
+    BLOCK_ALIGNMENT,
     BLOCK_HEADER_BYTES,
     RECORD_HEADER_BYTES,
+    RECORD_START,
     BlockHeader,
     RecordHeader,
     RecordKind,
@@ -18,6 +24,12 @@ from automq_broker.wal.format import (
     record_crc,
 )
 
+HEAD_BYTES: Final = RECORD_HEADER_BYTES + BATCH_BYTES_MIN
+"""A record's head is its header and the header of its batch."""
+
+_BATCH_CRC_FROM: Final = RECORD_HEADER_BYTES + BATCH_CRC_FROM
+"""The place in a record where its own CRC ends and that of its batch begins."""
+
 
 class RecoveredRecord(NamedTuple):
     """One record as the scan found it; `segments` are views of what was read, several if the record spans blocks."""
@@ -26,6 +38,58 @@ class RecoveredRecord(NamedTuple):
     end_lsn: Lsn
     header: RecordHeader
     segments: tuple[memoryview, ...]
+
+
+class BlockRecords:
+    """The records that end in one block, in LSN order, as columns. Iterating makes a `RecoveredRecord` of each.
+
+    `heads` are the first HEAD_BYTES of each record, filled up with zeros where it is shorter.
+    """
+
+    __slots__ = ("_block", "_block_lsn", "_continued", "heads", "lsns", "stream_ids")
+
+    def __init__(self, block_lsn: Lsn, block: memoryview) -> None:
+        self._block_lsn = block_lsn
+        self._block = block
+        self._continued: RecoveredRecord | None = None
+        self.lsns: list[int] = []
+        self.stream_ids: list[StreamId] = []
+        self.heads: list[bytes] = []
+
+    def __len__(self) -> int:
+        return len(self.lsns)
+
+    def __iter__(self) -> Iterator[RecoveredRecord]:
+        return map(self.record_at, self.lsns)
+
+    def record_at(self, lsn: int) -> RecoveredRecord:
+        """The record at one of `lsns`."""
+        if self._continued is not None and lsn == self._continued.lsn:
+            return self._continued
+        start = _start_at(self._block, lsn - self._block_lsn, len(self._block))
+        assert start is not None
+        body = start.at + RECORD_HEADER_BYTES
+        behind = body + start.length
+        return RecoveredRecord(Lsn(lsn), Lsn(self._block_lsn + behind), start.record, (self._block[body:behind],))
+
+    def add(self, lsn: int, stream_id: StreamId, head: bytes) -> None:
+        """Add a record that lies within the block."""
+        self.lsns.append(lsn)
+        self.stream_ids.append(stream_id)
+        self.heads.append(head.ljust(HEAD_BYTES, b"\0"))
+
+    def add_continued(self, record: RecoveredRecord, header: memoryview) -> None:
+        """Add the record that began in an earlier block; `header` is its encoded header."""
+        self._continued = record
+        head = b"".join((header, *(segment[:BATCH_BYTES_MIN] for segment in record.segments[:2])))
+        self.add(record.lsn, record.header.stream_id, head[:HEAD_BYTES])
+
+
+def header_of(head: bytes) -> RecordHeader:
+    """The record header in one of `BlockRecords.heads`."""
+    decoded = decode_record_header(head, 0)
+    assert decoded is not None
+    return decoded[1]
 
 
 class _Start(NamedTuple):
@@ -59,7 +123,7 @@ class _Misfit(Exception):
 
 def read_block(
     header: BlockHeader, block: memoryview, continued: Continuation | None
-) -> tuple[list[RecoveredRecord], Continuation | None] | str:
+) -> tuple[BlockRecords, Continuation | None] | str:
     """The records that end in this block and the one that goes on behind it; a reason when any byte of it does not fit.
 
     `continued` is what the block before left open. The header itself was checked already.
@@ -67,20 +131,20 @@ def read_block(
     try:
         if not is_zero(block[BLOCK_HEADER_BYTES + header.payload_bytes :]):
             return "padding that is not zero"
-        records: list[RecoveredRecord] = []
+        records = BlockRecords(header.lsn, block)
         unfinished = None if continued is None else _go_on(header, block, continued, records)
         return records, _read_starts(header, block, records) or unfinished
     except _Misfit as misfit:
         return str(misfit)
 
 
-def _read_starts(header: BlockHeader, block: memoryview, records: list[RecoveredRecord]) -> Continuation | None:
+def _read_starts(header: BlockHeader, block: memoryview, records: BlockRecords) -> Continuation | None:
     """The records that start in this block; the last one may go on in the next."""
     unfinished = None
     crcs: list[int] = []
     at = BLOCK_HEADER_BYTES + header.first_record
     end = BLOCK_HEADER_BYTES + header.payload_bytes
-    while at < end:
+    while (at := _read_batches(header, block, at, records, crcs)) < end:
         start = _start_at(block, at, end)
         if start is None:
             raise _Misfit(f"no record at byte {at} of the block")
@@ -91,13 +155,41 @@ def _read_starts(header: BlockHeader, block: memoryview, records: list[Recovered
             segments = (block[body:behind],)
             if not _fits(header, block, start, segments):
                 raise _Misfit(f"a record at byte {at} of the block that does not fit its CRC")
-            records.append(RecoveredRecord(Lsn(header.lsn + at), Lsn(header.lsn + behind), start.record, segments))
+            records.add(header.lsn + at, start.record.stream_id, bytes(block[at : min(behind, at + HEAD_BYTES)]))
         else:
             unfinished = _begin(header, block, start)
         at = behind
     if len(crcs) != header.records or combined_crc(crcs) != header.records_crc:
         raise _Misfit("other records than its header counted")
     return unfinished
+
+
+def _read_batches(header: BlockHeader, block: memoryview, at: int, records: BlockRecords, crcs: list[int]) -> int:
+    """Take records from `at` on while they are whole Kafka batches that fit both CRCs; returns where the next one starts.
+
+    COST: this is `_fits` for the usual record, without a call of a Python function. A recovery spends most of its time here.
+    """
+    end = BLOCK_HEADER_BYTES + header.payload_bytes
+    block_lsn, generation, batch_kind = header.lsn, header.generation, int(RecordKind.BATCH)
+    lsns, stream_ids, heads, unpack = records.lsns, records.stream_ids, records.heads, RECORD_START.unpack_from
+    while at + HEAD_BYTES <= end:
+        head = block[at : at + HEAD_BYTES].tobytes()
+        crc, kind, stream_id, length, batch_crc = unpack(head)
+        lsn, behind = block_lsn + at, at + RECORD_HEADER_BYTES + length
+        if (
+            kind != batch_kind
+            or length < BATCH_BYTES_MIN
+            or behind > end
+            or crc32c(head[4:_BATCH_CRC_FROM], (lsn // BLOCK_ALIGNMENT ^ generation) & 0xFFFFFFFF) != crc
+            or crc32c(block[at + _BATCH_CRC_FROM : behind]).to_bytes(4, "big") != batch_crc
+        ):
+            break
+        crcs.append(crc)
+        lsns.append(lsn)
+        stream_ids.append(stream_id)
+        heads.append(head)
+        at = behind
+    return at
 
 
 def _start_at(block: memoryview, at: int, end: int) -> _Start | None:
@@ -128,7 +220,7 @@ def _begin(header: BlockHeader, block: memoryview, start: _Start) -> Continuatio
 
 
 def _go_on(
-    header: BlockHeader, block: memoryview, continued: Continuation, records: list[RecoveredRecord]
+    header: BlockHeader, block: memoryview, continued: Continuation, records: BlockRecords
 ) -> Continuation | None:
     """Take this block's part of an earlier record, which joins `records` when it is whole."""
     end = BLOCK_HEADER_BYTES + header.first_record
@@ -141,7 +233,8 @@ def _go_on(
     lsn = Lsn(continued.header.lsn + start.at)
     if not _fits(continued.header, continued.block, start, segments):
         raise _Misfit(f"the end of a record (from LSN {lsn}) that does not fit its CRC")
-    records.append(RecoveredRecord(lsn, Lsn(header.lsn + end), start.record, segments))
+    encoded_header = continued.block[start.at : start.at + RECORD_HEADER_BYTES]
+    records.add_continued(RecoveredRecord(lsn, Lsn(header.lsn + end), start.record, segments), encoded_header)
     return None
 
 
@@ -159,4 +252,12 @@ def readable_records(header: BlockHeader, block: memoryview) -> tuple[list[tuple
     return found, len(found) == header.records
 
 
-__all__ = ["Continuation", "RecoveredRecord", "read_block", "readable_records"]
+__all__ = [
+    "HEAD_BYTES",
+    "BlockRecords",
+    "Continuation",
+    "RecoveredRecord",
+    "header_of",
+    "read_block",
+    "readable_records",
+]

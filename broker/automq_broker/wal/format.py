@@ -46,6 +46,8 @@ _BLOCK_MAGIC = 0x4B424C57  # "WLBK"
 _BLOCK = struct.Struct("<II QqQQ IIIIII")
 _BLOCK_CRC = struct.Struct("<I")
 _RECORD = struct.Struct("<IB3x qqqq iI")
+RECORD_START = struct.Struct("<IB3xq28xI17x4s")
+"""What a scan needs of a record with a batch: the record's CRC, kind, stream and length, and the batch's CRC."""
 _ZEROS = bytes(BLOCK_ALIGNMENT)
 assert _BLOCK.size == BLOCK_HEADER_BYTES
 assert _RECORD.size == RECORD_HEADER_BYTES
@@ -195,6 +197,7 @@ __all__ = [
     "BLOCK_HEADER_BYTES",
     "FLAG_RESTART",
     "RECORD_HEADER_BYTES",
+    "RECORD_START",
     "RING_POSITION",
     "WINDOW_BYTES",
     "BlockHeader",

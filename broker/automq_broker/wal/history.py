@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import Lsn, Offset, StreamEpoch, StreamId
-from automq_broker.wal.blocks import RecoveredRecord
+from automq_broker.wal.blocks import BlockRecords
 from automq_broker.wal.damage import WalDamaged
 from automq_broker.wal.format import BLOCK_ALIGNMENT, RING_POSITION, RecordKind, decode_block_header
 from automq_broker.wal.recovery import Deliver, read_superblocks, recover
@@ -57,7 +57,7 @@ def _walk(superblock: Superblock, lsn: Lsn, note: Deliver) -> Generator[ReadAt, 
 
 
 def _noting(ends: dict[StreamId, Offset], epochs: dict[StreamId, StreamEpoch]) -> Deliver:
-    def note(records: list[RecoveredRecord]) -> None:
+    def note(records: BlockRecords) -> None:
         for record in records:
             about = record.header
             if about.kind is RecordKind.BATCH:

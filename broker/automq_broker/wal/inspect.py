@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import Lsn, Offset, StreamEpoch, StreamId
-from automq_broker.wal.blocks import RecoveredRecord
+from automq_broker.wal.blocks import BlockRecords, RecoveredRecord
 from automq_broker.wal.damage import TornTail, WalDamaged
 from automq_broker.wal.format import RecordKind
 from automq_broker.wal.recovery import Deliver, recover
@@ -143,7 +143,7 @@ class _Tally:
         self.raw_records = 0
         self.streams: dict[StreamId, _Growing] = {}
 
-    def add(self, records: list[RecoveredRecord]) -> None:
+    def add(self, records: BlockRecords) -> None:
         if self._see is not None:
             self._see(records)
         for record in records:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
-from automq_broker.wal.blocks import Continuation, RecoveredRecord, read_block, readable_records
+from automq_broker.wal.blocks import BlockRecords, Continuation, header_of, read_block, readable_records
 from automq_broker.wal.damage import DamagedRange, TornTail, WalDamaged
 from automq_broker.wal.format import (
     BLOCK_ALIGNMENT,
@@ -24,7 +24,7 @@ from automq_broker.wal.format import (
 from automq_broker.wal.ring import ReadAt, Ring
 from automq_broker.wal.superblock import SUPERBLOCK_BYTES, SUPERBLOCK_POSITIONS, Superblock, newest_superblock
 
-Deliver = Callable[[list[RecoveredRecord]], None]
+Deliver = Callable[[BlockRecords], None]
 """Gets the records that end in one block, in LSN order."""
 
 CHUNK_BYTES = 8 << 20
@@ -39,6 +39,8 @@ class Recovered:
     ring: Ring
     end_lsn: Lsn
     records: int
+    last_records: dict[StreamId, RecordHeader]
+    """The header of each stream's last record."""
     torn: TornTail | None
 
 
@@ -82,7 +84,7 @@ class _Scan:
         self._open: Continuation | None = None
         self._starts = array("Q")
         self._records = 0
-        self._ends: dict[StreamId, Offset] = {}
+        self._last_heads: dict[StreamId, bytes] = {}
 
     def run(self) -> Generator[ReadAt, memoryview, Recovered]:
         broken = yield from self._walk()
@@ -91,7 +93,17 @@ class _Scan:
             torn = yield from self._judge(broken)
         end_lsn = Lsn(self._lsn)
         ring = Ring(self._superblock, end_lsn=end_lsn, chain=self._chain or 0, starts=self._starts)
-        return Recovered(superblock=self._superblock, ring=ring, end_lsn=end_lsn, records=self._records, torn=torn)
+        return Recovered(
+            superblock=self._superblock,
+            ring=ring,
+            end_lsn=end_lsn,
+            records=self._records,
+            last_records=self._last_records(),
+            torn=torn,
+        )
+
+    def _last_records(self) -> dict[StreamId, RecordHeader]:
+        return {stream_id: header_of(head) for stream_id, head in self._last_heads.items()}
 
     def _walk(self) -> Generator[ReadAt, memoryview, _Break]:
         """Along the chain to the first block that does not fit."""
@@ -108,17 +120,14 @@ class _Scan:
             self._accept(header, *outcome)
         return _Break("the ring is full", False)
 
-    def _accept(self, header: BlockHeader, records: list[RecoveredRecord], unfinished: Continuation | None) -> None:
+    def _accept(self, header: BlockHeader, records: BlockRecords, unfinished: Continuation | None) -> None:
         self._open = unfinished
         self._starts.append(self._lsn)
         self._lsn += header.size_bytes
         self._chain = header.crc
         self._epoch = header.epoch
         self._records += len(records)
-        ends = self._ends
-        for record in records:
-            about = record.header
-            ends[about.stream_id] = Offset(about.base_offset + about.count)
+        self._last_heads.update(zip(records.stream_ids, records.heads, strict=True))
         if records:
             self._deliver(records)
 
@@ -205,9 +214,10 @@ class _Scan:
     def _gaps_behind(self, lsn: int) -> Generator[ReadAt, memoryview, list[DamagedRange]]:
         """The offsets missing between the last record of a stream before the break and its next one behind it."""
         gaps: list[DamagedRange] = []
+        ends = {stream_id: _range_of(record).end_offset for stream_id, record in self._last_records().items()}
         if self._open is not None:
             gaps.append(_range_of(self._open.record))
-            self._ends[self._open.record.stream_id] = gaps[0].end_offset
+            ends[self._open.record.stream_id] = gaps[0].end_offset
         while lsn < self._limit_lsn:
             header = decode_block_header((yield from self._bytes(lsn, BLOCK_ALIGNMENT)))
             if header is None or not self._is_ours(header, lsn):
@@ -217,15 +227,9 @@ class _Scan:
                 continue
             records, _ = readable_records(header, (yield from self._bytes(lsn, header.size_bytes)))
             for record, _ in records:
-                self._note_gap(gaps, record)
+                _note_gap(gaps, ends, record)
             lsn += header.size_bytes
         return gaps
-
-    def _note_gap(self, gaps: list[DamagedRange], record: RecordHeader) -> None:
-        end = self._ends.get(record.stream_id)
-        if end is None or end < record.base_offset:
-            gaps.append(DamagedRange(stream_id=record.stream_id, start_offset=end, end_offset=record.base_offset))
-        self._ends[record.stream_id] = Offset(record.base_offset + record.count)
 
     def _bytes(self, lsn: int, length: int) -> Generator[ReadAt, memoryview, memoryview]:
         """The bytes [lsn, lsn + length) of the ring; reads a whole chunk when they are not at hand."""
@@ -238,6 +242,13 @@ class _Scan:
         return self._chunk[at : at + length]
 
 
+def _note_gap(gaps: list[DamagedRange], ends: dict[StreamId, Offset], record: RecordHeader) -> None:
+    end = ends.get(record.stream_id)
+    if end is None or end < record.base_offset:
+        gaps.append(DamagedRange(stream_id=record.stream_id, start_offset=end, end_offset=record.base_offset))
+    ends[record.stream_id] = Offset(record.base_offset + record.count)
+
+
 def _range_of(record: RecordHeader) -> DamagedRange:
     return DamagedRange(
         stream_id=record.stream_id,
@@ -246,4 +257,4 @@ def _range_of(record: RecordHeader) -> DamagedRange:
     )
 
 
-__all__ = ["CHUNK_BYTES", "Deliver", "Recovered", "RecoveredRecord", "read_superblocks", "recover"]
+__all__ = ["CHUNK_BYTES", "Deliver", "Recovered", "read_superblocks", "recover"]
