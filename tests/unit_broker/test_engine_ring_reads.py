@@ -2,12 +2,9 @@
 
 import asyncio
 import uuid
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from automq_broker.engine import start as engine_start
-from automq_broker.engine.resumable_reads import BYTES_MAX, KEPT_S, ResumableReads
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
@@ -86,7 +83,7 @@ def test_a_batch_that_comes_damaged_is_read_again_and_only_one_that_is_stored_so
             engine, disk = life.running.engine, life.device
             partition = engine.partition("t", 0)
             await partition.append(batch(0))
-            entries = list(engine.cache.uncommitted(partition.stream_id))
+            run = engine.cache.run(partition.stream_id, 0, 1, engine.cache.end_lsn, 1)
             place = disk.platter.index(value(0))
 
             async def read_and_heal(position: int, length: int) -> memoryview:
@@ -97,31 +94,8 @@ def test_a_batch_that_comes_damaged_is_read_again_and_only_one_that_is_stored_so
 
             disk.flip_bit(place)
             with pytest.raises(Corrupt):
-                await engine.reader.ring.batches(entries)
+                await engine.reader.ring.shared(run)
             disk.read = read_and_heal
-            assert value(0) in bytes(*await engine.reader.ring.batches(entries))
-
-    run_virtual(scenario())
-
-
-def test_abandoned_reads_keep_to_their_budget_and_give_it_back() -> None:
-    running: set[int] = set()
-
-    async def never(entries: Any) -> Any:
-        running.add(entries[0].lsn)
-        try:
-            await asyncio.Event().wait()
-        finally:
-            running.remove(entries[0].lsn)
-
-    async def scenario() -> None:
-        reads = ResumableReads(never)
-        for _ in range(2):
-            for lsn in range(3):
-                with pytest.raises(TimeoutError):
-                    await asyncio.wait_for(reads.batches([SimpleNamespace(lsn=lsn, size_bytes=BYTES_MAX // 2)]), 1)
-            assert running == {0, 1}
-            await asyncio.sleep(KEPT_S)
-            assert not running
+            assert value(0) in bytes(*await engine.reader.ring.shared(run))
 
     run_virtual(scenario())

@@ -1,11 +1,9 @@
-"""Consecutive batches of one stream, as an upload takes them from the tail."""
+"""Consecutive batches of one stream, as an upload or a read of the WAL takes them from the tail."""
 
 from array import array
-from collections.abc import Iterator
 from dataclasses import dataclass
 
-from automq_broker.cache.entry import Entry
-from automq_broker.kernel.ids import Lsn, Offset
+from automq_broker.kernel.ids import Offset
 
 
 @dataclass(slots=True)
@@ -47,12 +45,6 @@ class BatchRun:
     def size_bytes(self) -> int:
         """Of all batches."""
         return sum(self.size)
-
-    def entries(self) -> Iterator[Entry]:
-        """Batch by batch, without segments."""
-        columns = zip(self.base, self.delta, self.lsn, self.size, self.timestamp, self.count, strict=True)
-        for base, delta, lsn, size, timestamp, count in columns:
-            yield Entry(Offset(base), Offset(base + delta), Lsn(lsn), size, timestamp, count, None)
 
 
 __all__ = ["BatchRun"]

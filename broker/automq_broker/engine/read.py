@@ -7,17 +7,19 @@ Who reads committed records is told which transactions were aborted among them, 
 
 import asyncio
 import logging
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import accumulate, takewhile
 
+from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.failed_reads import FailedReads
 from automq_broker.engine.overdue_reads import OverdueReads
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.resumable_reads import ResumableReads
 from automq_broker.engine.ring_reads import RingReads
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
@@ -86,7 +88,6 @@ class Reader:
         self._load_producers = load_producers
         self._when_ours = when_ours
         self.ring = RingReads(writer, device)
-        self._evicted = ResumableReads(self.ring.batches) if device.waits_out_outages else self.ring
         self.overdue = OverdueReads()
         self.failed = FailedReads()
         self._logged = FailedReads()
@@ -169,7 +170,7 @@ class Reader:
             sources: set[ObjectId] = set()
             try:
                 if tail_start is not None and offset >= tail_start:
-                    segments, size, end = await self._from_ring(partition, offset, limit, max_bytes)
+                    segments, size, end = await self.from_wal(partition, offset, limit, max_bytes)
                 else:
                     segments, size, end = await self.from_bucket(
                         partition.stream_id, offset, limit, max_bytes, reader, sources=sources
@@ -212,22 +213,27 @@ class Reader:
         if offset > partition.log.end_offset:
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
 
-    async def _from_ring(
+    async def from_wal(
         self, partition: Partition, offset: Offset, limit: Offset, max_bytes: int
     ) -> tuple[list[memoryview], int, Offset]:
-        entries = self._cache.read(partition.stream_id, offset, limit, max_bytes, _BATCHES_IN_MEMORY_MAX)
-        evicted = [entry for entry in entries if entry.segments is None]
-        segments = await self._evicted.batches(evicted)
-        del evicted[len(segments) :]
-        size = sum(entry.size_bytes for entry in evicted)
-        end = Offset(evicted[-1].last_offset + 1) if evicted else offset
-        for entry in entries[len(evicted) :]:
-            if entry.segments is None:
-                break
-            segments.extend(entry.segments)
-            size += entry.size_bytes
-            end = Offset(entry.last_offset + 1)
-        return segments, size, end
+        """Reads at least one batch that the tail index lists. Raises Retry if it does not list `offset` any more."""
+        run = self._indexed(partition, offset, limit, self._cache.end_lsn, _BATCHES_IN_MEMORY_MAX)
+        if not run:
+            raise Retry(f"offset {offset} of stream {partition.stream_id} is not in the WAL any more", delay_s=0.0)
+        run = run[: max(1, sum(1 for _ in takewhile(max_bytes.__ge__, accumulate(run.size))))]
+        evicted = bisect_left(run.lsn, self._cache.held_from)
+        cached = b"".join(self._cache.bodies(run.lsn[evicted:], run.size[evicted:]))
+        segments = await self.ring.shared(run[:evicted])
+        return [*segments, memoryview(cached)] if cached else segments, run.size_bytes, run.end_offset
+
+    def _indexed(
+        self, partition: Partition, offset: Offset, limit: Offset, end_lsn: int, batches_max: int
+    ) -> BatchRun | None:
+        """The batches from `offset` to `limit` that begin below `end_lsn`; None if the tail index begins later."""
+        tail_start = self._cache.tail_start(partition.stream_id)
+        if tail_start is None or offset < tail_start:
+            return None
+        return self._cache.run(partition.stream_id, offset, limit, end_lsn, batches_max)
 
     async def from_bucket(
         self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str, *, sources: set[ObjectId]

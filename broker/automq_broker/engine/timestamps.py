@@ -191,7 +191,7 @@ class TimeLookup:
         return None
 
     async def _in_entry(self, partition: Partition, entry: Entry, timestamp: int) -> Found | None:
-        async with self._in_turn(partial(self._batch, entry)) as batch:
+        async with self._in_turn(partial(self._batch, partition, entry)) as batch:
             return await self._in_batch(partition, batch, timestamp)
 
     @contextlib.asynccontextmanager
@@ -214,9 +214,9 @@ class TimeLookup:
         )
         return None if at is None else Found(at.timestamp, Offset(at.offset), header.partition_leader_epoch)
 
-    async def _batch(self, entry: Entry) -> memoryview:
+    async def _batch(self, partition: Partition, entry: Entry) -> memoryview:
         if entry.segments is None:
-            return (await self._reader.ring.batches([entry]))[0]
+            return (await self._reader.from_wal(partition, entry.base_offset, Offset(entry.last_offset + 1), 1))[0][0]
         return entry.segments[0] if len(entry.segments) == 1 else memoryview(b"".join(entry.segments))
 
 

@@ -9,13 +9,12 @@ import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from operator import attrgetter
 
 from automq_broker.cache.run import BatchRun
-from automq_broker.cache.tail import Entry, TailCache
+from automq_broker.cache.tail import TailCache
 from automq_broker.cache.tail_blocks import PinnedBlocks
-from automq_broker.engine.ring_reads import RingReads
-from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
+from automq_broker.engine.ring_reads import RingReads, Segments
+from automq_broker.engine.upload_turns import UploadTurns
 from automq_broker.kernel.ids import Offset
 from automq_broker.objects.objects import Batch
 from automq_broker.objects.upload_plan import block_ends
@@ -25,8 +24,8 @@ _SLAB_BYTES = 4 << 20
 _JOINED_FROM = 16
 """COST: so many pieces are joined in C before they are copied, which is quicker than copying each."""
 
-_Found = dict[int, memoryview]
-"""Batches that were read from the ring, by LSN."""
+_Found = dict[int, Segments]
+"""The evicted batches of each data block, read from the WAL, by the LSN of the last of them."""
 
 
 class Stretch:
@@ -76,7 +75,8 @@ class UploadBodies:
         first_lsn = min(run.lsn[0] for run in runs)
         pinned = self._cache.pinned(first_lsn, last.lsn[-1], last.size[-1]) if is_pinned else None
         held_from = self._cache.held_from
-        evicted = [run[: bisect_left(run.lsn, held_from)] for run in runs if run.lsn[0] < held_from]
+        blocks = (block for run in runs if run.lsn[0] < held_from for block in self._blocks(run))
+        evicted = [block[: bisect_left(block.lsn, held_from)] for block in blocks if block.lsn[0] < held_from]
         return Stretch(pinned, partial(self._read, evicted))
 
     async def gather(self, runs: Sequence[BatchRun], stretch: Stretch | None = None) -> list[list[Batch]]:
@@ -119,19 +119,12 @@ class UploadBodies:
         missing = [run for run, _ in gaps if run.lsn[-1] not in found]
         read = await self._read(missing)
         for run, segments in gaps:
-            segments[:0] = map((found if run.lsn[-1] in found else read).__getitem__, run.lsn)
-            await self._turns.after(len(run) // 8)
+            segments[:0] = (found if run.lsn[-1] in found else read)[run.lsn[-1]]
+            await self._turns.after(1)
 
     async def _read(self, runs: Sequence[BatchRun]) -> _Found:
         self._make_room(sum(run.size_bytes for run in runs))
-        entries: list[Entry] = []
-        for run in runs:
-            for start in range(0, len(run), TURN_BATCHES):
-                some = run[start : start + TURN_BATCHES]
-                entries += some.entries()
-                await self._turns.after(len(some))
-        entries.sort(key=attrgetter("lsn"))
-        return dict(zip(map(attrgetter("lsn"), entries), await self._ring.batches(entries, self._turns), strict=True))
+        return dict(zip((run.lsn[-1] for run in runs), await self._ring.batches(runs, self._turns), strict=True))
 
 
 def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:

@@ -1,8 +1,14 @@
-"""One record out of raw ring bytes: header, CRCs, and the pieces of a body that goes on in later blocks."""
+"""Finds records in bytes that were read from the WAL, and checks their CRCs."""
 
-from collections.abc import Iterable
+import struct
+from collections.abc import Iterable, Iterator
+
+from crc32c import crc32c
 
 from automq_broker.wal.format import (
+    BATCH_CRC_AT,
+    BATCH_CRC_FROM,
+    BLOCK_ALIGNMENT,
     BLOCK_HEADER_BYTES,
     RECORD_HEADER_BYTES,
     RecordHeader,
@@ -11,6 +17,9 @@ from automq_broker.wal.format import (
     decode_record_header,
     record_crc,
 )
+
+_RECORD_CRC = struct.Struct("<I")
+_BATCH_CRC = struct.Struct(">I")
 
 
 def extract_record(
@@ -45,4 +54,38 @@ def extract_record(
     return header, pieces[0] if len(pieces) == 1 else memoryview(b"".join(pieces))
 
 
-__all__ = ["extract_record"]
+def contiguous_batches(
+    data: memoryview,
+    data_lsn: int,
+    batches: Iterable[tuple[int, int]],
+    block_starts: Iterator[int],
+    generation: int,
+) -> list[memoryview | None]:
+    """Returns a view of each Kafka batch, given as (LSN, size) in LSN order, in `data`, which begins at `data_lsn`.
+
+    A batch gets None if it continues in the next block or fails a CRC check: `extract_record` handles those.
+    `block_starts` has the LSNs of the blocks that follow the first batch's.
+
+    COST: this loop makes the checks of `record_crc` and `batch_crc_is_valid` without a Python call per batch.
+    """
+    found: list[memoryview | None] = []
+    record_crc_at, batch_crc_at = _RECORD_CRC.unpack_from, _BATCH_CRC.unpack_from
+    data_end = data_lsn + len(data)
+    block_end = 0
+    for lsn, size in batches:
+        while block_end <= lsn < data_end:
+            block_end = min(next(block_starts, data_end), data_end)
+        at = lsn - data_lsn
+        start = at + RECORD_HEADER_BYTES
+        covered = start + BATCH_CRC_FROM
+        seed = (lsn // BLOCK_ALIGNMENT ^ generation) & 0xFFFFFFFF
+        is_intact = (
+            lsn + RECORD_HEADER_BYTES + size <= block_end
+            and crc32c(data[at + 4 : covered], seed) == record_crc_at(data, at)[0]
+            and crc32c(data[covered : start + size]) == batch_crc_at(data, start + BATCH_CRC_AT)[0]
+        )
+        found.append(data[start : start + size] if is_intact else None)
+    return found
+
+
+__all__ = ["contiguous_batches", "extract_record"]

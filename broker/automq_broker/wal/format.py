@@ -189,6 +189,7 @@ def is_zero(data: memoryview) -> bool:
 
 __all__ = [
     "BATCH_BYTES_MIN",
+    "BATCH_CRC_AT",
     "BATCH_CRC_FROM",
     "BLOCK_ALIGNMENT",
     "BLOCK_BYTES_MAX",

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from automq_broker.kernel.errors import Bug, Corrupt, Retry
 from automq_broker.kernel.ids import Lsn
-from automq_broker.wal.extract import extract_record
+from automq_broker.wal.extract import contiguous_batches, extract_record
 from automq_broker.wal.format import (
     BATCH_BYTES_MIN,
     BLOCK_ALIGNMENT,
@@ -394,6 +394,14 @@ class WalWriter:
                 f"the WAL's record at LSN {lsn} (device position {self._ring.position(lsn)}) does not fit its CRC"
             )
         return record
+
+    def extract_batches(self, lsns: Sequence[Lsn], sizes: Sequence[int], data: memoryview) -> list[memoryview]:
+        """As `extract`, for the Kafka batches at ascending `lsns`; `data` is what `read_plan` asked for from the first."""
+        first = lsns[0]
+        self._ring.check_alive(first)
+        batches, block_starts = zip(lsns, sizes, strict=True), self._ring.block_starts_after(first)
+        found = contiguous_batches(data, first - first % BLOCK_ALIGNMENT, batches, block_starts, self._generation)
+        return [batch or self.extract(lsn, [data], first_lsn=first)[1] for lsn, batch in zip(lsns, found, strict=True)]
 
 
 __all__ = ["Placed", "Slab", "WalWriter", "Write"]
