@@ -107,8 +107,8 @@ class EngineConfig:
     grown_bytes_max: int = 32 * MIB
     """What recompressing adds to batches that are not answered yet; half of what all requests may hold."""
 
-    upload_batches_max: int = 600_000
-    """Batches that are being uploaded at the same time; each has a copy of its index entry. The rest waits for a later cut."""
+    upload_batches_max: int = 300_000
+    """Batches that are uploaded at the same time. Each takes 40 bytes of memory, and 150 more while it is read from the WAL."""
 
     compaction_interval_s: float = 300.0
     """How often object compaction is planned (s3.stream.set.object.compaction.interval.minutes)."""

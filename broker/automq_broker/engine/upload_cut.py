@@ -70,7 +70,7 @@ class UploadCutter:
             return self._stretch(waiting, self._wave_bytes, batches_max)
         whole = self.whole(waiting, batches_max)
         evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
-        if evicted_bytes <= 0 or size_bytes <= self._wave_bytes or self._reads_little_again(whole, evicted_bytes):
+        if evicted_bytes <= 0 or (not whole.is_full and self._reads_little_again(whole, evicted_bytes)):
             return whole
         cut = self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)
         return cut._replace(is_catching_up=cut.is_short)
@@ -78,9 +78,11 @@ class UploadCutter:
     def _reads_little_again(self, whole: Cut, evicted_bytes: int) -> bool:
         """Whether its objects read less of the log a second time than they hold. COST: a wave adds a range per stream."""
         sizes = [run.size_bytes for run in whole.runs.values()]
+        if sum(sizes) <= self._wave_bytes:
+            return True
         further = sum(size >= self._config.split_size_bytes for size in sizes)
         further += sum(sizes) // self._config.object_size_bytes_max
-        return not whole.is_full and evicted_bytes * further <= sum(sizes)
+        return evicted_bytes * further <= sum(sizes)
 
     def _from_ring(self, waiting: Sequence[Waiting], log_bytes: int, size_bytes: int, batches_max: int) -> Cut:
         """A stretch with at most a wave of batches in it. It is longer where small writes left the log's blocks half empty."""
