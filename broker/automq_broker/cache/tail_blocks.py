@@ -1,7 +1,7 @@
 """The newest blocks of the WAL as they were written: the memory that the tail cache serves from."""
 
-from bisect import bisect_right
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from typing import Final
 
 from automq_broker.kernel.errors import Bug
@@ -44,16 +44,21 @@ class Blocks:
             start = self._block_header_bytes
             i += 1
 
-    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
-        """As `body`, of several records that are held, one behind the other."""
+    def bodies(self, lsns: Sequence[int], sizes: Sequence[int]) -> list[memoryview]:
+        """As `body`, for several held records in ascending order; the views of all are in one list.
+
+        COST: uploads and fetches call this for every batch, so the loop calls no Python function for a record within one block.
+        """
         views: list[memoryview] = []
-        starts, blocks, head = self._lsns, self._views, self._head
+        block_lsns, blocks, header_bytes = self._lsns, self._views, self._record_header_bytes
+        behind = self._head
         for lsn, size in zip(lsns, sizes):  # noqa: B905 - COST: the keyword takes longer than a batch
-            i = bisect_right(starts, lsn, head) - 1
-            start = lsn - starts[i] + self._record_header_bytes
-            view = blocks[i][start : start + size]  # type: ignore[index]  # it is held
-            if len(view) == size:
-                views.append(view)
+            behind = bisect_right(block_lsns, lsn, behind)
+            block = blocks[behind - 1]
+            assert block is not None
+            start = lsn - block_lsns[behind - 1] + header_bytes
+            if start + size <= len(block):
+                views.append(block[start : start + size])
             else:
                 views += self.body(lsn, size) or ()
         return views
@@ -75,6 +80,10 @@ class TailBlocks(Blocks):
 
     def __len__(self) -> int:
         return len(self._lsns) - self._head
+
+    def count_from(self, lsn: int) -> int:
+        """The number of held blocks that begin at or after `lsn`."""
+        return len(self._lsns) - bisect_left(self._lsns, lsn, self._head)
 
     def pinned(self, first_lsn: int, last_lsn: int, last_size: int) -> PinnedBlocks:
         """Those that are held of the blocks from the record at `first_lsn` to the whole of the one at `last_lsn`."""

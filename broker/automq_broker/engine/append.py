@@ -362,7 +362,7 @@ class Appender:
                 continue
             log, last = partition.log, batches[-1]
             log.durable_to(last[0] + last[1] + 1)
-            size = self._cache.extend(partition.stream_id, batches)
+            size = self._cache.append_rows(partition.stream_id, batches)
             partition.batches_in += len(batches)
             self.batches_total += len(batches)
             self.bytes_total += size

@@ -49,6 +49,8 @@ _RECORD = struct.Struct("<IB3x qqqq iI")
 _BATCH_START = struct.Struct(">qii")
 """Base offset, length and leader epoch of a Kafka batch. The length counts the bytes after `_BATCH_LENGTH_END`."""
 _BATCH_LENGTH_END = 12
+RECORD_START = struct.Struct("<IB3xq28xI17x4s")
+"""What a scan needs of a record with a batch: the record's CRC, kind, stream and length, and the batch's CRC."""
 _ZEROS = bytes(BLOCK_ALIGNMENT)
 assert _BLOCK.size == BLOCK_HEADER_BYTES
 assert _RECORD.size == RECORD_HEADER_BYTES
@@ -219,12 +221,14 @@ def is_zero(data: memoryview) -> bool:
 
 __all__ = [
     "BATCH_BYTES_MIN",
+    "BATCH_CRC_AT",
     "BATCH_CRC_FROM",
     "BLOCK_ALIGNMENT",
     "BLOCK_BYTES_MAX",
     "BLOCK_HEADER_BYTES",
     "FLAG_RESTART",
     "RECORD_HEADER_BYTES",
+    "RECORD_START",
     "RING_POSITION",
     "WINDOW_BYTES",
     "BlockHeader",
