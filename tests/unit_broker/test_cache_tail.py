@@ -167,7 +167,7 @@ def test_committed_batches_of_a_group_of_blocks_go_each_with_its_own_block() -> 
 
 
 def test_the_oldest_block_goes_first_over_all_streams() -> None:
-    cache = filled(10 * COST, 40, streams=4)
+    cache = filled(8 * COST + 32 * ENTRY_BYTES, 40, streams=4)
     for stream in range(4):
         has_bytes = [entry.segments is not None for entry in read(cache, stream, 0)]
         assert has_bytes == sorted(has_bytes)

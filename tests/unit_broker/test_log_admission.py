@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.admission import FieldFault, LogSettings, check_batch, check_field, refuse_checksum
-from automq_broker.log.partition import PartitionLog
+from automq_broker.log.partition import NOT_USUAL, PartitionLog
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import BatchHeader, Record, encode_batch
 from hypothesis import given, settings
@@ -194,7 +194,7 @@ ANY_HEADER = st.builds(
     timestamp_type=st.sampled_from(["CreateTime", "LogAppendTime"]),
     before=st.sampled_from([1000, 2**63 - 1]),
 )
-def test_the_short_cut_in_prepare_accepts_exactly_what_the_checks_accept(
+def test_a_log_accepts_what_the_checks_accept_and_its_fast_path_nothing_else(
     header: Any, timestamp_type: str, before: int
 ) -> None:
     log_settings = LogSettings(
@@ -209,6 +209,7 @@ def test_the_short_cut_in_prepare_accepts_exactly_what_the_checks_accept(
         check_batch(header, log_settings, NOW)
     except ClientFault as fault:
         expected = fault.code
+        assert log.prepare_usual(header, NOW) == NOT_USUAL
     try:
         log.prepare(header, NOW)
         found = None

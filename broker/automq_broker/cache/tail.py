@@ -24,7 +24,8 @@ IndexRow = tuple[int, int, int, int, int, int]
 """A batch's base offset, last offset delta, LSN, size in bytes, largest timestamp and number of records."""
 
 _EVICTED_SHARE: Final = 32
-"""One eviction frees 1/32 of the budget. COST: it visits every stream, which would be too much work for each block."""
+_PAGE_BYTES: Final = 4096
+"""An eviction frees 1/32 of the budget, in whole pages. COST: it visits every stream, which is too much for each block."""
 
 _BATCHES_PER_READ_MAX: Final = 4096
 """A bound on the views in one partition's response. The rest comes with the next fetch."""
@@ -367,7 +368,7 @@ class TailCache:
 
     def _evict_to_budget(self) -> None:
         """Evict the oldest blocks, and the committed batches in them, until a part of the budget is free."""
-        blocks, kept_bytes = self._blocks, self.budget_bytes - self.budget_bytes // _EVICTED_SHARE
+        blocks, kept_bytes = self._blocks, self.budget_bytes - (self.budget_bytes // _EVICTED_SHARE & -_PAGE_BYTES)
         if not len(blocks):
             return
         while len(blocks) and self.used_bytes > kept_bytes:

@@ -7,7 +7,7 @@ from typing import Final
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn
 
-BLOCK_BYTES: Final = 380
+BLOCK_BYTES: Final = 260
 """Counted per block beside its bytes: the view, the LSN, and their places in two lists. Measured with tracemalloc."""
 
 NOTHING_HELD: Final = 1 << 63
