@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 import pytest
-from automq_broker.engine.failed_reads import FAILED_S
+from automq_broker.engine.pending_reads import FAILED_S
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 from automq_broker.engine import aborted, outlines, plain_stretches
-from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.pending_reads import READS_S
 from automq_broker.engine.plain_stretches import PlainStretches, Stretch
 from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.partition import Isolation

@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator
 import pytest
 from automq_broker.admin.broker_samples import stable_offset_samples
 from automq_broker.engine.engine import Engine
-from automq_broker.engine.overdue_reads import READS_S
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.pending_reads import READS_S
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.read_replica import read_as_replica
 from automq_broker.kernel.ids import Offset

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from automq_broker.engine.overdue_reads import READS_S
+from automq_broker.engine.pending_reads import READS_S
 from automq_broker.handlers.fetch_in_rack import FetchInRack
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.objects.keys import data_key

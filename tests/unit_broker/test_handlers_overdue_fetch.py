@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from automq_broker.engine.overdue_reads import OVERDUE_S
 from automq_broker.handlers import fetch
 from automq_broker.kernel.ids import Offset
 from automq_broker.objects.keys import data_key
@@ -131,7 +130,7 @@ def test_who_reads_behind_the_object_is_waited_for() -> None:
 
 @pytest.mark.parametrize(
     ("max_bytes", "within_s"),
-    [pytest.param(1 << 20, 10, id="beside them"), pytest.param(len(BATCH), OVERDUE_S + 5, id="although they fill it")],
+    [pytest.param(1 << 20, 10, id="beside them"), pytest.param(len(BATCH), 10, id="although they fill it")],
 )
 def test_the_object_comes_when_it_is_back_although_the_others_never_run_dry(max_bytes: int, within_s: float) -> None:
     async def scenario(consumer: Consumer) -> None:

@@ -6,8 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import pytest
-from automq_broker.engine.read import ReadAnswer
-from automq_broker.engine.shares.late_answers import ANSWERS_MAX, KEPT_S, RESERVED_S, LateAnswers
+from automq_broker.engine.shares.fetching import READS_AHEAD_MAX
 from automq_broker.metadata.commands import AdvanceStart, CreateTopic
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -121,16 +120,6 @@ async def test_a_slow_bucket_delivers_although_probes_push_each_other_out_of_the
 
 
 @story
-async def test_late_answers_are_few_and_go_if_no_fetch_takes_them() -> None:
-    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
-    for number in range(ANSWERS_MAX + 1):
-        kept.keep(number, answer)
-    assert [kept.take(each) for each in (0, 0, ANSWERS_MAX)] == [answer, None, None]
-    await asyncio.sleep(KEPT_S + 1)
-    assert kept.take(1) is None
-
-
-@story
 async def test_probes_that_fail_wake_no_fetch_and_a_long_poll_tells_their_faults() -> None:
     async with wide_queue("lost") as (q, worker, _):
         for _ in range(3):
@@ -147,7 +136,7 @@ async def test_probes_that_fail_wake_no_fetch_and_a_long_poll_tells_their_faults
 
 
 def probes() -> int:
-    return sum(task.get_name() == "share probe" for task in asyncio.all_tasks())
+    return sum(task.get_name() == "pending read" for task in asyncio.all_tasks())
 
 
 @story
@@ -214,7 +203,7 @@ async def test_a_fetch_reads_ahead_in_few_partitions_and_more_than_one_batch_of_
         q.engine.outside.bucket.faults.latency_s = (0.02, 0.02)
         assert await q.got(worker.fetch(partitions=())) == [(0, 2, 1)]
         ahead = probes()
-        assert 0 < ahead <= ANSWERS_MAX
+        assert 0 < ahead <= READS_AHEAD_MAX
         await asyncio.sleep(1)
         assert await q.got(worker.fetch(partitions=())) == [(0, 2, 1)] * ahead
 
@@ -260,46 +249,3 @@ async def test_an_answer_that_has_most_of_its_records_reads_nothing_ahead() -> N
         await asyncio.sleep(5)
         assert await q.got(worker.fetch(partitions=(), max_records=30)) == [(0, 19, 1)]
         assert not probes()
-
-
-@story
-async def test_reads_ahead_that_no_fetch_takes_leave_a_place_for_a_late_one() -> None:
-    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
-    for number in range(ANSWERS_MAX):
-        if kept.has_room_ahead:
-            kept.keep(number, answer)
-    kept.keep("late", answer)
-    assert kept.take("late") is answer
-
-
-@story
-async def test_late_answers_wait_for_a_slow_worker_unless_their_place_is_needed() -> None:
-    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
-    for number in range(ANSWERS_MAX):
-        kept.keep(number, answer)
-    await asyncio.sleep(RESERVED_S + 1)
-    assert kept.has_room_ahead
-    kept.keep("new", answer)
-    assert [kept.take(each) for each in (0, 1, "new")] == [None, answer, answer]
-
-
-@story
-async def test_a_late_answer_outlasts_minutes_between_polls_while_other_groups_take_theirs() -> None:
-    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
-    kept.keep("slow", answer)
-    for _ in range(29):
-        await asyncio.sleep(10)
-        kept.keep("fast", answer)
-        assert kept.take("fast") is answer
-    assert kept.take("slow") is answer
-
-
-@story
-async def test_a_late_answer_keeps_its_place_while_it_is_reserved() -> None:
-    kept, answer = LateAnswers(), ReadAnswer([], 0, 0, 0, 0)
-    for number in range(ANSWERS_MAX):
-        kept.keep(number, answer)
-    await asyncio.sleep(RESERVED_S - 1)
-    assert not kept.has_room_ahead
-    kept.keep("new", answer)
-    assert [kept.take(each) for each in (0, "new")] == [answer, None]

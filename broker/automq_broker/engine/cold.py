@@ -145,10 +145,9 @@ class ColdReader:
         """Whether a committed range has this offset."""
         return any(span.start <= offset for span in self._metadata.state.ranges_from(stream_id, offset, 1))
 
-    def check_live(self, objects_read: Iterable[ObjectId]) -> None:
-        """Raises NotFound if one of them has left the metadata."""
-        if gone := [each for each in objects_read if each not in self._metadata.state.objects]:
-            raise NotFound(f"object {gone[0]} was replaced meanwhile")
+    def are_live(self, object_ids: Iterable[ObjectId]) -> bool:
+        """Whether the metadata still list all these objects."""
+        return all(each in self._metadata.state.objects for each in object_ids)
 
     def served(self, stream_id: StreamId, reader: str, offset: Offset, next_offset: Offset, size_bytes: int) -> None:
         """An answer from `offset` up to `next_offset` left: fetch early what this reader will want."""

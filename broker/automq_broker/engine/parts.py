@@ -17,6 +17,7 @@ from automq_broker.engine.marker_orders import MarkerOrders
 from automq_broker.engine.object_ids import ObjectIds
 from automq_broker.engine.open_close import OpenPartitions
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.pending_reads import PendingReads
 from automq_broker.engine.producer_archive import ProducerArchive
 from automq_broker.engine.producer_ids import ProducerIds
 from automq_broker.engine.producer_state import ProducerStateReader
@@ -125,6 +126,13 @@ class Parts:
             device=self.outside.device,
             when_ours=lambda tell: self.ring_keeper.when_ours(tell),  # noqa: PLW0108 - it needs what needs this
         )
+
+    @cached_property
+    def pending_reads(self) -> PendingReads:
+        """The reads from the WAL or the bucket that fetches have started."""
+        table = PendingReads(self.reader, self.metadata)
+        self.supervisor.at_stop(table.close)
+        return table
 
     @cached_property
     def timestamps(self) -> TimeLookup:

@@ -8,8 +8,8 @@ Who reads committed records is told which transactions were aborted among them, 
 import asyncio
 import logging
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, takewhile
 
@@ -17,10 +17,8 @@ from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
-from automq_broker.engine.failed_reads import FailedReads
-from automq_broker.engine.overdue_reads import OverdueReads
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.ring_reads import RingReads
+from automq_broker.engine.ring_reads import READ_BYTES_MAX, RingReads
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation, PartitionLog
@@ -39,6 +37,8 @@ _RESOLVE_TRIES = 5
 _BATCHES_IN_MEMORY_MAX = 4096
 """Upper bound on views in one answer; the rest comes with the next fetch."""
 
+_LOG_INTERVAL_S = 5.0
+
 
 @dataclass(slots=True)  # COST: one for each partition of each fetch, and a frozen one is several times slower to make
 class ReadAnswer:
@@ -55,6 +55,27 @@ class ReadAnswer:
     aborted: Sequence[Aborted] = ()
     has_more: bool = False
     """Readable records follow these batches."""
+    end_offset: int = -1
+    """The offset after the last batch. Only set if the batches were read from the WAL or the bucket."""
+    sources: Collection[ObjectId] = ()
+    """The objects that the batches were read from."""
+
+    def copied(self) -> "ReadAnswer":
+        """Returns the same answer in a buffer of its own size. Views keep alive all that was read with them."""
+        if len(self.segments) == 1 and memoryview(self.segments[0].obj).nbytes == self.size_bytes:
+            return self
+        return replace(self, segments=[memoryview(b"".join(self.segments))])
+
+    def cut(self, max_bytes: int) -> "ReadAnswer":
+        """Returns the batches that fit `max_bytes`, and at least all up to the first that has records."""
+        if self.size_bytes <= max_bytes:
+            return self
+        (data,), has_records = self.copied().segments, False
+        for position, header in records.iter_headers(data):
+            if has_records and position + header.size_bytes > max_bytes:
+                return replace(self, segments=[data[:position]], size_bytes=position, end_offset=header.base_offset)
+            has_records = has_records or header.records_count > 0
+        return self
 
 
 def _answer(
@@ -88,9 +109,7 @@ class Reader:
         self._load_producers = load_producers
         self._when_ours = when_ours
         self.ring = RingReads(writer, device)
-        self.overdue = OverdueReads()
-        self.failed = FailedReads()
-        self._logged = FailedReads()
+        self._logged: set[str] = set()
         self.tail_bytes_total = 0
         self.storage_errors_total = 0
 
@@ -188,14 +207,34 @@ class Reader:
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, str(error)) from error
                 trouble = error
                 continue
-            return _answer(partition.log, segments, size, aborted, end < limit)
+            answer = _answer(partition.log, segments, size, aborted, end < limit)
+            answer.end_offset, answer.sources = end, sources
+            return answer
         raise self._storage_error(partition, offset, str(trouble))
+
+    def refreshed(
+        self, partition: Partition, offset: Offset, isolation: Isolation, earlier: ReadAnswer
+    ) -> ReadAnswer | None:
+        """Returns an earlier answer of `read` with the watermarks of now, or None if it must be read again.
+
+        Raises ClientFault NOT_LEADER_OR_FOLLOWER or OFFSET_OUT_OF_RANGE if the records may not be served any more.
+        """
+        log = partition.log
+        if not partition.is_open:
+            raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if offset < log.start_offset:
+            raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
+        if not earlier.size_bytes or not self.are_live(earlier.sources):
+            return None
+        has_more = earlier.has_more or -1 < earlier.end_offset < log.readable_end(isolation)
+        return _answer(log, earlier.segments, earlier.size_bytes, earlier.aborted, has_more)
 
     def _storage_error(self, partition: Partition, offset: Offset, reason: str) -> ClientFault:
         """COST: the log has each reason once in a while. One lost object is that of thousands of partitions."""
         self.storage_errors_total += 1
-        if self._logged.next_look_at(reason) is None:
-            self._logged.note(reason)
+        if reason not in self._logged:
+            self._logged.add(reason)
+            asyncio.get_running_loop().call_later(_LOG_INTERVAL_S, self._logged.discard, reason)
             log.error(
                 "stored data cannot be read",
                 extra={"topic": partition.topic, "partition": partition.index, "offset": offset, "reason": reason},
@@ -226,6 +265,29 @@ class Reader:
         segments = await self.ring.shared(run[:evicted])
         return [*segments, memoryview(cached)] if cached else segments, run.size_bytes, run.end_offset
 
+    def wal_shares(self, wanted: Sequence[tuple[Partition, Offset, int]], budget_bytes: int) -> dict[Partition, int]:
+        """Divides a response among the partitions whose next batch only the WAL has. `wanted` has offsets and size limits.
+
+        Each gets its batches in one range of the WAL, which begins at the oldest of them and holds about `budget_bytes`. So
+        the partitions advance together and that range is read once. If they took turns at the response instead, each turn
+        would read the same range again for one partition's batches.
+        """
+        in_wal, first_lsn = [], self._cache.end_lsn
+        for partition, offset, max_bytes in wanted:
+            if first := self._indexed(partition, offset, partition.log.high_watermark, self._cache.held_from, 1):
+                in_wal.append((partition, offset, max_bytes))
+                first_lsn = min(first_lsn, first.lsn[0])
+        length = max(READ_BYTES_MAX, budget_bytes)
+        while len(in_wal) > 1:
+            end_lsn, shares = first_lsn + length, {}
+            for partition, offset, max_bytes in in_wal:
+                run = self._indexed(partition, offset, partition.log.high_watermark, end_lsn, _BATCHES_IN_MEMORY_MAX)
+                shares[partition] = min(max_bytes, run.size_bytes) if run else 0
+            if 2 * sum(shares.values()) > budget_bytes or end_lsn >= self._cache.end_lsn:
+                return shares
+            length *= 2
+        return {}
+
     def _indexed(
         self, partition: Partition, offset: Offset, limit: Offset, end_lsn: int, batches_max: int
     ) -> BatchRun | None:
@@ -255,7 +317,12 @@ class Reader:
 
         SAFETY: the log cleaner's checkpoints need not tell of aborted records that it took out.
         """
-        self._cold.check_live(sources)
+        if not self.are_live(sources):
+            raise NotFound(f"one of the objects {sorted(sources)} was replaced meanwhile")
+
+    def are_live(self, sources: Collection[ObjectId]) -> bool:
+        """Whether the metadata still list all these objects."""
+        return self._cold.are_live(sources)
 
     async def decided(
         self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int, reader: str

@@ -1,5 +1,7 @@
 """Reads of a partition that another broker leads. Here its log ends with its last committed range."""
 
+from dataclasses import replace
+
 from automq_broker.engine.read import ReadAnswer, Reader
 from automq_broker.kernel.errors import Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
@@ -40,9 +42,21 @@ async def read_as_replica(
             reader.check_sources(sources)
     except (NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused, Retry):
         return None
-    return ReadAnswer(
-        segments, size, head.committed_end, limit if is_committed else Offset(-1), head.start_offset, aborted
-    )
+    stable = limit if is_committed else Offset(-1)
+    return ReadAnswer(segments, size, head.committed_end, stable, head.start_offset, aborted, sources=sources)
 
 
-__all__ = ["lag_bytes", "read_as_replica"]
+def refreshed_as_replica(
+    reader: Reader, state: State, stream_id: StreamId, offset: Offset, earlier: ReadAnswer
+) -> ReadAnswer | None:
+    """Returns an earlier answer of `read_as_replica` with the log's ends of now, or None if it is not valid any more.
+
+    The last stable offset stays: a newer one would need another read, and an older one is safe.
+    """
+    head = state.stream_head(stream_id)
+    if head is None or offset < head.start_offset or not reader.are_live(earlier.sources):
+        return None
+    return replace(earlier, high_watermark=head.committed_end, log_start_offset=head.start_offset)
+
+
+__all__ = ["lag_bytes", "read_as_replica", "refreshed_as_replica"]

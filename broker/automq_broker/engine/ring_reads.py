@@ -21,7 +21,7 @@ from automq_broker.store.damage import Damage
 from automq_broker.wal.format import BLOCK_HEADER_BYTES, RECORD_HEADER_BYTES
 from automq_broker.wal.writer import WalWriter
 
-_READ_BYTES_MAX = 1 << 20
+READ_BYTES_MAX = 1 << 20
 _READ_BATCHES_MAX = 1000
 """Limits of one device read. Its batches are checked in one iteration of the event loop, which takes about 2 ms."""
 
@@ -179,7 +179,7 @@ def _extents(runs: Sequence[BatchRun]) -> Iterator[_Extent]:
     while start < len(order):
         end = start
         last_end: int = lsns[order[start]]
-        limit = last_end + _READ_BYTES_MAX - RECORD_HEADER_BYTES - BLOCK_HEADER_BYTES
+        limit = last_end + READ_BYTES_MAX - RECORD_HEADER_BYTES - BLOCK_HEADER_BYTES
         for i in order[start : start + _READ_BATCHES_MAX]:
             lsn = lsns[i]
             if lsn - last_end > _GAP_BYTES_MAX or (last_end := lsn + sizes[i]) > limit:
@@ -190,4 +190,4 @@ def _extents(runs: Sequence[BatchRun]) -> Iterator[_Extent]:
         start = end
 
 
-__all__ = ["RingReads", "Segments"]
+__all__ = ["READ_BYTES_MAX", "RingReads", "Segments"]

@@ -4,9 +4,10 @@ Checked: leader epoch, offset range, isolation level, byte limits of request and
 holds the offset comes even if it starts earlier or is larger than the limits), min_bytes and max_wait by long poll,
 diverging epochs (v12), topic ids (v13), the last stable offset and the transactions that were aborted among what is
 answered. Partitions share an answer in the order in which they are asked for.
-Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). What two answers waited for in
-vain holds up records of other partitions only once in 30 s. A client on the same machine with the usual min_bytes gets at
-most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
+Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). The read continues for a later
+fetch, and after 5 s it no longer delays records of other partitions. Partitions that are read from the WAL share an answer in
+the order in which their records were written. A client on the same machine with the usual min_bytes gets at most 2 MiB at
+once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
 fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so every 5 s.
 A last fetched epoch that the history lacks diverges only if the next known one began before the offset.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
@@ -14,11 +15,10 @@ rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there ar
 """
 
 import asyncio
-from operator import attrgetter
 from typing import Any
 
-from automq_broker.engine.overdue_reads import GLANCE_S, READS_S
-from automq_broker.engine.read import ReadAnswer
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.pending_reads import READS_S, HeldReads, Position, wait_for_all
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.handlers.fetch_gaps import SINGLE_GAPS_UNTIL, with_single_gaps
@@ -33,25 +33,31 @@ _NO_SESSION = 0
 _SLOW_READS_MAX = 128
 """Partitions with few records take at least this part of an answer: other readers' GETs queue behind theirs."""
 
-_Reads = dict[int, asyncio.Task[ReadAnswer | ClientFault]]
-"""Of the ring or the bucket, by the partition's place among the asks."""
-
 
 def handle(request: FetchRequest, context: RequestContext) -> Any:
-    """Answer from memory at once where that satisfies the request; otherwise wait for data, the ring or the bucket."""
+    """Returns the response, or an awaitable of it if the fetch has to wait."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    return fetch_from_anywhere(request, context, poll_deadline(request, context))
+
+
+def poll_deadline(request: FetchRequest, context: RequestContext) -> float:
+    """The loop time at which a fetch that arrives now stops waiting for new records."""
+    wait_ms = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms)
+    return asyncio.get_running_loop().time() + wait_ms / 1000
+
+
+def fetch_from_anywhere(request: FetchRequest, context: RequestContext, deadline: float) -> Any:
+    """The general path: answers from memory at once if that is enough, else waits for new records, the WAL or the bucket."""
     # As in Kafka: more than an answer may hold is not waited for.
     request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
     response = FetchResponse()
     asks = _in_turn(resolve(request, response, context), context)
-    _put_overdue_last(asks, context)
     budget = budget_of(request, context)
-    is_whole = all([read_now(asks[place], budget, context) for place in left_to_read(asks)])  # noqa: C419 - read each
+    is_whole = all(read_now(asks[place], budget, context) for place in left_to_read(asks))
     if is_whole and _is_enough(request, asks, budget):
         return _finished(response, asks, budget, context)
-    wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
-    poll = LongPoll(asyncio.get_running_loop().time() + wait_s)
+    poll = LongPoll(deadline)
     context.peer.end_long_poll = poll.end
     return _wait_and_read(request, response, asks, budget if is_whole else None, poll, context)
 
@@ -67,15 +73,6 @@ def _in_turn(asks: list[Ask], context: RequestContext) -> list[Ask]:
             if ask.name == first:
                 return asks[place:] + asks[:place]
     return asks
-
-
-def _put_overdue_last(asks: list[Ask], context: RequestContext) -> None:
-    """Their shares will probably stay unused, and might leave none for the others."""
-    overdue = context.services.engine.reader.overdue
-    if overdue.has_any():
-        for ask in asks:
-            ask.is_overdue = overdue.has(ask.position)
-        asks.sort(key=attrgetter("is_overdue"))
 
 
 def _finished(response: FetchResponse, asks: list[Ask], budget: Budget, context: RequestContext) -> FetchResponse:
@@ -96,18 +93,22 @@ async def _wait_and_read(
 ) -> FetchResponse:
     """`read` is given if memory had all that there is, and that was not enough."""
     loop = asyncio.get_running_loop()
-    while True:
-        if read is not None:
-            poll.news = _wait_for_news(asks, request.min_bytes - read.counted, poll.deadline, context)
-            if poll.news is not None:
-                await poll.news
-        budget, is_whole = await _read_all(request, asks, poll, context)
-        if _is_enough(request, asks, budget) or loop.time() >= poll.deadline:
-            for ask in asks:
-                if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
-                    point_to_leader(ask, response, context)
-            return _finished(response, asks, budget, context)
-        read = budget if is_whole else None
+    with HeldReads(context.services.engine.pending_reads, f"{context.client_host}/{context.client_id}") as held:
+        while True:
+            if read is not None:
+                poll.news = _wait_for_news(asks, request.min_bytes - read.counted, poll.deadline, context)
+                if poll.news is not None:
+                    await poll.news
+            budget = await _read_all(request, asks, held, poll, context)
+            if _is_enough(request, asks, budget) or loop.time() >= poll.deadline:
+                break
+            read = None if budget.has_late_reads else budget
+        for ask in asks:
+            if ask.read is not None and ask.size_bytes:
+                held.delivered(ask.read)
+            if ask.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # it moved away while this fetch waited
+                point_to_leader(ask, response, context)
+    return _finished(response, asks, budget, context)
 
 
 def _wait_for_news(
@@ -133,132 +134,107 @@ def _wait_for_news(
     return context.services.engine.waiters.wait(partitions, missing_bytes, deadline)
 
 
-def _has_news(asks: list[Ask]) -> bool:
-    """Whether more became readable since it was read: such bytes were not counted by any waiting fetch."""
-    return any(ask.partition and -1 < ask.readable_end != ask.partition.log.readable_end(ask.isolation) for ask in asks)
-
-
 async def _read_all(
-    request: FetchRequest, asks: list[Ask], poll: LongPoll, context: RequestContext
-) -> tuple[Budget, bool]:
-    """Memory where it has it, the ring or the bucket for all the others at the same time.
+    request: FetchRequest, asks: list[Ask], held: HeldReads, poll: LongPoll, context: RequestContext
+) -> Budget:
+    """Fills the rows from memory where possible, and reads all other partitions at the same time.
 
-    Also tells whether all of them were there in time.
-
-    One after the other, a consumer of many partitions would wait for the bucket as many times. Each is promised its share
-    in its turn, wherever its records are, so that the slow ones are not crowded out; then what really came is shared out.
+    Each partition is promised its share in its turn, wherever its records are, so that partitions in memory do not crowd
+    out the others. When the reads have ended, the response is divided again by what they returned.
     """
     promised = budget_of(request, context)
-    shares = _promise(asks, promised, poll, context)
-    if not shares:
-        return promised, True
+    _start_reads(asks, promised, held, poll, context)
+    reads = [ask.read for ask in asks if ask.read is not None]
+    if not reads:
+        return promised
     context.peer.reserve(promised.taken)
-    async with asyncio.TaskGroup() as group:
-        reads = {place: group.create_task(_read_slowly(asks[place], share, context)) for place, share in shares.items()}
-        budget = await _await_reads(request, asks, reads, poll.deadline, context)
-        late = {read for read in reads.values() if not read.done()}
-        for read in reads.values():
-            read.cancel()
-    for place, read in reads.items():
-        _note_outcome(asks[place], read not in late, context)
-    context.peer.reserve(budget.taken)
-    return budget, not late
-
-
-def _promise(asks: list[Ask], promised: Budget, poll: LongPoll, context: RequestContext) -> dict[int, int]:
-    """Read what memory has; the shares of the others by their places. One with few records leaves its rest to the next."""
-    shares: dict[int, int] = {}
-    least = max(1, -(-promised.left // _SLOW_READS_MAX))
-    for place in left_to_read(asks):
-        ask = asks[place]
-        share = promised.limit(ask.want.partition_max_bytes)
-        if read_now(ask, promised, context):
-            continue
-        assert ask.partition is not None
-        if (next_look_at := context.services.engine.reader.failed.next_look_at(ask.position)) is not None:
-            poll.deadline = min(poll.deadline, next_look_at)  # this fetch will not read the partition again
-            ask.has_failed_before = True
-            refuse(ask, ClientFault(ErrorCode.KAFKA_STORAGE_ERROR))
-            continue
-        there = context.services.engine.bytes_from(ask.partition, ask.want.fetch_offset, share)
-        shares[place] = min(share, max(there, least))
-        promised.spend(shares[place])
-    return shares
-
-
-async def _await_reads(
-    request: FetchRequest, asks: list[Ask], reads: _Reads, deadline: float, context: RequestContext
-) -> Budget:
-    """Overdue reads are waited for only while the answer has nothing better to do, and until other partitions get records."""
     loop = asyncio.get_running_loop()
     ends_at = loop.time() + READS_S
-    awaited = [read for place, read in reads.items() if not asks[place].is_overdue]
-    if awaited:
-        await asyncio.wait(awaited, timeout=READS_S)
-    if len(awaited) < len(reads):
-        await asyncio.wait(reads.values(), timeout=GLANCE_S)
-    budget = _share_out(request, asks, reads, context)
-    late = {place: read for place, read in reads.items() if not read.done()}
-    until = min(ends_at, deadline) if budget.taken else ends_at
+    await wait_for_all([read for read in reads if not read.is_slow], ends_at)
+    budget = _share_out(request, asks, context)
+    # Slow reads are waited for only while the response has nothing better, and until another partition gets records.
+    until = min(ends_at, poll.deadline) if budget.taken else ends_at
     is_ready = _is_enough(request, asks, budget) if budget.taken else _is_urgent(asks)
-    if not late or is_ready or loop.time() >= until or _has_news(asks):
-        return budget
-    others = [ask.partition for place, ask in enumerate(asks) if ask.partition is not None and place not in late]
-    news = context.services.engine.waiters.wait(others, 1, until)
-    served: asyncio.Future[Any] = asyncio.ensure_future(asyncio.wait(late.values()))
-    try:
-        await asyncio.wait([news, served], return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        news.cancel()
-        served.cancel()
-    return _share_out(request, asks, reads, context)
-
-
-def _share_out(request: FetchRequest, asks: list[Ask], reads: _Reads, context: RequestContext) -> Budget:
-    """Fill the rows with what is there now."""
-    budget = budget_of(request, context)
-    for place in sorted({*reads, *left_to_read(asks)}):
-        ask = asks[place]
-        if (read := reads.get(place)) is not None and read.done():
-            _take(ask, read.result(), budget)
-        elif not read_now(ask, budget, context):
-            read_now(ask, Budget(0, taken=1), context)  # its watermarks alone, until there is more
-            if read is None:
-                budget.leave_behind(ask)
-    # The shares of late ones stay unused, and the store may withhold their objects for ever.
-    budget.is_cut |= not all(read.done() for read in reads.values())
+    if not is_ready and loop.time() < until and any(read.is_running for read in reads):
+        others = [ask.partition for ask in asks if ask.partition and not (ask.read and ask.read.is_running)]
+        news = context.services.engine.waiters.wait(others, 1, until)
+        served = asyncio.ensure_future(wait_for_all(reads, until))
+        try:
+            await asyncio.wait([news, served], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            news.cancel()
+            served.cancel()
+        budget = _share_out(request, asks, context)
+    context.peer.reserve(budget.taken)
     return budget
 
 
-def _note_outcome(ask: Ask, is_done: bool, context: RequestContext) -> None:
-    overdue = context.services.engine.reader.overdue
-    if is_done or ask.partition is None:
-        overdue.forget(ask.position)
-    elif not ask.is_overdue:
-        overdue.note(ask.position)
-    ask.is_overdue = overdue.has(ask.position)
+def _start_reads(asks: list[Ask], promised: Budget, held: HeldReads, poll: LongPoll, context: RequestContext) -> None:
+    """Fills the rows that memory can answer, and starts or joins a read for each of the others."""
+    engine, now = context.services.engine, asyncio.get_running_loop().time()
+    least = max(1, -(-promised.left // _SLOW_READS_MAX))
+    unread = [asks[place] for place in left_to_read(asks)]
+    in_wal = _share_wal(unread, promised.left, context)
+    for ask in unread:
+        ask.read = None
+        share = promised.limit(ask.max_bytes)
+        if read_now(ask, promised, context):
+            continue
+        assert ask.partition is not None
+        position = Position(ask.partition, ask.want.fetch_offset, ask.isolation)
+        earlier = engine.pending_reads.find(position)
+        if earlier is not None and earlier.fault is not None and now < earlier.retry_at:
+            poll.deadline = min(poll.deadline, earlier.retry_at)  # this fetch will not read the partition again
+            ask.has_failed_before = True
+            refuse(ask, earlier.fault)
+            continue
+        if ask.partition not in in_wal:
+            share = min(share, max(least, engine.bytes_from(ask.partition, ask.want.fetch_offset, share)))
+        ask.read = held.start(position, share)
+        if not ask.read.is_slow:  # its share would probably stay unused, and might leave none for the others
+            promised.spend(min(share, ask.read.size_bytes))
 
 
-async def _read_slowly(ask: Ask, limit: int, context: RequestContext) -> ReadAnswer | ClientFault:
-    assert ask.partition is not None
-    reader = f"{context.client_host}/{context.client_id}"
-    try:
-        answer = await context.services.engine.reader.read(
-            ask.partition, ask.want.fetch_offset, limit, reader, ask.isolation
-        )
-    except ClientFault as fault:
-        if fault.code == ErrorCode.KAFKA_STORAGE_ERROR:
-            context.services.engine.reader.failed.note(ask.position)
-        return fault
-    return with_single_gaps(answer) if context.api_version <= SINGLE_GAPS_UNTIL else answer
+def _share_wal(asks: list[Ask], budget_bytes: int, context: RequestContext) -> dict[Partition, int]:
+    """Limits the partitions that need a new read of the WAL to their shares of it; see `Reader.wal_shares`."""
+    engine = context.services.engine
+    wanted = [
+        (ask.partition, ask.want.fetch_offset, ask.want.partition_max_bytes)
+        for ask in asks
+        if ask.partition
+        and not engine.pending_reads.find(Position(ask.partition, ask.want.fetch_offset, ask.isolation))
+    ]
+    shares = engine.reader.wal_shares(wanted, budget_bytes)
+    for ask in asks:
+        if ask.partition is not None:
+            ask.max_bytes = shares.get(ask.partition, ask.want.partition_max_bytes)
+    return shares
 
 
-def _take(ask: Ask, outcome: ReadAnswer | ClientFault, budget: Budget) -> None:
-    if isinstance(outcome, ClientFault):
-        refuse(ask, outcome)
-        budget.is_cut = True  # its share stays unused, and in the same order would every time
-    else:
-        fill(ask, outcome, budget, budget.limit(ask.want.partition_max_bytes))
+def _share_out(request: FetchRequest, asks: list[Ask], context: RequestContext) -> Budget:
+    """Fills the rows with what memory and the reads have now."""
+    budget = budget_of(request, context)
+    for place in left_to_read(asks):
+        ask = asks[place]
+        if read_now(ask, budget, context):
+            if not ask.max_bytes:
+                budget.leave_behind(ask)
+            continue
+        limit = budget.limit(ask.max_bytes)
+        outcome = None if ask.read is None else context.services.engine.pending_reads.take(ask.read, limit)
+        if isinstance(outcome, ClientFault):
+            refuse(ask, outcome)
+            budget.is_cut = True  # its share stays unused, and in the same order would every time
+        elif outcome is not None:
+            fill(ask, with_single_gaps(outcome) if context.api_version <= SINGLE_GAPS_UNTIL else outcome, budget, limit)
+        else:
+            read_now(ask, Budget(0, taken=1), context)  # its watermarks alone, until there is more
+            if ask.read is None:
+                budget.leave_behind(ask)
+            else:
+                budget.has_late_reads = True
+    budget.is_cut |= budget.has_late_reads  # their shares stay unused, and an object may hang for ever
+    return budget
 
 
 def _is_enough(request: FetchRequest, asks: list[Ask], budget: Budget) -> bool:
@@ -276,4 +252,4 @@ def _is_urgent(asks: list[Ask]) -> bool:
     return any((ask.row.error_code and not ask.has_failed_before) or ask.row.diverging_epoch.epoch >= 0 for ask in asks)
 
 
-__all__ = ["handle"]
+__all__ = ["fetch_from_anywhere", "handle", "poll_deadline"]

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from automq_broker.engine.overdue_reads import Position
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.pending_reads import PendingRead
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.context import RequestContext
 from automq_broker.log.partition import Isolation
@@ -27,6 +27,9 @@ class Ask:
     topic: FetchTopic
     partition: Partition | None
     isolation: Isolation
+    max_bytes: int
+    """The client's limit for the partition, or its smaller share of a WAL read."""
+
     size_bytes: int = 0
     is_short: bool = False
     """It got less than it may have, for the others' sake."""
@@ -34,16 +37,11 @@ class Ask:
     readable_end: int = -1
     """Where the last read had to stop; -1 if that is not known yet."""
 
-    is_overdue: bool = False
-    """See `engine.overdue_reads`."""
+    read: PendingRead | None = None
+    """Its read from the WAL or the bucket, if memory does not have its records."""
 
     has_failed_before: bool = False
-    """Its error is one of `engine.failed_reads`. That is no news, so it does not end a long poll."""
-
-    @property
-    def position(self) -> Position:
-        """Where it reads."""
-        return self.partition and self.partition.stream_id, self.want.fetch_offset, self.isolation
+    """Its error is that of an earlier fetch's read. That is no news, so it does not end a long poll."""
 
     @property
     def name(self) -> object:
@@ -62,6 +60,9 @@ class Budget:
 
     is_cut: bool = False
     """The broker gives less than the client asked for."""
+
+    has_late_reads: bool = False
+    """A partition has no records in the answer because its read still runs or must be repeated."""
 
     unfilled: int = 0
     """What partitions with more records have left of their limits."""

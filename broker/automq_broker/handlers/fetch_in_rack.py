@@ -13,9 +13,9 @@ import inspect
 from collections import OrderedDict
 from typing import Any, NamedTuple
 
-from automq_broker.engine.overdue_reads import GLANCE_S, READS_S, OverdueReads, Position
+from automq_broker.engine.pending_reads import READS_S, HeldReads, PendingRead, Position, wait_for_all, wait_for_any
 from automq_broker.engine.read import ReadAnswer
-from automq_broker.engine.read_replica import lag_bytes, read_as_replica
+from automq_broker.engine.read_replica import lag_bytes
 from automq_broker.handlers import fetch
 from automq_broker.handlers.access import Operation, topic_named
 from automq_broker.handlers.context import RequestContext
@@ -54,14 +54,6 @@ class _Behind(NamedTuple):
     want: FetchPartition
     lag_bytes: int
 
-    @property
-    def position(self) -> Position:
-        """Not that of a leader's read, which is waited for by other rules."""
-        return self.partition.stream_id, self.want.fetch_offset
-
-
-_Reads = dict[asyncio.Task[ReadAnswer | None], tuple[PartitionData, _Behind]]
-
 
 class FetchInRack:
     """Takes the place of `fetch.handle` where automq.read.replica.min.lag.bytes is set."""
@@ -80,8 +72,7 @@ class FetchInRack:
 
     async def _as_replica(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
         """What this broker leads is fetched as always; rows that it refuses as another's are filled from the bucket."""
-        wait_s = min(max(request.max_wait_ms, 0), context.services.settings.fetch_max_wait_ms) / 1000
-        deadline = asyncio.get_running_loop().time() + wait_s
+        deadline = fetch.poll_deadline(request, context)
         response = await _fetched(request, context)
         rows = _rows(response)
         if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
@@ -248,65 +239,38 @@ async def _fill_all(
 ) -> None:
     """What this broker leads has come first, and will again: a row that this alone leaves no room for stays refused."""
     room = max(1, min(request.max_bytes, context.services.settings.fetch_max_bytes, context.peer.room()))
-    isolation, overdue = Isolation.of(request.isolation_level), context.services.engine.reader.overdue
+    isolation, table = Isolation.of(request.isolation_level), context.services.engine.pending_reads
     promised = taken = own = sum(len(view) for row in rows for view in row.records)
     ends_at = asyncio.get_running_loop().time() + READS_S
-    reads: _Reads = {}
-    async with asyncio.TaskGroup() as group:
+    reads: list[tuple[PartitionData, PendingRead, int]] = []
+    with HeldReads(table, f"{context.client_host}/{context.client_id}") as held:
         for row, behind in foreign:
             share = min(max(behind.want.partition_max_bytes, 1), room - promised)
             if share > 0:
                 promised += share
-                reads[group.create_task(_read(behind, share, isolation, context))] = row, behind
+                position = Position(behind.partition.stream_id, behind.want.fetch_offset, isolation)
+                reads.append((row, held.start(position, share), share))
             elif reads:
                 _postpone(row)
         context.peer.reserve(promised)
-        if reads and not taken:  # an empty answer helps nobody, unless other partitions may have records for the next
+        if not taken:  # an empty answer helps nobody, unless other partitions may have records for the next
             until = ends_at if len(reads) == len(rows) else min(deadline, ends_at)
-            await asyncio.wait(reads, timeout=_left_s(until), return_when=asyncio.FIRST_COMPLETED)
-        await _await_rest(reads, min(deadline, ends_at), overdue)
-        for read in reads:
-            read.cancel()
-    for read, (row, behind) in reads.items():
-        if read.cancelled():
-            _put_off(row, behind.position, ends_at, overdue)
-            continue
-        overdue.forget(behind.position)
-        if (answer := read.result()) is not None and (not own or own + answer.size_bytes <= room):
-            _postpone(row)
-            if not taken or taken + answer.size_bytes <= room:
-                taken += answer.size_bytes
-                _fill(row, answer)
+            await wait_for_any([read for _, read, _ in reads], until)
+        # A read that an earlier fetch has waited for in vain does not delay this one.
+        awaited = [read for _, read, _ in reads if not read.is_late]
+        await wait_for_all(awaited, min(deadline, ends_at))
+        for row, read, share in reads:
+            answer = table.take(read, share)
+            if answer is None:  # left to the next fetch, or to the leader once it is slower than a healthy bucket
+                if not read.is_running or asyncio.get_running_loop().time() < read.started_at + READS_S:
+                    _postpone(row)
+            elif isinstance(answer, ReadAnswer) and (not own or own + answer.size_bytes <= room):
+                _postpone(row)
+                if not taken or taken + answer.size_bytes <= room:
+                    taken += answer.size_bytes
+                    _fill(row, answer)
+                    held.delivered(read)
     context.peer.reserve(taken)
-
-
-async def _await_rest(reads: _Reads, until: float, overdue: OverdueReads) -> None:
-    """Those that an earlier fetch has waited for in vain get a glance only."""
-    if awaited := [read for read, (_, behind) in reads.items() if overdue.missed_s(behind.position) is None]:
-        await asyncio.wait(awaited, timeout=_left_s(until))
-    if not all(read.done() for read in reads):
-        await asyncio.wait(reads, timeout=GLANCE_S)
-
-
-def _put_off(row: PartitionData, position: Position, ends_at: float, overdue: OverdueReads) -> None:
-    """A late read is left to the next fetch; to the leader once it has taken longer than a bucket does that is well."""
-    missed_s = overdue.missed_s(position)
-    if not _left_s(ends_at) or (missed_s or 0.0) >= READS_S:
-        overdue.forget(position)
-        return
-    if missed_s is None:
-        overdue.note(position)
-    _postpone(row)
-
-
-def _left_s(until: float) -> float:
-    return max(0.0, until - asyncio.get_running_loop().time())
-
-
-async def _read(behind: _Behind, max_bytes: int, isolation: Isolation, context: RequestContext) -> ReadAnswer | None:
-    reader, state = context.services.engine.reader, context.services.metadata.state
-    stream_id, name = behind.partition.stream_id, f"{context.client_host}/{context.client_id}"
-    return await read_as_replica(reader, state, stream_id, behind.want.fetch_offset, max_bytes, name, isolation)
 
 
 def _postpone(row: PartitionData) -> None:

@@ -48,7 +48,7 @@ def resolve(request: FetchRequest, response: FetchResponse, context: RequestCont
         for want in topic.partitions:
             row = response_row(want.partition, [] if is_committed else None)
             rows.append(row)
-            ask = Ask(row, want, topic, None, isolation)
+            ask = Ask(row, want, topic, None, isolation, want.partition_max_bytes)
             asks.append(ask)
             if isinstance(name, ClientFault):
                 refuse(ask, name)
@@ -99,7 +99,7 @@ def read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     if not ask.partition.is_open:
         refuse(ask, _why_closed(ask, context))
         return True
-    limit = budget.limit(ask.want.partition_max_bytes)
+    limit = budget.limit(ask.max_bytes)
     try:
         if _diverges(ask, context):
             return True

@@ -3,9 +3,9 @@
 A read reserves nothing: records are acquired in one step of the loop after it, by the state of that moment. Once an answer
 has records it waits for nothing more, since their locks run.
 
-A partition whose read is late or fails is left to a probe: the same read in a task of its own, for which no fetch waits.
-The store may withhold an object for ever, and one object holds records of many partitions.
-An answer that has records and is still half empty probes its cold partitions too, so that the next one finds them read.
+A fetch does not wait for a read that was late or has failed before: an object may hang for ever, and one object holds records
+of many partitions. Such reads run in the background (`engine.pending_reads`). An answer that has records and is still half
+empty also reads ahead in its other partitions, so that the next fetch finds their records.
 """
 
 import asyncio
@@ -13,10 +13,15 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from automq_broker.engine.engine import Engine
-from automq_broker.engine.failed_reads import FAILED_S
-from automq_broker.engine.read import ReadAnswer, Reader
-from automq_broker.engine.shares.late_answers import LateAnswers
-from automq_broker.engine.shares.leader import ShareLeader, Surroundings, Unreadable
+from automq_broker.engine.pending_reads import (
+    READS_S,
+    RUNNING_BYTES_MAX,
+    HeldReads,
+    Position,
+    wait_for_all,
+)
+from automq_broker.engine.read import ReadAnswer
+from automq_broker.engine.shares.leader import ShareLeader, Surroundings
 from automq_broker.engine.shares.sessions import Attachment, ShareSession
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
@@ -27,10 +32,13 @@ from automq_broker.shares.values import TopicIdPartition
 from automq_broker.wire.codes import ErrorCode
 
 _READ_BYTES_LEAST, _READ_BYTES_MAX = 16 << 10, 4 << 20
-_READS_S: Final = 3.0
-"""How long one answer waits for the bucket in all, as that of a Fetch does; the next takes up the same reads."""
 _PROBES_MAX: Final = 64
-"""So many other partitions are probed by a fetch that met trouble: each may be in the same, and cost a fetch of its own."""
+"""After a late or failed read, a fetch reads one batch of this many other partitions in the background. Each of them may
+have the same problem, and would otherwise delay a fetch of its own."""
+READS_AHEAD_MAX: Final = 12
+"""The partitions in which one fetch reads ahead."""
+_AHEAD_BYTES_MAX: Final = RUNNING_BYTES_MAX // 2
+"""No fetch reads ahead while the pending reads hold more than this: late reads need the rest."""
 
 
 class AnswerMemory(Protocol):
@@ -69,7 +77,7 @@ class ShareFetch:
         self._began = self._loop.time()
         self._reads_end: float | None = None
         self._has_met_trouble = False
-        self._probes_left = _PROBES_MAX
+        self._probes_left, self._reads_ahead_left = _PROBES_MAX, READS_AHEAD_MAX
         self._records_max, self._bytes_max = acquisition.records_left, min(acquisition.bytes_left, memory.room())
 
     async def run(self, attachments: Sequence[Attachment], min_bytes: int, deadline: float) -> None:
@@ -117,14 +125,19 @@ class ShareFetch:
             return False
         if not attachment.stored.done() or (offset := self._next_offset(leader)) is None:
             return False
-        last = leader.unreadable
-        if last is None or last.offset != offset:
-            return not leader.is_probed(offset)
-        if self._began < last.until:  # also one that came and lapsed while this fetch waited
-            self.refused[leader.key] = last.fault
-        if self._loop.time() >= last.until:
-            self._probe(leader, offset, self._read_bytes(leader))
-        return False
+        read = self._engine.pending_reads.find(Position(leader.partition, offset, self._isolation))
+        if read is None:
+            return True
+        if read.fault is not None:
+            if self._began < read.retry_at:  # also a failure that came and expired while this fetch waited
+                self.refused[leader.key] = read.fault
+            if self._loop.time() >= read.retry_at:
+                self._read_in_background(leader, read.position, self._read_bytes(leader))
+            return False
+        if read.is_running and read.is_late:
+            leader.watch_read(read)
+            return False
+        return True
 
     def _next_offset(self, leader: ShareLeader) -> Offset | None:
         """Where to read; None if there is nothing to acquire."""
@@ -155,53 +168,57 @@ class ShareFetch:
     async def _serve(self, leader: ShareLeader) -> None:
         if not self._is_wanted or (offset := self._next_offset(leader)) is None:
             return
-        try:
-            read = await self._read(leader, offset)
-        except ClientFault as fault:
-            if (told := _note_fault(leader, offset, fault)) is not None:
-                self.found[leader.key], self._has_met_trouble = told, True
-            return
-        if read is not None:
+        read = await self._read(leader, Position(leader.partition, offset, self._isolation))
+        if isinstance(read, ReadAnswer):
             self._acquire(leader, offset, read)
+        elif (
+            read is not None and read.code != ErrorCode.OFFSET_OUT_OF_RANGE
+        ):  # retention: `_next_offset` archives those
+            self.found[leader.key], self._has_met_trouble = read, True
 
     def _read_bytes(self, leader: ShareLeader) -> int:
         acquisition = self.acquisition
         expected = min(acquisition.records_left, acquisition.config.record_locks_max) * leader.record_bytes
         return max(1, min(expected + _READ_BYTES_LEAST, _READ_BYTES_MAX, acquisition.bytes_left))
 
-    async def _read(self, leader: ShareLeader, offset: Offset) -> ReadAnswer | None:
-        kept, asked = self._around.late_answers, (leader, offset, self._isolation)
-        if self.acquisition.has_any and kept.size_bytes(asked) > self.acquisition.bytes_left:
-            return None
-        if (late := kept.take(asked)) is not None:
-            return late
-        size = self._read_bytes(leader)
-        if (read := self._engine.reader.read_now(leader.partition, offset, size, self._isolation)) is not None:
+    async def _read(self, leader: ShareLeader, position: Position) -> ReadAnswer | ClientFault | None:
+        """None if the partition is left to a later fetch."""
+        table, size = self._engine.pending_reads, self._read_bytes(leader)
+        earlier = table.find(position)
+        if earlier is not None and earlier.answer is not None:
+            if self.acquisition.has_any and earlier.size_bytes > self.acquisition.bytes_left:
+                return None
+        elif read := self._engine.reader.read_now(leader.partition, position.offset, size, self._isolation):
             return read
+        elif self._has_met_trouble or self.acquisition.has_any or self._is_bucket_late:
+            if earlier is None:
+                self._read_ahead(leader, position, size)
+            return None
+        else:
+            self._reads_end = self._reads_end or self._loop.time() + READS_S
+            self._memory.reserve(size)
+        with self._held_reads(leader) as held:
+            pending = held.start(position, size)
+            await wait_for_all([pending], self._reads_end or 0.0)
+            self._has_met_trouble |= pending.is_running
+            held.delivered(pending)
+            return table.take(pending, pending.max_bytes)
+
+    def _read_ahead(self, leader: ShareLeader, position: Position, size: int) -> None:
         if self._has_met_trouble and self._probes_left:
             self._probes_left -= 1
-            self._probe(leader, offset, 1)
-        elif self._is_thin and kept.has_room_ahead and (probe := self._probe(leader, offset, size)):
-            kept.expect(probe)
-        if self._has_met_trouble or self.acquisition.has_any or self._is_bucket_late:
-            return None
-        self._reads_end = self._reads_end or self._loop.time() + _READS_S
-        self._memory.reserve(size)
-        try:
-            async with asyncio.timeout_at(self._reads_end):
-                return await _read_cold(self._engine.reader, leader, offset, size, self._isolation)
-        except TimeoutError:
-            self._has_met_trouble = True
-            self._probe(leader, offset, size)
-            return None
+            self._read_in_background(leader, position, 1)
+        elif self._is_thin and self._reads_ahead_left and self._engine.pending_reads.kept_bytes < _AHEAD_BYTES_MAX:
+            self._reads_ahead_left -= 1
+            self._read_in_background(leader, position, size)
 
-    def _probe(self, leader: ShareLeader, offset: Offset, size: int) -> "asyncio.Task[None] | None":
-        if leader.fault or leader.is_probed(offset):
-            return None
-        read = _try_read(self._engine.reader, leader, offset, size, self._isolation, kept=self._around.late_answers)
-        probe = self._loop.create_task(read, name="share probe")
-        leader.watch_probe(offset, probe)
-        return probe
+    def _read_in_background(self, leader: ShareLeader, position: Position, size: int) -> None:
+        with self._held_reads(leader) as held:
+            leader.watch_read(held.start(position, size))
+
+    def _held_reads(self, leader: ShareLeader) -> HeldReads:
+        """The group is one reader to the read-ahead: its members go through the log together."""
+        return HeldReads(self._engine.pending_reads, f"share/{leader.group_id}")
 
     def _acquire(self, leader: ShareLeader, offset: Offset, read: ReadAnswer) -> None:
         if leader.state is None or not self._is_wanted:
@@ -224,30 +241,4 @@ class ShareFetch:
             wanted[leader.key] = wanted.pop(leader.key)
 
 
-async def _read_cold(
-    reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation
-) -> ReadAnswer:
-    """The group is one reader to the read-ahead: its members go through the log together."""
-    return await reader.read(leader.partition, offset, size, f"share/{leader.group_id}", isolation)
-
-
-async def _try_read(
-    reader: Reader, leader: ShareLeader, offset: Offset, size: int, isolation: Isolation, *, kept: LateAnswers
-) -> None:
-    """The next fetch finds the records in `kept` or in the block cache, or the fault at the leader."""
-    try:
-        kept.keep((leader, offset, isolation), await _read_cold(reader, leader, offset, size, isolation))
-    except ClientFault as fault:
-        _note_fault(leader, offset, fault)
-
-
-def _note_fault(leader: ShareLeader, offset: Offset, fault: ClientFault) -> ClientFault | None:
-    """What fetches are told of a failed read. None if retention was faster: the next look archives the records."""
-    if fault.code == ErrorCode.OFFSET_OUT_OF_RANGE:
-        return None
-    told = ClientFault(fault.code, fault.message)  # without the read's frames
-    leader.unreadable = Unreadable(offset, told, asyncio.get_running_loop().time() + FAILED_S)
-    return told
-
-
-__all__ = ["AnswerMemory", "ShareFetch"]
+__all__ = ["READS_AHEAD_MAX", "AnswerMemory", "ShareFetch"]

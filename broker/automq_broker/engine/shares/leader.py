@@ -9,10 +9,10 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final
 
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.shares.late_answers import LateAnswers
+from automq_broker.engine.pending_reads import PendingRead
 from automq_broker.engine.timestamps import Found, TimeLookup
 from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.metadata.commands import CATCH_UP
@@ -46,19 +46,10 @@ class Surroundings:
     call: Callable[[StateCall], Awaitable[StateAnswer]]
     config_of: Callable[[str], DeliveryConfig]
     outcomes: Counter[str] = field(default_factory=Counter)
-    late_answers: LateAnswers = field(default_factory=LateAnswers)
 
     def now_ms(self) -> int:
         """The time of locks."""
         return int(self.clock.monotonic() * 1000)
-
-
-class Unreadable(NamedTuple):
-    """What a read from `offset` met. Until the loop's time is `until`, fetches are told the same without a read."""
-
-    offset: int
-    fault: ClientFault
-    until: float
 
 
 class ShareLeader:
@@ -72,7 +63,6 @@ class ShareLeader:
         self.fault = ErrorCode.NONE
         self.record_bytes = _RECORD_BYTES_GUESS
         """The size of the last records that were delivered: tells how much a fetch has to read."""
-        self.unreadable: Unreadable | None = None
         self._around = around
         self._loop = asyncio.get_running_loop()
         self._members: dict[str, Callable[[], None]] = {}
@@ -83,8 +73,7 @@ class ShareLeader:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = 0
         self._search: asyncio.Timeout | None = None
-        self._probe: asyncio.Task[None] | None = None
-        self._probed_offset = NO_OFFSET
+        self._watched: PendingRead | None = None
 
     def attach(self, member_id: str, wake: Callable[[], None]) -> Stored:
         """A session begins to use it; `wake` is called when records may have become available.
@@ -143,16 +132,11 @@ class ShareLeader:
         self._timer_ms = expires_ms
         self._timer = self._loop.call_later(max(expires_ms - self._around.now_ms(), 1) / 1000, self._expire)
 
-    def watch_probe(self, offset: int, probe: "asyncio.Task[None]") -> None:
-        """A read from `offset` that no fetch waits for. It replaces the one before."""
-        if self._probe is not None:
-            self._probe.cancel()
-        self._probe, self._probed_offset, self.unreadable = probe, offset, None
-        probe.add_done_callback(self._probe_ended)
-
-    def is_probed(self, offset: int) -> bool:
-        """Whether such a read from this offset still waits for the bucket."""
-        return self._probe is not None and self._probed_offset == offset and not self._probe.done()
+    def watch_read(self, read: PendingRead) -> None:
+        """Wake the waiting fetches when this read, for which none of them waits, has ended."""
+        if read is not self._watched:
+            self._watched = read
+            read.ended.add_done_callback(lambda _: self._read_ended(read))
 
     def end(self, fault: ErrorCode = ErrorCode.NOT_LEADER_OR_FOLLOWER) -> None:
         """Nothing more is delivered or written. A write that is on its way is still answered by its outcome."""
@@ -163,8 +147,6 @@ class ShareLeader:
             self._timer.cancel()
         if self._search is not None:
             self._search.reschedule(0)  # it may wait for an object that the store withholds for ever
-        if self._probe is not None:
-            self._probe.cancel()
         if self._next is not None:
             self._next.set_result(fault)
             self._next = None
@@ -276,14 +258,16 @@ class ShareLeader:
             self.watch_locks(self.state.expire_locks(self._config, self._around.now_ms()))
             self.changed()
 
-    def _probe_ended(self, _: "asyncio.Task[None]") -> None:
+    def _read_ended(self, read: PendingRead) -> None:
         """COST: a fault wakes no fetch. Each would look at all its partitions again, for each that a lost object holds."""
-        if self.unreadable is None or self.unreadable.offset != self._probed_offset:
-            self._wake()
+        if read is self._watched:
+            self._watched = None
+            if read.fault is None or read.fault.code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                self._wake()
 
     def _wake(self) -> None:
         for wake in self._members.values():
             wake()
 
 
-__all__ = ["ShareLeader", "Stored", "Surroundings", "Unreadable"]
+__all__ = ["ShareLeader", "Stored", "Surroundings"]
