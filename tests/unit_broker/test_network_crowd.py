@@ -9,12 +9,18 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 import uvloop
-from automq_broker.network.rations import REQUESTS_PER_TURN, Rations
+from automq_broker.network.rations import (
+    BYTES_PER_BATCH,
+    PRODUCED_BYTES_PER_ITERATION,
+    REQUESTS_PER_TURN,
+    Intake,
+    Rations,
+)
 from automq_broker.network.tls import ReloadingContext, TlsFiles
 from automq_broker.network.tls_handshakes import TlsHandshakes
 from automq_broker.network.turns import Turns
 from automq_broker.network.values import Limits
-from automq_broker.wire.apis.k00_produce import ProduceResponse
+from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.frames import encode_request
 from twins.certificates import Authority
@@ -203,3 +209,47 @@ def test_a_client_with_the_usual_few_in_flight_never_waits_for_a_ration(monkeypa
                 assert [(await client.answer())[0] for _ in range(5)] == [number] * 5
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize(("batches", "batch_bytes"), [(1, 20_000), (200, 70)])
+def test_producers_together_get_a_bounded_share_of_each_iteration_and_keep_their_order(batches, batch_bytes):
+    data = [PartitionProduceData(index=index, records=bytes(batch_bytes)) for index in range(batches)]
+    request = ProduceRequest(acks=0, topic_data=[TopicProduceData(name="t", partition_data=data)])
+    per_iteration, served = [0], {}
+
+    def serve_unanswered(header, _request, view):
+        served.setdefault(view.connection_id, []).append(header.correlation_id)
+        per_iteration[-1] += 1
+
+    async def scenario():
+        async with running_server(serve_unanswered) as f, asyncio.timeout(PATIENCE_S):
+            for client in [await f.client() for _ in range(20)]:
+                for _ in range(10):
+                    client.send(0, 9, request)
+                client.writer.close()
+            while len(f.meters.closed) < 20:
+                await asyncio.sleep(0)
+                per_iteration.append(0)
+
+    uvloop.run(scenario())
+    assert list(served.values()) == [list(range(1, 11))] * 20, "also the requests that waited when their client left"
+    busy = [number for number, count in enumerate(per_iteration) if count]
+    assert 200 * batches * (batch_bytes + BYTES_PER_BATCH) / (busy[-1] - busy[0]) <= 1.2 * PRODUCED_BYTES_PER_ITERATION
+
+
+def test_a_large_produce_request_is_paid_for_by_later_iterations_and_the_wait_is_counted():
+    now, admitted_at = [0.0], []
+
+    async def scenario():
+        intake = Intake(lambda: now[0])
+        assert intake.admits(5 * PRODUCED_BYTES_PER_ITERATION, pytest.fail)
+        assert not intake.admits(100, lambda: admitted_at.append(now[0]))
+        for _ in range(10):
+            now[0] += 1
+            await asyncio.sleep(0)
+        assert intake.admits(100, pytest.fail)
+        return intake
+
+    intake = asyncio.run(scenario())
+    assert admitted_at == [6]
+    assert (intake.requests_total, intake.waited_seconds_total, intake.backlog_seconds_total) == (3, 5, 5)

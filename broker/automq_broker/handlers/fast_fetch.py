@@ -7,8 +7,8 @@ A differential test checks that both give the same responses.
 """
 
 import asyncio
-import math
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from automq_broker.engine.partition import Partition
@@ -47,12 +47,16 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
         return fetch.handle(request, context)
     if request.max_wait_ms <= 0 or _missing_bytes(request, read, context) <= 0:
         return _finished(read, context)
-    wait_s = min(request.max_wait_ms, context.services.settings.fetch_max_wait_ms) / 1000
-    poll = LongPoll(asyncio.get_running_loop().time() + wait_s)
+    poll = LongPoll(fetch.poll_deadline(request, context))
     context.peer.end_long_poll = poll.end
     # ORDER: the wait begins now. The coroutine starts an iteration later, and would miss what became durable in between.
     _wait(request, topics, read, poll, context)
     return _poll(request, topics, poll, context)
+
+
+def has_answered(response: FetchResponse) -> bool:
+    """Whether the fast path made this response. None of its rows has an error then."""
+    return bool(response.responses) and isinstance(response.responses[0].partitions, PlainRows)
 
 
 def _resolve(request: FetchRequest, context: RequestContext) -> _Topics | None:
@@ -101,7 +105,7 @@ def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _R
             if is_committed and stable < end:
                 end, read.has_open_transaction = stable, True
             if offset >= end:
-                rows.append((want.partition, log.high_watermark, stable, log.start_offset, 0, ()))
+                rows.tuples.append((want.partition, log.high_watermark, stable, log.start_offset, 0, ()))
                 continue
             limit = min(want.partition_max_bytes, budget.left - read.size_bytes)
             found = views(partition.stream_id, offset, end, limit)
@@ -112,7 +116,7 @@ def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _R
                 return None
             if budget.room <= COPIED_BYTES_MAX:
                 segments = [memoryview(b"".join(segments))]
-            rows.append((want.partition, log.high_watermark, stable, log.start_offset, size, segments))
+            rows.tuples.append((want.partition, log.high_watermark, stable, log.start_offset, size, segments))
             read.sizes.append((partition, size))
             read.size_bytes += size
     return read
@@ -129,8 +133,11 @@ def _missing_bytes(request: FetchRequest, read: _Read, context: RequestContext) 
 def _wait(request: FetchRequest, topics: _Topics, read: _Read, poll: LongPoll, context: RequestContext) -> None:
     # A transaction marker makes older bytes readable, so any append may be enough while one is missing.
     missing_bytes = 1 if read.has_open_transaction else _missing_bytes(request, read, context)
-    partitions = [partition for _, of_topic in topics for partition in of_topic]
-    poll.news = context.services.engine.waiters.wait(partitions, missing_bytes, poll.deadline)
+    poll.news = context.services.engine.waiters.wait(_partitions(topics), missing_bytes, poll.deadline)
+
+
+def _partitions(topics: _Topics) -> list[Partition]:
+    return list(chain.from_iterable(partitions for _, partitions in topics))
 
 
 async def _poll(request: FetchRequest, topics: _Topics, poll: LongPoll, context: RequestContext) -> FetchResponse:
@@ -145,8 +152,7 @@ async def _poll(request: FetchRequest, topics: _Topics, poll: LongPoll, context:
             return _finished(read, context)
         _wait(request, topics, read, poll, context)
         del read  # its views would keep WAL buffers alive
-    request.max_wait_ms = math.ceil((poll.deadline - loop.time()) * 1000)
-    answer = fetch.handle(request, context)
+    answer = fetch.fetch_from_anywhere(request, context, poll.deadline, _partitions(topics))
     return answer if isinstance(answer, FetchResponse) else await answer
 
 
@@ -157,4 +163,4 @@ def _finished(read: _Read, context: RequestContext) -> FetchResponse:
     return read.response
 
 
-__all__ = ["handle"]
+__all__ = ["handle", "has_answered"]

@@ -15,6 +15,7 @@ rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there ar
 """
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any
 
 from automq_broker.engine.partition import Partition
@@ -47,12 +48,17 @@ def poll_deadline(request: FetchRequest, context: RequestContext) -> float:
     return asyncio.get_running_loop().time() + wait_ms / 1000
 
 
-def fetch_from_anywhere(request: FetchRequest, context: RequestContext, deadline: float) -> Any:
-    """The general path: answers from memory at once if that is enough, else waits for new records, the WAL or the bucket."""
+def fetch_from_anywhere(
+    request: FetchRequest, context: RequestContext, deadline: float, partitions: Iterable[Partition] = ()
+) -> Any:
+    """The general path: answers from memory at once if that is enough, else waits for new records, the WAL or the bucket.
+
+    A fetch that has already waited on the fast path brings the `partitions` that its rows named when it arrived.
+    """
     # As in Kafka: more than an answer may hold is not waited for.
     request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
     response = FetchResponse()
-    asks = _in_turn(resolve(request, response, context), context)
+    asks = _in_turn(resolve(request, response, context, iter(partitions)), context)
     budget = budget_of(request, context)
     is_whole = all(read_now(asks[place], budget, context) for place in left_to_read(asks))
     if is_whole and _is_enough(request, asks, budget):

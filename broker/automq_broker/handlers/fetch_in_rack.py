@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from automq_broker.engine.pending_reads import READS_S, HeldReads, PendingRead, Position, wait_for_all, wait_for_any
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.engine.read_replica import lag_bytes
-from automq_broker.handlers import fetch
+from automq_broker.handlers import fast_fetch, fetch
 from automq_broker.handlers.access import Operation, topic_named
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.views import brokers_by_rack, read_replicas
@@ -56,7 +56,7 @@ class _Behind(NamedTuple):
 
 
 class FetchInRack:
-    """Takes the place of `fetch.handle` where automq.read.replica.min.lag.bytes is set."""
+    """Takes the place of `fast_fetch.handle` where automq.read.replica.min.lag.bytes is set."""
 
     def __init__(self, lag_bytes_min: int) -> None:
         self._lag_bytes_min = lag_bytes_min
@@ -67,14 +67,14 @@ class FetchInRack:
         """As a replica for consumers of this broker's rack, as a leader for those of others."""
         rack = context.services.settings.rack
         if not request.rack_id or not rack or request.session_id:
-            return fetch.handle(request, context)
+            return fast_fetch.handle(request, context)
         return self._as_replica(request, context) if request.rack_id == rack else self._as_leader(request, context)
 
     async def _as_replica(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
         """What this broker leads is fetched as always; rows that it refuses as another's are filled from the bucket."""
         deadline = fetch.poll_deadline(request, context)
-        response = await _fetched(request, context)
-        rows = _rows(response)
+        response = await _awaited(fast_fetch.handle(request, context))
+        rows = [] if fast_fetch.has_answered(response) else _rows(response)
         if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
             return response
         _drop_own_name(rows, context.services.settings.node_id)
@@ -98,7 +98,9 @@ class FetchInRack:
                 sent = {row.partition_index for row in rows}
                 topic.partitions = [want for want in topic.partitions if want.partition not in sent]
                 request.max_wait_ms = 0
-        response = await _fetched(request, context)
+        response = await _awaited((fetch if redirects else fast_fetch).handle(request, context))
+        if fast_fetch.has_answered(response):
+            return response
         strays = _send_on_strays(request, response, context)
         # kafka-python may still prefer this broker, which led when it was sent back.
         if context.api_version < _IDS_SINCE:
@@ -168,8 +170,7 @@ class FetchInRack:
         return True
 
 
-async def _fetched(request: FetchRequest, context: RequestContext) -> FetchResponse:
-    answer = fetch.handle(request, context)
+async def _awaited(answer: Any) -> FetchResponse:
     return await answer if inspect.isawaitable(answer) else answer
 
 

@@ -1,5 +1,8 @@
 """One partition of a Fetch: whether it may be read here, and its row of the answer, from memory or from what was read."""
 
+from collections.abc import Iterator
+
+from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.access import Operation, permitted_topic
 from automq_broker.handlers.context import RequestContext
@@ -34,8 +37,13 @@ _COMMITTED = Isolation.READ_COMMITTED
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
-def resolve(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[Ask]:
-    """Gives `response` a row for each partition; those that cannot be read here have their error."""
+def resolve(
+    request: FetchRequest, response: FetchResponse, context: RequestContext, known: Iterator[Partition]
+) -> list[Ask]:
+    """Gives `response` a row for each partition; those that cannot be read here have their error.
+
+    `known` is empty, or has the partition of each row, as it was looked up and permitted before.
+    """
     asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
     is_committed, engine = isolation is _COMMITTED, context.services.engine
@@ -48,8 +56,10 @@ def resolve(request: FetchRequest, response: FetchResponse, context: RequestCont
         for want in topic.partitions:
             row = response_row(want.partition, [] if is_committed else None)
             rows.append(row)
-            ask = Ask(row, want, topic, None, isolation, want.partition_max_bytes)
+            ask = Ask(row, want, topic, next(known, None), isolation, want.partition_max_bytes)
             asks.append(ask)
+            if ask.partition is not None:
+                continue
             if isinstance(name, ClientFault):
                 refuse(ask, name)
                 continue

@@ -206,18 +206,30 @@ def response_row(index: int, aborted: list[AbortedTransaction] | None) -> Partit
     return row
 
 
-class PlainRows(list[tuple[int, int, int, int, int, Sequence[Buffer]]]):
+class PlainRows:
     """Rows of a topic that have no error, tagged field or aborted transaction. They replace its list of PartitionData.
 
-    Each is (index, high watermark, last stable offset, log start offset, size of the records, their segments). Only for
-    versions from PLAIN_ROWS_FROM. COST: a tuple is made and encoded in a third of the time of a PartitionData.
+    Only for versions from PLAIN_ROWS_FROM. COST: a tuple is made and encoded in a third of the time of a PartitionData.
     """
 
-    __slots__ = ("is_read_committed",)
+    __slots__ = ("is_read_committed", "tuples")
 
     def __init__(self, *, is_read_committed: bool) -> None:
         self.is_read_committed = is_read_committed
         """The list of aborted transactions is empty instead of null."""
+        self.tuples: list[tuple[int, int, int, int, int, Sequence[Buffer]]] = []
+        """Index, high watermark, last stable offset, log start offset, size of the records, and their segments."""
+
+    def __len__(self) -> int:
+        return len(self.tuples)
+
+    def __getitem__(self, place: int) -> PartitionData:
+        """A copy of one row as the message that it stands for."""
+        index, high_watermark, stable, start, _, segments = self.tuples[place]
+        row = response_row(index, [] if self.is_read_committed else None)
+        row.high_watermark, row.last_stable_offset, row.log_start_offset = high_watermark, stable, start
+        row.records = list(segments)
+        return row
 
 
 def encode_response(sink: Sink, message: FetchResponse, version: int) -> None:
@@ -264,7 +276,7 @@ def _write_flexible_topic(sink: Sink, topic: FetchableTopicResponse, version: in
 def _write_flexible_tuples(sink: Sink, rows: PlainRows) -> None:
     parts: list[Buffer] = []
     aborted = int(rows.is_read_committed)
-    for index, high_watermark, stable, start, size, segments in rows:
+    for index, high_watermark, stable, start, size, segments in rows.tuples:
         if size:
             parts.append(_ANSWER_FLEXIBLE.pack(index, 0, high_watermark, stable, start, aborted, -1) + _length(size))
             parts += segments
@@ -332,7 +344,7 @@ def _encode_plain(sink: Sink, message: FetchResponse) -> None:
 def _write_plain_tuples(sink: Sink, rows: PlainRows) -> None:
     parts: list[Buffer] = []
     aborted = 0 if rows.is_read_committed else -1
-    for index, high_watermark, stable, start, size, segments in rows:
+    for index, high_watermark, stable, start, size, segments in rows.tuples:
         parts.append(_ANSWER_PLAIN.pack(index, 0, high_watermark, stable, start, aborted, -1, size))
         parts += segments
     sink.pass_through(parts)
