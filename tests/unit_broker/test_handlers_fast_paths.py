@@ -295,7 +295,7 @@ async def response_of(answer):
 async def fetched(seed, handle):
     """The responses to the seed's fetches with their times, and how many the fast path gave."""
     async with World().life() as life:
-        life.device.faults.latency_s = 0.002
+        life.device.faults.latency_s = 0.0020137  # no write ends at the very moment at which a fetch arrives
         life.budgets = dataclasses.replace(life.budgets, tail_cache_bytes=300_000)
         context = await started(life)
         engine, rng = context.services.engine, random.Random(seed)
