@@ -295,7 +295,7 @@ async def response_of(answer):
 async def fetched(seed, handle):
     """The responses to the seed's fetches with their times, and how many the fast path gave."""
     async with World().life() as life:
-        life.device.faults.latency_s = 0.0020137  # no write ends at the very moment at which a fetch arrives
+        life.device.faults.latency_s = 0.002
         life.budgets = dataclasses.replace(life.budgets, tail_cache_bytes=300_000)
         context = await started(life)
         engine, rng = context.services.engine, random.Random(seed)
@@ -308,7 +308,8 @@ async def fetched(seed, handle):
         for step in range(250):
             await producers.step()
             await asyncio.sleep(0.0001)
-            version, room = rng.choice([10, 11, 12, 13, 18]), rng.choice([1 << 30] * 5 + [2000])
+            # No room in between: the general path leaves the last part of a nearly full response unused.
+            version, room = rng.choice([10, 11, 12, 13, 18]), rng.choice([1 << 30] * 5 + [900_000, 140])
             peer = SimpleNamespace(**{**vars(PEER), "fetches_next": None, "room": lambda room=room: room})
             answer = handle(fetch_request(rng, engine), dataclasses.replace(context, api_version=version, peer=peer))
             polls.append(asyncio.create_task(poll(answer, version)))

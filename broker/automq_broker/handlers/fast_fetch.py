@@ -3,7 +3,7 @@
 Such a consumer names all its partitions in every request, and most have few records or none. One loop reads them all
 without an object per partition or batch. If any partition needs more than that (an error, an older epoch, an aborted
 transaction, records outside the tail cache, more bytes than the limits allow), `handlers.fetch` answers the whole request.
-A differential test checks that both give the same responses.
+A differential test checks that both give the same responses, but for the last bytes of one that is nearly full.
 """
 
 import asyncio
