@@ -46,7 +46,7 @@ log = logging.getLogger("automq.adopt")
 
 _OBJECT_BYTES_MAX = 16 << 20
 _UPLOAD_BYTES_MAX = 2 * _OBJECT_BYTES_MAX
-_BATCHES_AT_ONCE = 20_000
+_BATCHES_AT_ONCE = 60_000
 _PRODUCERS_MAX = 150_000
 _CACHE_BYTES = 1 << 20
 """An adopter pod has 256 MiB: two objects under way, not too many small batches in them, 64 MiB of producers, and no

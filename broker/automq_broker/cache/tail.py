@@ -6,11 +6,12 @@ when it is read. A batch that is not in the bucket yet stays in the index when i
 from the ring by LSN; a committed one goes with its block.
 """
 
-from collections.abc import Iterable, Iterator
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from automq_broker.cache.entry import Entry
 from automq_broker.cache.run import BatchRun
@@ -18,6 +19,16 @@ from automq_broker.cache.tail_blocks import BLOCK_BYTES, PinnedBlocks, TailBlock
 from automq_broker.cache.tail_stream import ENTRY_BYTES, TailStream
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
+
+IndexRow = tuple[int, int, int, int, int, int]
+"""A batch's base offset, last offset delta, LSN, size in bytes, largest timestamp and number of records."""
+
+_EVICTED_SHARE: Final = 32
+_PAGE_BYTES: Final = 4096
+"""An eviction frees 1/32 of the budget, in whole pages. COST: it visits every stream, which is too much for each block."""
+
+_BATCHES_PER_READ_MAX: Final = 4096
+"""A bound on the views in one partition's response. The rest comes with the next fetch."""
 
 
 class Backlog(NamedTuple):
@@ -49,7 +60,7 @@ class TailCache:
     """The durable batches of every stream that are held or not yet committed, within `budget_bytes`.
 
     The budget covers blocks and index; it holds after every call. Only the index of un-committed batches can push it
-    over (40 bytes per batch): nothing is lost then, and `index_bytes` tells the engine to upload early.
+    over (40 bytes per batch); the engine limits their number.
     """
 
     def __init__(self, budget_bytes: int, *, record_header_bytes: int, block_header_bytes: int) -> None:
@@ -58,6 +69,7 @@ class TailCache:
         self._streams: dict[StreamId, TailStream] = {}
         self._blocks = TailBlocks(record_header_bytes, block_header_bytes)
         self._batches = 0
+        self._committed_batches = 0
         self._evicted_blocks = 0
         self._uncommitted_bytes = 0
         self.end_lsn = 0
@@ -77,6 +89,16 @@ class TailCache:
     def uncommitted_bytes(self) -> int:
         """Bytes of all batches that are not in the bucket yet, evicted ones included."""
         return self._uncommitted_bytes
+
+    @property
+    def uncommitted_batches(self) -> int:
+        """The number of batches that are not in the bucket yet, evicted ones included."""
+        return self._batches - self._committed_batches
+
+    def bytes_to_hold(self, lsn: int) -> int:
+        """The budget needed to hold the log from `lsn` on, with record headers and padding, and the uncommitted index."""
+        blocks_bytes = max(0, self.end_lsn - lsn) + self._blocks.count_from(lsn) * BLOCK_BYTES
+        return blocks_bytes + self.uncommitted_batches * ENTRY_BYTES
 
     @property
     def held_from(self) -> int:
@@ -112,31 +134,79 @@ class TailCache:
         max_timestamp: int,
         records_count: int,
     ) -> None:
-        """Add a durable batch, in LSN order over all streams and contiguous in its stream.
+        """Add a durable batch that follows the last one of its stream.
 
         Its bytes are found if the block at its LSN is held, else (recovery) it is indexed only. Raises Bug on a gap in
         the stream's offsets.
         """
+        self.append_rows(
+            stream_id, [(base_offset, last_offset - base_offset, lsn, size_bytes, max_timestamp, records_count)]
+        )
+
+    def append_rows(self, stream_id: StreamId, batches: Sequence[IndexRow]) -> int:
+        """Add consecutive batches of one stream as `append` does, and return the sum of their sizes."""
         stream = self._streams.get(stream_id)
         if stream is None:
-            stream = self._streams[stream_id] = TailStream(stream_id, base_offset)
-        elif base_offset != stream.end:
-            raise Bug(f"stream {stream_id}: a batch at offset {base_offset} follows {stream.end}")
-        stream.end = last_offset + 1
-        stream.uncommitted_bytes += size_bytes
-        stream.base.append(base_offset)
-        stream.delta.append(last_offset - base_offset)
-        stream.lsn.append(lsn)
-        stream.size.append(size_bytes)
-        stream.timestamp.append(max_timestamp)
-        stream.count.append(records_count)
-        self._uncommitted_bytes += size_bytes
-        self._batches += 1
-        self.end_lsn = lsn + size_bytes
-        blocks = self._blocks
-        blocks.note(lsn, stream)
-        if blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
+            stream = self._streams[stream_id] = TailStream(stream_id, Offset(batches[0][0]))
+        added_bytes = 0
+        for base_offset, delta, lsn, size, max_timestamp, count in batches:
+            if base_offset != stream.end:
+                raise Bug(f"stream {stream_id}: a batch at offset {base_offset} follows {stream.end}")
+            stream.end = base_offset + delta + 1
+            stream.base.append(base_offset)
+            stream.delta.append(delta)
+            stream.lsn.append(lsn)
+            stream.size.append(size)
+            stream.timestamp.append(max_timestamp)
+            stream.count.append(count)
+            added_bytes += size
+        if lsn >= self.end_lsn:
+            self.end_lsn = lsn + size
+        stream.uncommitted_bytes += added_bytes
+        self._uncommitted_bytes += added_bytes
+        self._batches += len(batches)
+        if self._blocks.cost_bytes + self._batches * ENTRY_BYTES > self.budget_bytes:
             self._evict_to_budget()
+        return added_bytes
+
+    def views(
+        self, stream_id: StreamId, offset: int, limit_offset: int, max_bytes: int
+    ) -> tuple[list[memoryview], int, int] | None:
+        """Return the bytes of whole batches from the one that contains `offset`, their size, and the next offset.
+
+        The batches end below `limit_offset` and fit into `max_bytes`, except that the first is returned whatever its size.
+        Returns None if memory does not have the first. The views keep whole WAL buffers alive.
+        """
+        stream = self._streams.get(stream_id)
+        if stream is None or offset >= stream.end:
+            return None
+        base = stream.base
+        start = bisect_right(base, offset, stream.head) - 1
+        if start < stream.head or stream.lsn[start] < self._blocks.held_from:
+            return None
+        end = len(base) if limit_offset >= stream.end else stream.position(limit_offset)
+        if end - start > _BATCHES_PER_READ_MAX:
+            end = start + _BATCHES_PER_READ_MAX
+        sizes = stream.size[start:end]
+        size = sum(sizes)
+        if size > max_bytes and end - start > 1:
+            del sizes[max(1, bisect_right(list(accumulate(sizes)), max_bytes)) :]
+            end, size = start + len(sizes), sum(sizes)
+        if not size:
+            return None
+        return self._blocks.bodies(stream.lsn[start:end], sizes), size, base[end - 1] + stream.delta[end - 1] + 1
+
+    def extend(self, stream_id: StreamId, run: BatchRun) -> None:
+        """Index recovered batches of one stream, before any block is held. Raises Bug on a gap in the stream's offsets."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            stream = self._streams[stream_id] = TailStream(stream_id, run.start_offset)
+        elif run.start_offset != stream.end:
+            raise Bug(f"stream {stream_id}: a batch at offset {run.start_offset} follows {stream.end}")
+        stream.extend(run)
+        self._uncommitted_bytes += run.size_bytes
+        self._batches += len(run)
+        self.end_lsn = max(self.end_lsn, run.lsn[-1] + run.size[-1])
 
     def read(
         self, stream_id: StreamId, offset: int, limit_offset: int, max_bytes: int, max_batches: int
@@ -192,7 +262,7 @@ class TailCache:
         start = stream.position(start_offset)
         return stream.run(start, min(stream.position(end_offset), stream.below_lsn(end_lsn), start + batches_max))
 
-    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
+    def bodies(self, lsns: Sequence[int], sizes: Sequence[int]) -> list[memoryview]:
         """Views of the bytes of batches from `held_from` on. They keep whole WAL buffers alive: drop them soon."""
         return self._blocks.bodies(lsns, sizes)
 
@@ -263,7 +333,7 @@ class TailCache:
         """Raises Bug with the first broken invariant; run after each step of a test or a simulation."""
         if self.used_bytes > self.budget_bytes and len(self._blocks):
             raise Bug(f"tail cache uses {self.used_bytes} of {self.budget_bytes} bytes")
-        batches = uncommitted = 0
+        batches = uncommitted = committed_batches = 0
         for stream_id, stream in self._streams.items():
             entries = [self._entry(stream, i) for i in range(stream.head, len(stream.base))]
             if not entries:
@@ -278,6 +348,9 @@ class TailCache:
             if entries[0].segments is None and entries[0].last_offset < stream.committed_end:
                 raise Bug(f"stream {stream_id}: a committed batch without bytes was kept")
             uncommitted += pending
+            committed_batches += sum(entry.last_offset < stream.committed_end for entry in entries)
+        if committed_batches != self._committed_batches:
+            raise Bug(f"{committed_batches} batches are committed, {self._committed_batches} counted")
         if (batches, uncommitted) != (self._batches, self._uncommitted_bytes):
             raise Bug(f"{batches} batches, {uncommitted} un-committed bytes; counted {self.statistics()}")
 
@@ -294,11 +367,16 @@ class TailCache:
         )
 
     def _evict_to_budget(self) -> None:
-        """Let the oldest blocks go until the budget holds, and with them the committed batches in them."""
-        blocks = self._blocks
-        while len(blocks) and self.used_bytes > self.budget_bytes:
+        """Evict the oldest blocks, and the committed batches in them, until a part of the budget is free."""
+        blocks, kept_bytes = self._blocks, self.budget_bytes - (self.budget_bytes // _EVICTED_SHARE & -_PAGE_BYTES)
+        if not len(blocks):
+            return
+        while len(blocks) and self.used_bytes > kept_bytes:
             self._evicted_blocks += 1
-            for stream in blocks.pop():
+            blocks.pop()
+        held_from = blocks.held_from
+        for stream in [each for each in self._streams.values() if each.lsn[each.head] < held_from]:
+            if stream.base[stream.head] < stream.committed_end:
                 self._drop_evicted(stream)
 
     def _drop_evicted(self, stream: TailStream) -> None:
@@ -308,16 +386,20 @@ class TailCache:
             self._drop_to(stream, min(evicted, stream.position(stream.committed_end)))
 
     def _drop_to(self, stream: TailStream, index: int) -> None:
-        self._batches -= stream.drop_to(index)
+        dropped = stream.drop_to(index)  # only committed batches are dropped
+        self._batches -= dropped
+        self._committed_batches -= dropped
         if not len(stream) and self._streams.get(stream.stream_id) is stream:
             del self._streams[stream.stream_id]
 
     def _settle_uncommitted(self, stream: TailStream, committed_end: int) -> None:
         """Move the committed end, and take the bytes below it from the un-committed ones."""
-        size = stream.size_between(stream.position(stream.committed_end), stream.position(committed_end))
+        start, end = stream.position(stream.committed_end), stream.position(committed_end)
+        size = stream.size_between(start, end)
+        self._committed_batches += end - start
         stream.committed_end = committed_end
         stream.uncommitted_bytes -= size
         self._uncommitted_bytes -= size
 
 
-__all__ = ["Backlog", "Entry", "TailCache", "TailStatistics"]
+__all__ = ["Backlog", "Entry", "IndexRow", "TailCache", "TailStatistics"]

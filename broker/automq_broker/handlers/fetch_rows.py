@@ -1,5 +1,8 @@
 """One partition of a Fetch: whether it may be read here, and its row of the answer, from memory or from what was read."""
 
+from collections.abc import Iterator
+
+from automq_broker.engine.partition import Partition
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.access import Operation, permitted_topic
 from automq_broker.handlers.context import RequestContext
@@ -24,7 +27,7 @@ from automq_broker.wire.fetch import response_row
 _IDS_SINCE = 13
 _ENDPOINTS_SINCE = 16
 
-_COPIED_BYTES_MAX = 1 << 20
+COPIED_BYTES_MAX = 1 << 20
 """COST: views keep alive what was read together, megabytes of it. Where memory is short a small answer is copied, so that it
 holds no more than it is while it is unread; a large one holds little beside itself."""
 
@@ -34,8 +37,13 @@ _COMMITTED = Isolation.READ_COMMITTED
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
-def resolve(request: FetchRequest, response: FetchResponse, context: RequestContext) -> list[Ask]:
-    """Gives `response` a row for each partition; those that cannot be read here have their error."""
+def resolve(
+    request: FetchRequest, response: FetchResponse, context: RequestContext, known: Iterator[Partition]
+) -> list[Ask]:
+    """Gives `response` a row for each partition; those that cannot be read here have their error.
+
+    `known` is empty, or has the partition of each row, as it was looked up and permitted before.
+    """
     asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
     is_committed, engine = isolation is _COMMITTED, context.services.engine
@@ -48,8 +56,10 @@ def resolve(request: FetchRequest, response: FetchResponse, context: RequestCont
         for want in topic.partitions:
             row = response_row(want.partition, [] if is_committed else None)
             rows.append(row)
-            ask = Ask(row, want, topic, None, isolation)
+            ask = Ask(row, want, topic, next(known, None), isolation, want.partition_max_bytes)
             asks.append(ask)
+            if ask.partition is not None:
+                continue
             if isinstance(name, ClientFault):
                 refuse(ask, name)
                 continue
@@ -99,7 +109,7 @@ def read_now(ask: Ask, budget: Budget, context: RequestContext) -> bool:
     if not ask.partition.is_open:
         refuse(ask, _why_closed(ask, context))
         return True
-    limit = budget.limit(ask.want.partition_max_bytes)
+    limit = budget.limit(ask.max_bytes)
     try:
         if _diverges(ask, context):
             return True
@@ -139,7 +149,7 @@ def fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     is_taken = budget.take(answer, limit)
     ask.is_short = not is_taken or limit < ask.want.partition_max_bytes
     if is_taken:
-        is_copied = budget.room <= _COPIED_BYTES_MAX and answer.size_bytes > 0
+        is_copied = budget.room <= COPIED_BYTES_MAX and answer.size_bytes > 0
         row.records = [memoryview(b"".join(answer.segments))] if is_copied else answer.segments
         ask.size_bytes = answer.size_bytes
         if answer.aborted:
@@ -206,4 +216,4 @@ def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) 
         )
 
 
-__all__ = ["fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]
+__all__ = ["COPIED_BYTES_MAX", "fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]
