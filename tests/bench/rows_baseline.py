@@ -29,6 +29,8 @@ _NO_LESS = Demand(must=0.95)
 _NO_MORE = Demand(must=1.05, is_least=False)
 _SUSTAINED_S = 10.0
 _FETCH_REPEATS = 5
+_REQUESTS_SCALE = 0.125
+"""Half a virtual hour, in which object compaction runs six times."""
 _COUNT_REQUESTS = """
 import json, pathlib, sys
 from bench import lanes, rows_requests
@@ -135,7 +137,7 @@ def s3_requests(bench: Bench) -> list[Row]:
 
     def count(checkout: Path) -> Figures:
         finished = subprocess.run(
-            [python_of(checkout), "-c", _COUNT_REQUESTS, str(bench.scale)], cwd=checkout,
+            [python_of(checkout), "-c", _COUNT_REQUESTS, str(_REQUESTS_SCALE * bench.scale)], cwd=checkout,
             env={**os.environ, "PYTHONPATH": "tests"}, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True,
         )  # fmt: skip
         figures: Figures = json.loads(finished.stdout)
