@@ -1,5 +1,6 @@
 """What a seed expands to: settings of the broker, shape of the world, weights of faults and of work. Printed on failure."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, is_dataclass, replace
 from random import Random
@@ -111,6 +112,11 @@ def expand(seed: int, minutes: float = 3.0) -> Options:
     engine, control = with_its_room(_engine(rng), seed), _control(rng)
     budgets = Budgets(tail_cache_bytes=_size(rng, 8, 1024), block_cache_bytes=_size(rng, 4, 256))
     cleaning = InternalCleaningConfig(dirty_bytes_max=_size(rng, 1, 64) // 4, interval_s=20.0)
+    engine = replace(
+        engine,
+        upload_cache_share=Random(f"cache share {seed}").choice((engine.upload_cache_share, math.inf)),
+        upload_threshold_batches=Random(f"batches {seed}").choice((20, 200, engine.upload_threshold_batches)),
+    )
     crowded = Random(f"crowds {seed}").choice((12, 60, engine.compaction.ranges_crowded))
     engine = replace(engine, compaction=replace(engine.compaction, ranges_crowded=crowded))
     return Options(

@@ -18,7 +18,7 @@ class EngineConfig:
     upload_threshold_batches: int = 200_000
     """Upload when this many batches wait. It bounds the time of a stop, a move and a recovery, which cost CPU per batch."""
 
-    upload_cache_share: float = 0.5
+    upload_cache_share: float = 0.6
     """Upload when the waiting records take this share of the tail cache. The rest takes what arrives until the commit."""
 
     upload_wave_bytes: int = 64 * MIB

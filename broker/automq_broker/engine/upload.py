@@ -29,7 +29,7 @@ from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects.upload_plan import PlannedPart, WaitingStream, plan_upload
 from automq_broker.ports import Clock, Metadata
 
-_BEHIND = 1.5
+_BEHIND = 1.25
 """A backlog of this many thresholds ends the rests: uploads then get more of the loop, and producers less."""
 
 _GONE_DELAY_S = 0.1
@@ -140,10 +140,10 @@ class Uploader:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._config.upload_interval_s
         while True:
-            await self.trigger.wait(deadline)
+            is_early = await self.trigger.wait(deadline)
             self.trigger.pressed.clear()
             if self.waiting_bytes:
-                await self.upload_round()
+                await self.upload_round(is_early=is_early)
             else:
                 self._on_committed()  # the ring may be full of what is no longer needed: a topic was deleted
             if not (self._is_cut_short and self.waiting_bytes):
@@ -155,10 +155,13 @@ class Uploader:
         while self.waiting_bytes:
             await self.upload_round()
 
-    async def upload_round(self) -> None:
-        """All that waits, and what comes meanwhile if it comes fast. Rounds never overlap."""
+    async def upload_round(self, *, is_early: bool = False) -> None:
+        """All that waits, and what comes meanwhile if it comes fast. Rounds never overlap.
+
+        With `is_early` the newest records stay behind if they would not fill an object.
+        """
         async with self._round:
-            await self._upload(None)
+            await self._upload(None, is_early=is_early)
 
     @contextlib.asynccontextmanager
     async def alone(self) -> AsyncIterator[Callable[[Collection[StreamId]], Awaitable[None]]]:
@@ -175,8 +178,8 @@ class Uploader:
             self._is_alone = False
             self._round.release()
 
-    async def _upload(self, only: Collection[StreamId] | None) -> None:
-        objects = await self._cut(only)
+    async def _upload(self, only: Collection[StreamId] | None, *, is_early: bool = False) -> None:
+        objects = await self._cut(only, is_early=is_early)
         if not objects and only is not None and self._waiting(only):
             # Theirs cannot go yet; a caller that repeats this round must not hold up the others.
             objects = await self._cut(None)
@@ -214,13 +217,13 @@ class Uploader:
                     found.append(partition)
         return found
 
-    async def _cut(self, only: Collection[StreamId] | None) -> list[list[Part]]:
+    async def _cut(self, only: Collection[StreamId] | None, *, is_early: bool = False) -> list[list[Part]]:
         """The next objects, each a list of parts in stream order (see `upload_cut` and objects/upload_plan).
 
         A partition whose producers' state is still being read waits for a later cut.
         """
         await self._prepare_producers(self._waiting(only))
-        runs = self._next_cut(only).runs
+        runs = self._next_cut(only, is_early=is_early).runs
         planned = plan_upload(
             (self._waiting_stream(stream_id, run) for stream_id, run in runs.items()),
             split_bytes=self._config.split_size_bytes,
@@ -228,12 +231,14 @@ class Uploader:
         )
         return [[self._part(part, runs[part.stream_id]) for part in upload.parts] for upload in planned]
 
-    def _next_cut(self, only: Collection[StreamId] | None) -> Cut:
+    def _next_cut(self, only: Collection[StreamId] | None, *, is_early: bool) -> Cut:
         waiting = list(self._not_taken(self._waiting(only)))
         room = self._config.upload_batches_max - self._taken_batches
         if only is None:
             size_bytes = self.waiting_bytes - self._taken_bytes
-            cut = self._cutter.next(waiting, room, size_bytes=size_bytes, is_fast=self._pace.is_fast())
+            cut = self._cutter.next(
+                waiting, room, size_bytes=size_bytes, is_fast=self._pace.is_fast(), is_early=is_early
+            )
             self._is_cut_short, self._is_catching_up = cut.is_short, cut.is_catching_up
             self.trigger.cut_lsn = min(cut.rest_lsn, self._cache.end_lsn)
         else:

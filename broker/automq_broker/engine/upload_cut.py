@@ -1,7 +1,8 @@
 """Which of the waiting batches an upload takes next: all of them, or a wave.
 
-A wave is a stretch of the log with the batches of all streams in it. It is cut in two cases:
+A wave is a stretch of the log with the batches of all streams in it. It is cut in three cases:
 - Records come fast (`upload_pace`). They leave while they are in memory, and the ring lets go of one wave after the other.
+- The tail cache is about to evict what waits. The wave is as long as fills whole objects, since each costs a request.
 - More than a wave waits, and much of it has left the tail cache. Taken stream by stream, each object would read
   the whole log again for the batches that lie between those of the others.
 """
@@ -18,6 +19,9 @@ DENSE = 0.75
 """Batches that are at least so much of the log between the first and the last of them are no smaller as copies."""
 
 _ENDLESS = 1 << 62
+
+_OBJECT_FILL = 0.95
+"""Objects are planned this full: a partition's batches are not split to fill one up."""
 
 
 class Waiting(NamedTuple):
@@ -61,15 +65,20 @@ class UploadCutter:
         """Everything, stream after stream, up to `batches_max`."""
         return self._stretch(waiting, _ENDLESS, batches_max)
 
-    def next(self, waiting: Sequence[Waiting], batches_max: int, *, size_bytes: int, is_fast: bool) -> Cut:
-        """A wave where one is better, else the whole. `size_bytes` is what waits."""
+    def next(
+        self, waiting: Sequence[Waiting], batches_max: int, *, size_bytes: int, is_fast: bool, is_early: bool
+    ) -> Cut:
+        """A wave where one is better, else the whole. `size_bytes` is what waits; with `is_early` not all of it has to go."""
         if not waiting:
             return Cut({})
         start_lsn = min(each.first_lsn for each in waiting)
         if is_fast:
             return self._stretch(waiting, self._wave_bytes, batches_max)
-        whole = self.whole(waiting, batches_max)
         evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
+        filled_bytes = size_bytes - size_bytes % int(self._config.object_size_bytes_max * _OBJECT_FILL)
+        if is_early and filled_bytes and evicted_bytes <= 0:
+            return self._stretch(waiting, (self._cache.end_lsn - start_lsn) * filled_bytes // size_bytes, batches_max)
+        whole = self.whole(waiting, batches_max)
         if evicted_bytes <= 0 or (not whole.is_full and self._reads_little_again(whole, evicted_bytes)):
             return whole
         cut = self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)

@@ -41,14 +41,17 @@ class UploadTrigger:
 
     def backlog(self, from_lsn: int) -> float:
         """What waits, as a share of the nearest threshold; the tail cache's share counts from `from_lsn` on."""
+        return max(self._of_counts(), self._of_cache(from_lsn))
+
+    def _of_counts(self) -> float:
         cache, config = self._cache, self._config
-        if not cache.uncommitted_bytes:
-            return 0.0
-        return max(
-            cache.uncommitted_bytes / config.upload_threshold_bytes,
-            cache.uncommitted_batches / config.upload_threshold_batches,
-            cache.bytes_to_hold(from_lsn) / (config.upload_cache_share * cache.budget_bytes),
-        )
+        of_bytes = cache.uncommitted_bytes / config.upload_threshold_bytes
+        return max(of_bytes, cache.uncommitted_batches / config.upload_threshold_batches)
+
+    def _of_cache(self, from_lsn: int) -> float:
+        cache = self._cache
+        held_bytes = cache.bytes_to_hold(from_lsn) if cache.uncommitted_bytes else 0
+        return held_bytes / (self._config.upload_cache_share * cache.budget_bytes)
 
     def wake(self) -> None:
         """Batches became durable."""
@@ -56,17 +59,23 @@ class UploadTrigger:
         if rest is not None and not rest.expired():
             rest.reschedule(asyncio.get_running_loop().time())
 
-    async def wait(self, deadline: float) -> None:
-        """Until a round is due; `deadline` is the end of the interval, in the loop's time."""
+    async def wait(self, deadline: float) -> bool:
+        """Wait until a round is due; `deadline` is the end of the interval, in the loop's time.
+
+        Returns True if only the tail cache calls for it: then the newest records may wait for the next round.
+        """
         loop = asyncio.get_running_loop()
         while not self.pressed.is_set():
             waiting_bytes, left_s = self._cache.uncommitted_bytes, deadline - loop.time()
             is_wave = self._pace.is_fast() and waiting_bytes >= self._config.upload_wave_bytes
-            if is_wave or self.backlog(self.cut_lsn) >= 1 or left_s <= 0:
-                return
+            if is_wave or self._of_counts() >= 1 or left_s <= 0:
+                return False
+            if self._of_cache(self.cut_lsn) >= 1:
+                return True
             await self._pause(left_s)
             if self._is_room_needed():  # an append presses once, and those ahead of it may fill the ring again
-                return
+                return False
+        return False
 
     async def _pause(self, left_s: float) -> None:
         """Until the next look, or until it is pressed."""
