@@ -141,7 +141,10 @@ def test_a_replay_by_pages_equals_a_replay_of_every_batch(seed):
 @pytest.mark.parametrize("page_batches", [1, 100])
 def test_a_gap_counts_only_above_the_end_of_the_log(page_batches):
     """The stream was led elsewhere from offset 2 to offset 10."""
-    device, batch = MemoryWal(4 << 20, is_manual=True), records.encode_batch([records.Record(timestamp=NOW, value=b"v")])
+    device, batch = (
+        MemoryWal(4 << 20, is_manual=True),
+        records.encode_batch([records.Record(timestamp=NOW, value=b"v")]),
+    )
     write(device, [(1, base, batch) for base in (0, 1, 10, 11)], Random(0))
     assert Broker({1: 10}).replay_pages(device, {1: 0}, page_batches) == 2
     with pytest.raises(Corrupt, match=r"a batch at offset 10 \(\+0\) follows the log end 2"):

@@ -6,19 +6,29 @@ from collections import Counter
 
 import pytest
 from automq_broker.cache.tail_blocks import Blocks
+from automq_broker.engine.upload_turns import TURN_BATCHES
+from automq_broker.log.producers import ProducerStates
 from automq_broker.objects import objects
 from twins.engine_world import ENGINE_CONFIG, World
 from twins.producing import batch, partitions
 from twins.virtual_time import run_virtual
 
 
-@pytest.mark.parametrize(("owner", "step", "count"), [(Blocks, "body", 1), (objects, "crc32c", 20)])
-def test_an_object_of_many_batches_is_laid_out_over_several_turns_of_the_loop(monkeypatch, owner, step, count):
-    """Tiny batches are copied together; larger ones stay where they are, and each is a step of the checksum."""
+@pytest.mark.parametrize(
+    ("owner", "step", "weight", "count"),
+    [
+        pytest.param(Blocks, "bodies", lambda _, lsns, sizes: len(lsns), 1, id="small batches are copied together"),
+        pytest.param(objects, "crc32c", lambda *_: 1, 600, id="each large batch is a step of the checksum"),
+    ],
+)
+@pytest.mark.parametrize("block_bytes", [16 << 10, 512 << 10])
+def test_an_object_of_many_batches_is_laid_out_over_several_turns_of_the_loop(
+    monkeypatch, owner, step, weight, count, block_bytes
+):
     turn, steps, original = 0, Counter(), getattr(owner, step)
 
     def counted(*arguments):
-        steps[turn] += 1
+        steps[turn] += weight(*arguments)
         asyncio.get_running_loop().call_soon(next_turn)
         return original(*arguments)
 
@@ -27,10 +37,12 @@ def test_an_object_of_many_batches_is_laid_out_over_several_turns_of_the_loop(mo
         turn += 1
 
     async def scenario():
-        config = dataclasses.replace(ENGINE_CONFIG, block_size_bytes=4096, object_size_bytes_max=1 << 20)
-        async with World().life(config=config) as life:
+        config = dataclasses.replace(ENGINE_CONFIG, block_size_bytes=block_bytes)
+        async with World(platter=bytearray(32 << 20)).life(config=config) as life:
+            life.budgets = dataclasses.replace(life.budgets, tail_cache_bytes=32 << 20)
             (partition,) = await partitions(life)
-            await asyncio.gather(*(partition.append(batch(number * count, count=count)) for number in range(3000)))
+            same = batch(-1, producer=-1, epoch=-1, count=count)
+            await asyncio.gather(*(partition.append(same) for _ in range(3000)))
             monkeypatch.setattr(owner, step, counted)
             await life.running.engine.uploader.upload_all()
             assert [(each.start, each.end) for each in life.control.state.stream(partition.stream_id).ranges] == [
@@ -39,5 +51,28 @@ def test_an_object_of_many_batches_is_laid_out_over_several_turns_of_the_loop(mo
 
     run_virtual(scenario())
     assert steps.total() >= 3000
-    assert max(steps.values()) < 600
+    assert max(steps.values()) < 1.25 * TURN_BATCHES
     assert len(steps) < 12  # a turn for each block would let producers outrun the upload
+
+
+def test_checkpoints_of_many_producers_are_made_over_several_turns_of_the_loop(monkeypatch):
+    turn, turns, snapshot = 0, set(), ProducerStates.snapshot
+
+    def noted(*arguments):
+        turns.add(turn)
+        asyncio.get_running_loop().call_soon(next_turn)
+        return snapshot(*arguments)
+
+    def next_turn():
+        nonlocal turn
+        turn += 1
+
+    async def scenario():
+        async with World().life() as life:
+            streams = await partitions(life, 4)
+            await asyncio.gather(*(each.append(batch(0, producer=n)) for each in streams for n in range(500)))
+            monkeypatch.setattr(ProducerStates, "snapshot", noted)
+            await life.running.engine.uploader.upload_all()
+
+    run_virtual(scenario())
+    assert len(turns) == 4
