@@ -18,8 +18,10 @@ class EngineConfig:
     upload_threshold_batches: int = 200_000
     """Upload when this many batches wait. It bounds the time of a stop, a move and a recovery, which cost CPU per batch."""
 
-    upload_cache_share: float = 0.6
-    """Upload when the waiting records take this share of the tail cache. The rest takes what arrives until the commit."""
+    upload_cache_share: float = 0.75
+    """Upload before the waiting records take this share of the tail cache. The rest takes what arrives until the commit.
+
+    COST: each upload adds a range per partition, and object compaction needs a GET for each. So the share is large."""
 
     upload_wave_bytes: int = 64 * MIB
     """Upload so much at a time while records come fast: little enough that the tail cache still has it."""

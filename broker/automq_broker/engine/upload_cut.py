@@ -7,6 +7,7 @@ A wave is a stretch of the log with the batches of all streams in it. It is cut 
   the whole log again for the batches that lie between those of the others.
 """
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -53,6 +54,11 @@ class Cut(NamedTuple):
         return self.rest_lsn < _ENDLESS
 
 
+def in_whole_objects(size_bytes: int, config: EngineConfig) -> int:
+    """`size_bytes` rounded down to what fills a whole number of objects."""
+    return size_bytes - size_bytes % math.ceil(config.object_size_bytes_max * _OBJECT_FILL)
+
+
 class UploadCutter:
     """Cuts from the tail's index; no byte of a batch is touched."""
 
@@ -75,7 +81,7 @@ class UploadCutter:
         if is_fast:
             return self._stretch(waiting, self._wave_bytes, batches_max)
         evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
-        filled_bytes = size_bytes - size_bytes % int(self._config.object_size_bytes_max * _OBJECT_FILL)
+        filled_bytes = in_whole_objects(size_bytes, self._config)
         if is_early and filled_bytes and evicted_bytes <= 0:
             return self._stretch(waiting, (self._cache.end_lsn - start_lsn) * filled_bytes // size_bytes, batches_max)
         whole = self.whole(waiting, batches_max)
@@ -132,4 +138,4 @@ class UploadCutter:
         return next(self._cache.uncommitted(waiting.stream_id, start_offset=taken.end_offset)).lsn
 
 
-__all__ = ["DENSE", "Cut", "UploadCutter", "Waiting"]
+__all__ = ["DENSE", "Cut", "UploadCutter", "Waiting", "in_whole_objects"]

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.upload_cut import in_whole_objects
 from automq_broker.engine.upload_pace import UploadPace
 
 _IDLE_LOOK_S = 0.2
@@ -49,9 +50,13 @@ class UploadTrigger:
         return max(of_bytes, cache.uncommitted_batches / config.upload_threshold_batches)
 
     def _of_cache(self, from_lsn: int) -> float:
+        """The cache's threshold is rounded down to whole objects: waiting for a part of one more would save no request."""
         cache = self._cache
-        held_bytes = cache.bytes_to_hold(from_lsn) if cache.uncommitted_bytes else 0
-        return held_bytes / (self._config.upload_cache_share * cache.budget_bytes)
+        share = cache.bytes_to_hold(from_lsn) / (self._config.upload_cache_share * cache.budget_bytes)
+        if not share or not cache.uncommitted_bytes:
+            return 0.0
+        filled_bytes = in_whole_objects(int(cache.uncommitted_bytes / share), self._config)
+        return cache.uncommitted_bytes / filled_bytes if filled_bytes else share
 
     def wake(self) -> None:
         """Batches became durable."""

@@ -28,7 +28,7 @@ Requests at 1000 partitions and 50 MB/s, per GB (10^9 bytes), 20 s each:
   only when the number of live objects presses (`objects_pressing`) and memory allows (`CompactionConfig.within`).
 GETs: the outputs of a plan are in stream order, as are the inputs; outputs of 128 MiB together are read at a time, each input
 in one request per run of neighbouring streams: two of 64 MiB and a bit do not fit, so about 2300 GETs per GB where each
-stream's 64 MiB lie in 150 objects.
+stream's 64 MiB lie in 150 objects. A tail cache that starts uploads before 500 MiB raises that number in proportion.
 """
 
 from automq_broker.objects.compaction_merges import plan_merges

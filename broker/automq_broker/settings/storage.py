@@ -29,8 +29,8 @@ class BucketSettings(Group):
         low=-1,
         unit="bytes",
         meaning="Upload when this much is durable in the write-ahead log and not yet in the bucket. An upload "
-        "begins earlier when 200 000 batches wait, while records arrive fast, and when the waiting records take 60 % of "
-        "s3.wal.cache.size. A value above those 60 % turns the last rule off: uploads are larger, and lagging consumers read "
+        "begins earlier when 200 000 batches wait, while records arrive fast, and before the waiting records take 75 % of "
+        "s3.wal.cache.size. A value above those 75 % turns the last rule off: uploads are larger, and lagging consumers read "
         "from the write-ahead log.",
         why="-1: the smaller of 500 MiB and a third of the write-ahead log.",
     )
@@ -163,8 +163,8 @@ class CacheSettings(Group):
         128 * MIB,
         low=8 * MIB,
         unit="bytes",
-        meaning="Cache of the newest records of all partitions. It also sets the size of uploads (see s3.wal.upload.threshold), "
-        "and how many batches may wait for the bucket: one for every 40 bytes.",
+        meaning="Cache of the newest records of all partitions. It also sets the size of uploads "
+        "(see s3.wal.upload.threshold), and how many batches may wait for the bucket: one for every 40 bytes.",
         why="128 MiB on a laptop; 512 MiB serve a pod well.",
     )
     block_cache_size: int = long(
