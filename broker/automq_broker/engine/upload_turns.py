@@ -28,7 +28,7 @@ class UploadTurns:
         self._is_hurried = is_hurried
         self._resting = asyncio.Lock()
         self._laying_out = asyncio.Lock()
-        self._batches = self._bytes = 0
+        self._batches = self._copied = self._summed = 0
 
     def of_one_object(self) -> AbstractAsyncContextManager[None]:
         """Held while it is laid out. Side by side all would be ready at the same moment, and their PUTs would take all CPUs."""
@@ -36,13 +36,15 @@ class UploadTurns:
 
     async def after(self, batches: int, copied_bytes: int = 0, *, summed_bytes: int = 0) -> None:
         """So much was done. Checksums end no turn in a hurry: with a turn for each block, producers would outrun the upload."""
-        is_hurried = self._is_hurried()
         self._batches += batches
-        self._bytes += copied_bytes if is_hurried else copied_bytes + summed_bytes
-        share = 1 if is_hurried else _CALM_SHARE
-        if self._batches * share < TURN_BATCHES and self._bytes * share < _TURN_BYTES:
+        self._copied += copied_bytes
+        self._summed += summed_bytes
+        if max(self._batches / TURN_BATCHES, (self._copied + self._summed) / _TURN_BYTES) * _CALM_SHARE < 1:
             return
-        self._batches = self._bytes = 0
+        is_hurried = self._is_hurried()
+        if is_hurried and self._batches < TURN_BATCHES and self._copied < _TURN_BYTES:
+            return
+        self._batches = self._copied = self._summed = 0
         if is_hurried:
             await asyncio.sleep(0)
             return
