@@ -8,14 +8,14 @@ for long.
 import asyncio
 import contextlib
 from collections import OrderedDict
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
 from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
 from automq_broker.engine.cold_lane import REPEATED_S, ColdLane, Lapsed
-from automq_broker.engine.cold_plan import Place, StreamEntries, runs, whole, without_rest
+from automq_broker.engine.cold_plan import Place, Request, StreamEntries, merged, runs, whole, without_rest
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.store import Store
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused
@@ -84,6 +84,7 @@ class ColdReader:
         self._index_entries = 0
         self._loading: dict[tuple[ObjectId, int], asyncio.Future[Buffer]] = {}
         self._index_loading: dict[ObjectId, asyncio.Task[BlockTable]] = {}
+        self._small_requests: list[Request] = []
         self.bytes_total = 0
 
     async def read(
@@ -285,10 +286,25 @@ class ColdReader:
                     missing.append((row, entry))
             waits.append(future)
         for row, run in runs(missing, self._get_bytes):
-            self._start_task(f"get {row.object_id}@{run[0].position}", self._get(row, run, reader))
+            request = Request(row, run, reader)
+            if not request.is_small:
+                self._start_get([request])
+                continue
+            if not self._small_requests:
+                self._start_task("merge small gets", self._get_small())
+            self._small_requests.append(request)
         return waits
 
-    async def _load(self, row: ObjectRow, run: StreamEntries, reader: CacheReader) -> list[Buffer | Corrupt]:
+    async def _get_small(self) -> None:
+        """Fetches the small requests of the last loop iteration, in which a fetch has asked for all its partitions."""
+        requests, self._small_requests = self._small_requests, []
+        for get in merged(requests, self._get_bytes):
+            self._start_get(get)
+
+    def _start_get(self, requests: list[Request]) -> None:
+        self._start_task(f"get {requests[0].row.object_id}@{requests[0].start}", self._get(requests))
+
+    async def _load(self, row: ObjectRow, run: StreamEntries, reader: Hashable) -> list[Buffer | Corrupt]:
         """One attempt: the blocks of a run, checked. While they are on their way they have room in the cache."""
         start, end = run[0].position, run[-1].position + run[-1].length
         reserved = self._cache.reserve(end - start, reader)
@@ -300,14 +316,21 @@ class ColdReader:
         self.bytes_total += len(data)
         return blocks
 
-    async def _get(self, row: ObjectRow, run: StreamEntries, reader: CacheReader) -> None:
+    async def _get(self, requests: list[Request]) -> None:
         """One ranged GET; its error belongs to those who wait for its blocks, not to the process."""
+        row, run = requests[0].row, [entry for request in requests for entry in request.run]
+        is_shared = len(requests) > 1
         futures = [self._loading[row.object_id, entry.position] for entry in run]
         try:
-            blocks = await self._lane.answer(row.object_id, lambda: self._load(row, run, reader))
-            placed = zip(run, blocks, strict=True)
-            if sound := [(entry.position, block) for entry, block in placed if not isinstance(block, Corrupt)]:
-                self._cache.put(row.object_id, sound, reader)
+            load = partial(self._load, row, run, None if is_shared else requests[0].reader)
+            blocks = await self._lane.answer(row.object_id, load)
+            if is_shared:  # the cache evicts each reader's blocks on their own, so they must not share a buffer
+                blocks = [block if isinstance(block, Corrupt) else bytes(block) for block in blocks]
+            remaining = iter(blocks)
+            for request in requests:
+                placed = zip(request.run, remaining, strict=False)
+                if sound := [(entry.position, block) for entry, block in placed if not isinstance(block, Corrupt)]:
+                    self._cache.put(row.object_id, sound, request.reader)
             for block, future in zip(blocks, futures, strict=True):
                 _settle(future, block)
         except (asyncio.CancelledError, AutomqError) as error:

@@ -1,11 +1,57 @@
 """Which blocks of a cold read are fetched together. Pure: places in, places out."""
 
+from collections.abc import Hashable
+from typing import Final, NamedTuple
+
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects.objects import IndexEntry
 
 StreamEntries = list[IndexEntry]
 Place = tuple[ObjectRow, IndexEntry]
 """Where a block lies: its object, and what the index says of it."""
+
+_MERGED_BELOW_BYTES: Final = 256 * 1024
+_GAP_BYTES_MAX: Final = 64 * 1024
+"""A gap up to this size between two small runs is fetched with them, which is cheaper than another GET."""
+
+
+class Request(NamedTuple):
+    """Adjacent blocks of one object, and the reader whose share of the block cache they take."""
+
+    row: ObjectRow
+    run: StreamEntries
+    reader: Hashable
+
+    @property
+    def start(self) -> int:
+        """The position of the first block."""
+        return self.run[0].position
+
+    @property
+    def end(self) -> int:
+        """The position after the last block."""
+        return self.run[-1].position + self.run[-1].length
+
+    @property
+    def is_small(self) -> bool:
+        """Whether it should share a GET with its neighbours."""
+        return self.end - self.start < _MERGED_BELOW_BYTES
+
+
+def merged(requests: list[Request], get_bytes: int) -> list[list[Request]]:
+    """Groups requests that lie close to each other in one object into GETs of at most `get_bytes`."""
+    by_object: dict[int, list[Request]] = {}
+    for request in requests:
+        by_object.setdefault(request.row.object_id, []).append(request)
+    gets: list[list[Request]] = []
+    for of_object in by_object.values():
+        get: list[Request] = []
+        for request in sorted(of_object, key=lambda each: each.start):
+            if not get or request.start - get[-1].end > _GAP_BYTES_MAX or request.end - get[0].start > get_bytes:
+                get = []
+                gets.append(get)
+            get.append(request)
+    return gets
 
 
 def whole(places: list[Place], max_bytes: int) -> list[Place]:
@@ -57,4 +103,4 @@ def _stretches(places: list[Place]) -> list[tuple[ObjectRow, StreamEntries]]:
     return found
 
 
-__all__ = ["Place", "StreamEntries", "runs", "whole", "without_rest"]
+__all__ = ["Place", "Request", "StreamEntries", "merged", "runs", "whole", "without_rest"]

@@ -7,24 +7,25 @@ Who reads committed records is told which transactions were aborted among them, 
 
 import asyncio
 import logging
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import accumulate, takewhile
+from itertools import accumulate
 
 from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.ring_reads import READ_BYTES_MAX, RingReads
+from automq_broker.engine.ring_reads import RingReads
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation, PartitionLog
 from automq_broker.log.transactions import Aborted
 from automq_broker.objects.objects import IndexEntry
 from automq_broker.ports import NotFound, WalDevice
+from automq_broker.wal.format import BATCH_BYTES_MIN
 from automq_broker.wal.writer import WalWriter
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
@@ -36,6 +37,9 @@ _RESOLVE_TRIES = 5
 
 _BATCHES_IN_MEMORY_MAX = 4096
 """Upper bound on views in one answer; the rest comes with the next fetch."""
+
+BATCHES_PER_READ_MAX = 4096
+"""Upper bound on one partition's batches in a read of the WAL."""
 
 _LOG_INTERVAL_S = 5.0
 
@@ -256,46 +260,16 @@ class Reader:
         self, partition: Partition, offset: Offset, limit: Offset, max_bytes: int
     ) -> tuple[list[memoryview], int, Offset]:
         """Reads at least one batch that the tail index lists. Raises Retry if it does not list `offset` any more."""
-        run = self._indexed(partition, offset, limit, self._cache.end_lsn, _BATCHES_IN_MEMORY_MAX)
+        batches_max = min(BATCHES_PER_READ_MAX, max_bytes // BATCH_BYTES_MIN + 1)
+        run = indexed_run(self._cache, partition, offset, self._cache.end_lsn, batches_max=batches_max)
         if not run:
             raise Retry(f"offset {offset} of stream {partition.stream_id} is not in the WAL any more", delay_s=0.0)
-        run = run[: max(1, sum(1 for _ in takewhile(max_bytes.__ge__, accumulate(run.size))))]
+        fitting = bisect_right(list(accumulate(run.size)), max_bytes)
+        run = run[: max(1, min(fitting, bisect_left(run.base, limit)))]
         evicted = bisect_left(run.lsn, self._cache.held_from)
         cached = b"".join(self._cache.bodies(run.lsn[evicted:], run.size[evicted:]))
         segments = await self.ring.shared(run[:evicted])
         return [*segments, memoryview(cached)] if cached else segments, run.size_bytes, run.end_offset
-
-    def wal_shares(self, wanted: Sequence[tuple[Partition, Offset, int]], budget_bytes: int) -> dict[Partition, int]:
-        """Divides a response among the partitions whose next batch only the WAL has. `wanted` has offsets and size limits.
-
-        Each gets its batches in one range of the WAL, which begins at the oldest of them and holds about `budget_bytes`. So
-        the partitions advance together and that range is read once. If they took turns at the response instead, each turn
-        would read the same range again for one partition's batches.
-        """
-        in_wal, first_lsn = [], self._cache.end_lsn
-        for partition, offset, max_bytes in wanted:
-            if first := self._indexed(partition, offset, partition.log.high_watermark, self._cache.held_from, 1):
-                in_wal.append((partition, offset, max_bytes))
-                first_lsn = min(first_lsn, first.lsn[0])
-        length = max(READ_BYTES_MAX, budget_bytes)
-        while len(in_wal) > 1:
-            end_lsn, shares = first_lsn + length, {}
-            for partition, offset, max_bytes in in_wal:
-                run = self._indexed(partition, offset, partition.log.high_watermark, end_lsn, _BATCHES_IN_MEMORY_MAX)
-                shares[partition] = min(max_bytes, run.size_bytes) if run else 0
-            if 2 * sum(shares.values()) > budget_bytes or end_lsn >= self._cache.end_lsn:
-                return shares
-            length *= 2
-        return {}
-
-    def _indexed(
-        self, partition: Partition, offset: Offset, limit: Offset, end_lsn: int, batches_max: int
-    ) -> BatchRun | None:
-        """The batches from `offset` to `limit` that begin below `end_lsn`; None if the tail index begins later."""
-        tail_start = self._cache.tail_start(partition.stream_id)
-        if tail_start is None or offset < tail_start:
-            return None
-        return self._cache.run(partition.stream_id, offset, limit, end_lsn, batches_max)
 
     async def from_bucket(
         self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str, *, sources: set[ObjectId]
@@ -364,6 +338,16 @@ class Reader:
         return segments, size, next_offset
 
 
+def indexed_run(
+    cache: TailCache, partition: Partition, offset: Offset, end_lsn: int, *, batches_max: int
+) -> BatchRun | None:
+    """Returns the durable batches from `offset` on that begin below `end_lsn`; None if the tail index begins later."""
+    tail_start = cache.tail_start(partition.stream_id)
+    if tail_start is None or offset < tail_start:
+        return None
+    return cache.run(partition.stream_id, offset, partition.log.high_watermark, end_lsn, batches_max)
+
+
 def _has_records(segments: Sequence[memoryview]) -> bool:
     return any(header.records_count for segment in segments for _, header in records.iter_headers(segment))
 
@@ -398,4 +382,4 @@ def _cut(
     return (begin, end, after) if begin >= 0 else (len(block), len(block), after)
 
 
-__all__ = ["ReadAnswer", "Reader"]
+__all__ = ["BATCHES_PER_READ_MAX", "ReadAnswer", "Reader", "indexed_run"]

@@ -5,9 +5,9 @@ holds the offset comes even if it starts earlier or is larger than the limits), 
 diverging epochs (v12), topic ids (v13), the last stable offset and the transactions that were aborted among what is
 answered. Partitions share an answer in the order in which they are asked for.
 Ours: an answer waits 3 s at most for what only the bucket has (Kafka: remote.fetch.max.wait.ms). The read continues for a later
-fetch, and after 5 s it no longer delays records of other partitions. Partitions that are read from the WAL share an answer in
-the order in which their records were written. A client on the same machine with the usual min_bytes gets at most 2 MiB at
-once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
+fetch, and after 5 s it no longer delays records of other partitions. Partitions that are read from the WAL or from small
+objects get small parts of each answer instead of taking turns. A client on the same machine with the usual min_bytes gets
+at most 2 MiB at once. Where the broker gives less than max_bytes, the next answer begins with another partition, as in Kafka's
 fetch sessions. A FindCoordinator on the same connection ends the long poll; a storage error does so every 5 s.
 A last fetched epoch that the history lacks diverges only if the next known one began before the offset.
 Ignored: fetch sessions (KIP-227): every answer has session id 0, so clients send full requests, which Kafka allows;
@@ -17,8 +17,9 @@ rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there ar
 import asyncio
 from typing import Any
 
+from automq_broker.engine.fetch_limits import Wanted, bucket_limits, wal_limits
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.pending_reads import READS_S, HeldReads, Position, wait_for_all
+from automq_broker.engine.pending_reads import READS_S, HeldReads, wait_for_all
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.handlers.fetch_gaps import SINGLE_GAPS_UNTIL, with_single_gaps
@@ -174,41 +175,41 @@ def _start_reads(asks: list[Ask], promised: Budget, held: HeldReads, poll: LongP
     engine, now = context.services.engine, asyncio.get_running_loop().time()
     least = max(1, -(-promised.left // _SLOW_READS_MAX))
     unread = [asks[place] for place in left_to_read(asks)]
-    in_wal = _share_wal(unread, promised.left, context)
+    interleaved = _limit_interleaved(unread, promised.left, context)
     for ask in unread:
         ask.read = None
         share = promised.limit(ask.max_bytes)
         if read_now(ask, promised, context):
             continue
         assert ask.partition is not None
-        position = Position(ask.partition, ask.want.fetch_offset, ask.isolation)
-        earlier = engine.pending_reads.find(position)
+        earlier = engine.pending_reads.find(ask.position)
         if earlier is not None and earlier.fault is not None and now < earlier.retry_at:
             poll.deadline = min(poll.deadline, earlier.retry_at)  # this fetch will not read the partition again
             ask.has_failed_before = True
             refuse(ask, earlier.fault)
             continue
-        if ask.partition not in in_wal:
+        if ask.partition not in interleaved:
             share = min(share, max(least, engine.bytes_from(ask.partition, ask.want.fetch_offset, share)))
-        ask.read = held.start(position, share)
+        ask.read = held.start(ask.position, share)
         if not ask.read.is_slow:  # its share would probably stay unused, and might leave none for the others
             promised.spend(min(share, ask.read.size_bytes))
 
 
-def _share_wal(asks: list[Ask], budget_bytes: int, context: RequestContext) -> dict[Partition, int]:
-    """Limits the partitions that need a new read of the WAL to their shares of it; see `Reader.wal_shares`."""
-    engine = context.services.engine
-    wanted = [
-        (ask.partition, ask.want.fetch_offset, ask.want.partition_max_bytes)
-        for ask in asks
-        if ask.partition
-        and not engine.pending_reads.find(Position(ask.partition, ask.want.fetch_offset, ask.isolation))
-    ]
-    shares = engine.reader.wal_shares(wanted, budget_bytes)
+def _limit_interleaved(asks: list[Ask], budget_bytes: int, context: RequestContext) -> dict[Partition, int]:
+    """Sets each partition's `max_bytes`, and returns those that `engine.fetch_limits` has chosen.
+
+    A partition with a pending read keeps the client's limit, so that its result fits and a slow read holds back no other.
+    """
+    engine, wanted = context.services.engine, []
+    for ask in asks:
+        if ask.partition is not None and engine.pending_reads.find(ask.position) is None:
+            wanted.append(Wanted(ask.partition, ask.want.fetch_offset, ask.want.partition_max_bytes))
+    limits = wal_limits(engine.cache, wanted, budget_bytes)
+    limits |= bucket_limits(engine.cache, engine.metadata.state, wanted, budget_bytes)
     for ask in asks:
         if ask.partition is not None:
-            ask.max_bytes = shares.get(ask.partition, ask.want.partition_max_bytes)
-    return shares
+            ask.max_bytes = limits.get(ask.partition, ask.want.partition_max_bytes)
+    return limits
 
 
 def _share_out(request: FetchRequest, asks: list[Ask], context: RequestContext) -> Budget:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.pending_reads import PendingRead
+from automq_broker.engine.pending_reads import PendingRead, Position
 from automq_broker.engine.read import ReadAnswer
 from automq_broker.handlers.context import RequestContext
 from automq_broker.log.partition import Isolation
@@ -28,7 +28,7 @@ class Ask:
     partition: Partition | None
     isolation: Isolation
     max_bytes: int
-    """The client's limit for the partition, or its smaller share of a WAL read."""
+    """The client's limit for the partition, or a smaller one from `engine.fetch_limits`."""
 
     size_bytes: int = 0
     is_short: bool = False
@@ -42,6 +42,12 @@ class Ask:
 
     has_failed_before: bool = False
     """Its error is that of an earlier fetch's read. That is no news, so it does not end a long poll."""
+
+    @property
+    def position(self) -> Position:
+        """Where it reads; only while it has a partition."""
+        assert self.partition is not None
+        return Position(self.partition, self.want.fetch_offset, self.isolation)
 
     @property
     def name(self) -> object:

@@ -137,7 +137,7 @@ def fill(ask: Ask, answer: ReadAnswer, budget: Budget, limit: int) -> None:
     row.log_start_offset = answer.log_start_offset
     row.aborted_transactions = [] if is_committed else None
     is_taken = budget.take(answer, limit)
-    ask.is_short = not is_taken or limit < ask.want.partition_max_bytes
+    ask.is_short = not is_taken or limit < ask.max_bytes
     if is_taken:
         is_copied = budget.room <= _COPIED_BYTES_MAX and answer.size_bytes > 0
         row.records = [memoryview(b"".join(answer.segments))] if is_copied else answer.segments
