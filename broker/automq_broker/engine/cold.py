@@ -207,8 +207,10 @@ class ColdReader:
                 break
             row = self._metadata.state.objects[spans[0].object_id]
             try:
-                async with asyncio.timeout_at(ends_at):
-                    entries = (await self._index(row)).blocks(stream_id, offset)
+                if (index := self._cached_index(row)) is None:  # COST: a timer for each of many small ranges adds up
+                    async with asyncio.timeout_at(ends_at):
+                        index = await self._index(row)
+                entries = index.blocks(stream_id, offset)
             except _TROUBLES:
                 if not places:
                     raise
@@ -239,9 +241,13 @@ class ColdReader:
             self._index_entries -= index.weight
         self._cache.drop_object(object_id)
 
-    async def _index(self, row: ObjectRow) -> BlockTable:
+    def _cached_index(self, row: ObjectRow) -> BlockTable | None:
         if (index := self._indexes.get(row.object_id)) is not None:
             self._indexes.move_to_end(row.object_id)
+        return index
+
+    async def _index(self, row: ObjectRow) -> BlockTable:
+        if (index := self._cached_index(row)) is not None:
             return index
         while True:
             with contextlib.suppress(Lapsed):
