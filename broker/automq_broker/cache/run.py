@@ -1,7 +1,7 @@
 """Consecutive batches of one stream, as an upload or a read of the WAL takes them from the tail."""
 
 from array import array
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from automq_broker.kernel.ids import Offset
 
@@ -20,6 +20,7 @@ class BatchRun:
     size: "array[int]"
     timestamp: "array[int]"
     count: "array[int]"
+    _size_bytes: int = field(default=-1, init=False, repr=False, compare=False)
 
     def __len__(self) -> int:
         return len(self.base)
@@ -43,8 +44,10 @@ class BatchRun:
 
     @property
     def size_bytes(self) -> int:
-        """Of all batches."""
-        return sum(self.size)
+        """The size of all batches; it is summed only once."""
+        if self._size_bytes < 0:
+            self._size_bytes = sum(self.size)
+        return self._size_bytes
 
 
 __all__ = ["BatchRun"]

@@ -1,16 +1,14 @@
 """The newest blocks of the WAL as they were written: the memory that the tail cache serves from."""
 
-from array import array
-from bisect import bisect_right
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from typing import Final
 
-from automq_broker.cache.tail_stream import TailStream
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn
 
-BLOCK_BYTES: Final = 520
-"""Counted per block beside its bytes: the view, the set of its streams, their places. Measured with tracemalloc."""
+BLOCK_BYTES: Final = 260
+"""Counted per block beside its bytes: the view, the LSN, and their places in two lists. Measured with tracemalloc."""
 
 NOTHING_HELD: Final = 1 << 63
 _HEAD_SLACK: Final = 512
@@ -23,7 +21,7 @@ class Blocks:
         """How far a record's body lies behind its LSN, and behind the start of a block into which it goes on."""
         self._record_header_bytes = record_header_bytes
         self._block_header_bytes = block_header_bytes
-        self._lsns = array("q")
+        self._lsns: list[int] = []  # COST: a list is searched in a third of the time of an array
         self._views: list[memoryview | None] = []
         self._head = 0
         self.held_from: int = NOTHING_HELD
@@ -46,12 +44,23 @@ class Blocks:
             start = self._block_header_bytes
             i += 1
 
-    def bodies(self, lsns: Iterable[int], sizes: Iterable[int]) -> list[memoryview]:
-        """As `body`, of several records that are held, one behind the other."""
+    def bodies(self, lsns: Sequence[int], sizes: Sequence[int]) -> list[memoryview]:
+        """As `body`, for several held records in ascending order; the views of all are in one list.
+
+        COST: uploads and fetches call this for every batch, so the loop calls no Python function for a record within one block.
+        """
         views: list[memoryview] = []
-        for body in map(self.body, lsns, sizes):
-            assert body is not None
-            views += body
+        block_lsns, blocks, header_bytes = self._lsns, self._views, self._record_header_bytes
+        behind = self._head
+        for lsn, size in zip(lsns, sizes):  # noqa: B905 - COST: the keyword takes longer than a batch
+            behind = bisect_right(block_lsns, lsn, behind)
+            block = blocks[behind - 1]
+            assert block is not None
+            start = lsn - block_lsns[behind - 1] + header_bytes
+            if start + size <= len(block):
+                views.append(block[start : start + size])
+            else:
+                views += self.body(lsn, size) or ()
         return views
 
 
@@ -62,16 +71,19 @@ class PinnedBlocks(Blocks):
 
 
 class TailBlocks(Blocks):
-    """The blocks that the cache holds now, and whose batches lie in them."""
+    """The blocks that the cache holds now."""
 
     def __init__(self, record_header_bytes: int, block_header_bytes: int) -> None:
         super().__init__(record_header_bytes, block_header_bytes)
-        self._streams: list[set[TailStream]] = []
         self.cost_bytes = 0
         """Of all blocks: their bytes, and BLOCK_BYTES for each."""
 
     def __len__(self) -> int:
         return len(self._lsns) - self._head
+
+    def count_from(self, lsn: int) -> int:
+        """The number of held blocks that begin at or after `lsn`."""
+        return len(self._lsns) - bisect_left(self._lsns, lsn, self._head)
 
     def pinned(self, first_lsn: int, last_lsn: int, last_size: int) -> PinnedBlocks:
         """Those that are held of the blocks from the record at `first_lsn` to the whole of the one at `last_lsn`."""
@@ -94,29 +106,20 @@ class TailBlocks(Blocks):
             self.held_from = lsn
         self._lsns.append(lsn)
         self._views.append(view)
-        self._streams.append(set())
         self.cost_bytes += len(view) + BLOCK_BYTES
 
-    def note(self, lsn: int, stream: TailStream) -> None:
-        """A batch of `stream` begins at `lsn`: when the block that holds it goes, `pop` names the stream."""
-        if lsn >= self.held_from:
-            at = -1 if lsn >= self._lsns[-1] else bisect_right(self._lsns, lsn, self._head) - 1
-            self._streams[at].add(stream)
-
-    def pop(self) -> set[TailStream]:
-        """Let go of the oldest block; returns the streams that were noted in it."""
+    def pop(self) -> None:
+        """Let go of the oldest block."""
         head = self._head
-        view, streams = self._views[head], self._streams[head]
+        view = self._views[head]
         assert view is not None
         self.cost_bytes -= len(view) + BLOCK_BYTES
         self._views[head] = None
-        self._streams[head] = set()
         self._head = head = head + 1
         self.held_from = self._lsns[head] if head < len(self._lsns) else NOTHING_HELD
         if head == len(self._lsns) or (head > _HEAD_SLACK and head * 2 > len(self._lsns)):
-            del self._lsns[:head], self._views[:head], self._streams[:head]
+            del self._lsns[:head], self._views[:head]
             self._head = 0
-        return streams
 
 
 __all__ = ["BLOCK_BYTES", "PinnedBlocks", "TailBlocks"]

@@ -34,14 +34,19 @@ class Cut(NamedTuple):
 
     runs: dict[StreamId, BatchRun]
 
-    is_short: bool = False
-    """It leaves some of the waiting batches behind."""
+    rest_lsn: int = _ENDLESS
+    """No waiting batch that it leaves behind lies below this LSN."""
 
     is_catching_up: bool = False
     """It is short only so that the log is read once: the rest should follow without waiting for more."""
 
     is_full: bool = False
     """It has as many batches as were allowed."""
+
+    @property
+    def is_short(self) -> bool:
+        """Whether it leaves some of the waiting batches behind."""
+        return self.rest_lsn < _ENDLESS
 
 
 class UploadCutter:
@@ -65,7 +70,7 @@ class UploadCutter:
             return self._stretch(waiting, self._wave_bytes, batches_max)
         whole = self.whole(waiting, batches_max)
         evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
-        if evicted_bytes <= 0 or size_bytes <= self._wave_bytes or self._reads_little_again(whole, evicted_bytes):
+        if evicted_bytes <= 0 or (not whole.is_full and self._reads_little_again(whole, evicted_bytes)):
             return whole
         cut = self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)
         return cut._replace(is_catching_up=cut.is_short)
@@ -73,9 +78,11 @@ class UploadCutter:
     def _reads_little_again(self, whole: Cut, evicted_bytes: int) -> bool:
         """Whether its objects read less of the log a second time than they hold. COST: a wave adds a range per stream."""
         sizes = [run.size_bytes for run in whole.runs.values()]
+        if sum(sizes) <= self._wave_bytes:
+            return True
         further = sum(size >= self._config.split_size_bytes for size in sizes)
         further += sum(sizes) // self._config.object_size_bytes_max
-        return not whole.is_full and evicted_bytes * further <= sum(sizes)
+        return evicted_bytes * further <= sum(sizes)
 
     def _from_ring(self, waiting: Sequence[Waiting], log_bytes: int, size_bytes: int, batches_max: int) -> Cut:
         """A stretch with at most a wave of batches in it. It is longer where small writes left the log's blocks half empty."""
@@ -103,10 +110,17 @@ class UploadCutter:
             if len(run):
                 runs[each.stream_id] = run
                 room -= len(run)
-        is_short = any(
-            each.stream_id not in runs or runs[each.stream_id].end_offset < each.end_offset for each in waiting
+        left = (
+            each for each in waiting if each.stream_id not in runs or runs[each.stream_id].end_offset < each.end_offset
         )
-        return Cut(runs, is_short=is_short, is_full=room <= 0)
+        rest_lsn = min((self._first_left(each, runs.get(each.stream_id)) for each in left), default=_ENDLESS)
+        return Cut(runs, rest_lsn=rest_lsn, is_full=room <= 0)
+
+    def _first_left(self, waiting: Waiting, taken: BatchRun | None) -> int:
+        """The LSN of the stream's first batch that a cut leaves behind."""
+        if taken is None:
+            return waiting.first_lsn
+        return next(self._cache.uncommitted(waiting.stream_id, start_offset=taken.end_offset)).lsn
 
 
 __all__ = ["DENSE", "Cut", "UploadCutter", "Waiting"]
