@@ -288,6 +288,10 @@ def fetch_request(rng, engine):
     )
 
 
+def on_the_general_path(request, context):
+    return fetch.fetch_from_anywhere(request, context, fetch.poll_deadline(request, context))
+
+
 async def response_of(answer):
     return await answer if inspect.isawaitable(answer) else answer
 
@@ -323,8 +327,8 @@ async def fetched(seed, handle):
 
 @pytest.mark.parametrize("seed", range(6))
 def test_fetch_answers_the_same_at_the_same_time_with_and_without_its_fast_path(seed):
-    responses, sent, fast = run_virtual(fetched(seed, fast_fetch.handle))
-    assert (responses, sent, 0) == run_virtual(fetched(seed, fetch.handle))
+    responses, sent, fast = run_virtual(fetched(seed, fetch.handle))
+    assert (responses, sent, 0) == run_virtual(fetched(seed, on_the_general_path))
     assert fast > 60
 
 
@@ -337,7 +341,7 @@ def test_a_fetch_that_waits_on_the_fast_path_hears_at_once_that_its_topic_was_de
             wants = [FetchPartition(partition=0, partition_max_bytes=1000)]
             topics = [FetchTopic(topic="plain", topic_id=IDS["plain"], partitions=wants)]
             request = FetchRequest(max_wait_ms=50_000, min_bytes=1, topics=topics)
-            waiting = asyncio.ensure_future(fast_fetch.handle(request, context))
+            waiting = asyncio.ensure_future(fetch.handle(request, context))
             await life.control.submit(DeleteTopic(topic_id=IDS["plain"], now_ms=0))
             async with asyncio.timeout(1):
                 (row,) = (await waiting).responses[0].partitions

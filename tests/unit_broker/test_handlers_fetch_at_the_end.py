@@ -1,6 +1,7 @@
 """A reader that has all records of a partition is told the same of it as any other."""
 
 import asyncio
+from dataclasses import replace
 from inspect import iscoroutine
 
 import pytest
@@ -76,19 +77,20 @@ def test_a_reader_goes_on_in_an_epoch_that_the_metadata_of_a_rescue_lacked():
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("version", [8, 12], ids=["general path", "fast path"])
 @pytest.mark.parametrize("event", ["records", "closed"])
-def test_what_happens_between_the_first_look_and_the_wait_is_answered_at_once(event):
+def test_what_happens_between_the_first_look_and_the_wait_is_answered_at_once(event, version):
     async def scenario():
         async with World().life() as life:
             (partition,) = await partitions(life)
             want = FetchPartition(partition_max_bytes=1 << 20)
             request = FetchRequest(min_bytes=1, max_wait_ms=500, topics=[FetchTopic(topic="t", partitions=[want])])
-            waiting = fetch.handle(request, context_of(life))
+            waiting = fetch.handle(request, replace(context_of(life), api_version=version))
             assert iscoroutine(waiting)
             if event == "records":
                 await partition.append(batch(0))
             else:
-                partition.is_open = False
+                life.running.engine.open_partitions.stop_serving(partition)
             began = asyncio.get_running_loop().time()
             row = (await waiting).responses[0].partitions[0]
             assert asyncio.get_running_loop().time() == began

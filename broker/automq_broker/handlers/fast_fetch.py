@@ -2,17 +2,17 @@
 
 Such a consumer names all its partitions in every request, and most have few records or none. One loop reads them all
 without an object per partition or batch. If any partition needs more than that (an error, an older epoch, an aborted
-transaction, records outside the tail cache, more bytes than the limits allow), `handlers.fetch` answers the whole request.
+transaction, records outside the tail cache, more bytes than the limits allow), the general path answers the whole request.
 A differential test checks that both give the same responses, but for the last bytes of one that is nearly full.
 """
 
 import asyncio
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
 from automq_broker.engine.partition import Partition
-from automq_broker.handlers import fetch
 from automq_broker.handlers.access import Operation, topic_named
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import budget_of
@@ -23,6 +23,9 @@ from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchReque
 from automq_broker.wire.fetch import PLAIN_ROWS_FROM, PlainRows
 
 _IDS_SINCE = 13
+
+GeneralPath = Callable[[FetchRequest, RequestContext, float, Iterable[Partition]], Any]
+"""Answers any fetch by a deadline; see `handlers.fetch.fetch_from_anywhere`."""
 
 _Topics = list[tuple[FetchTopic, list[Partition]]]
 """The topics of a request, each with the partition for each of its rows."""
@@ -39,19 +42,19 @@ class _Read:
     """A read_committed consumer is held back in some partition."""
 
 
-def handle(request: FetchRequest, context: RequestContext) -> Any:
-    """Answer at once or after a long poll, or pass the request to `handlers.fetch`."""
+def answer(request: FetchRequest, context: RequestContext, deadline: float, general: GeneralPath) -> Any:
+    """Answer at once or after a long poll, or pass the request to the general path."""
     topics = _resolve(request, context)
     read = None if topics is None else _read(request, topics, context)
     if topics is None or read is None:
-        return fetch.handle(request, context)
+        return general(request, context, deadline, ())
     if request.max_wait_ms <= 0 or _missing_bytes(request, read, context) <= 0:
         return _finished(read, context)
-    poll = LongPoll(fetch.poll_deadline(request, context))
+    poll = LongPoll(deadline)
     context.peer.end_long_poll = poll.end
     # ORDER: the wait begins now. The coroutine starts an iteration later, and would miss what became durable in between.
     _wait(request, topics, read, poll, context)
-    return _poll(request, topics, poll, context)
+    return _poll(request, topics, poll, context, general)
 
 
 def has_answered(response: FetchResponse) -> bool:
@@ -61,7 +64,7 @@ def has_answered(response: FetchResponse) -> bool:
 
 def _resolve(request: FetchRequest, context: RequestContext) -> _Topics | None:
     """Look up the partitions; None if the request as a whole is not for the fast path."""
-    if request.session_id or context.api_version < PLAIN_ROWS_FROM or context.peer.fetches_next is not None:
+    if context.api_version < PLAIN_ROWS_FROM or context.peer.fetches_next is not None:
         return None
     topics: _Topics = []
     by_name = context.services.engine.open_partitions.by_name
@@ -140,7 +143,9 @@ def _partitions(topics: _Topics) -> list[Partition]:
     return list(chain.from_iterable(partitions for _, partitions in topics))
 
 
-async def _poll(request: FetchRequest, topics: _Topics, poll: LongPoll, context: RequestContext) -> FetchResponse:
+async def _poll(
+    request: FetchRequest, topics: _Topics, poll: LongPoll, context: RequestContext, general: GeneralPath
+) -> FetchResponse:
     loop = asyncio.get_running_loop()
     while True:
         assert poll.news is not None
@@ -152,8 +157,8 @@ async def _poll(request: FetchRequest, topics: _Topics, poll: LongPoll, context:
             return _finished(read, context)
         _wait(request, topics, read, poll, context)
         del read  # its views would keep WAL buffers alive
-    answer = fetch.fetch_from_anywhere(request, context, poll.deadline, _partitions(topics))
-    return answer if isinstance(answer, FetchResponse) else await answer
+    response = general(request, context, poll.deadline, _partitions(topics))
+    return response if isinstance(response, FetchResponse) else await response
 
 
 def _finished(read: _Read, context: RequestContext) -> FetchResponse:
@@ -163,4 +168,4 @@ def _finished(read: _Read, context: RequestContext) -> FetchResponse:
     return read.response
 
 
-__all__ = ["handle", "has_answered"]
+__all__ = ["answer", "has_answered"]

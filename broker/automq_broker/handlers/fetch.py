@@ -21,6 +21,7 @@ from typing import Any
 from automq_broker.engine.fetch_limits import Wanted, bucket_limits, wal_limits
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.pending_reads import READS_S, HeldReads, wait_for_all
+from automq_broker.handlers import fast_fetch
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.handlers.fetch_gaps import SINGLE_GAPS_UNTIL, with_single_gaps
@@ -40,7 +41,7 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     """Returns the response, or an awaitable of it if the fetch has to wait."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-    return fetch_from_anywhere(request, context, poll_deadline(request, context))
+    return fast_fetch.answer(request, context, poll_deadline(request, context), fetch_from_anywhere)
 
 
 def poll_deadline(request: FetchRequest, context: RequestContext) -> float:

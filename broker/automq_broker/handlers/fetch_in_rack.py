@@ -56,7 +56,7 @@ class _Behind(NamedTuple):
 
 
 class FetchInRack:
-    """Takes the place of `fast_fetch.handle` where automq.read.replica.min.lag.bytes is set."""
+    """Takes the place of `fetch.handle` where automq.read.replica.min.lag.bytes is set."""
 
     def __init__(self, lag_bytes_min: int) -> None:
         self._lag_bytes_min = lag_bytes_min
@@ -67,13 +67,13 @@ class FetchInRack:
         """As a replica for consumers of this broker's rack, as a leader for those of others."""
         rack = context.services.settings.rack
         if not request.rack_id or not rack or request.session_id:
-            return fast_fetch.handle(request, context)
+            return fetch.handle(request, context)
         return self._as_replica(request, context) if request.rack_id == rack else self._as_leader(request, context)
 
     async def _as_replica(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
         """What this broker leads is fetched as always; rows that it refuses as another's are filled from the bucket."""
         deadline = fetch.poll_deadline(request, context)
-        response = await _awaited(fast_fetch.handle(request, context))
+        response = await _fetched(request, context)
         rows = [] if fast_fetch.has_answered(response) else _rows(response)
         if not any(row.error_code for row in rows):  # COST: the usual fetch at the tail
             return response
@@ -98,9 +98,12 @@ class FetchInRack:
                 sent = {row.partition_index for row in rows}
                 topic.partitions = [want for want in topic.partitions if want.partition not in sent]
                 request.max_wait_ms = 0
-        response = await _awaited((fetch if redirects else fast_fetch).handle(request, context))
+        response = await _fetched(request, context)
         if fast_fetch.has_answered(response):
-            return response
+            if not redirects:
+                return response
+            for answered in response.responses:
+                answered.partitions = list(answered.partitions)
         strays = _send_on_strays(request, response, context)
         # kafka-python may still prefer this broker, which led when it was sent back.
         if context.api_version < _IDS_SINCE:
@@ -170,7 +173,8 @@ class FetchInRack:
         return True
 
 
-async def _awaited(answer: Any) -> FetchResponse:
+async def _fetched(request: FetchRequest, context: RequestContext) -> FetchResponse:
+    answer = fetch.handle(request, context)
     return await answer if inspect.isawaitable(answer) else answer
 
 

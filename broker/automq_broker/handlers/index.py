@@ -33,7 +33,7 @@ class Served:
 
 SERVED: dict[int, Served] = {
     0: Served(3, 13, "produce", advertised_min=0),
-    1: Served(4, 18, "fast_fetch"),
+    1: Served(4, 18, "fetch"),
     2: Served(1, 11, "list_offsets"),
     3: Served(0, 13, "metadata"),
     8: Served(2, 10, "offsets:offset_commit"),
