@@ -7,11 +7,11 @@ Who reads committed records is told which transactions were aborted among them, 
 
 import asyncio
 import logging
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, takewhile
 
 from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import TailCache
@@ -255,7 +255,7 @@ class Reader:
         run = indexed_run(self._cache, partition, offset, self._cache.end_lsn, batches_max=batches_max)
         if not run:
             raise Retry(f"offset {offset} of stream {partition.stream_id} is not in the WAL any more", delay_s=0.0)
-        fitting = bisect_right(list(accumulate(run.size)), max_bytes)
+        fitting = len(list(takewhile(max_bytes.__ge__, accumulate(run.size))))
         run = run[: max(1, min(fitting, bisect_left(run.base, limit)))]
         evicted = bisect_left(run.lsn, self._cache.held_from)
         cached = b"".join(self._cache.bodies(run.lsn[evicted:], run.size[evicted:]))
