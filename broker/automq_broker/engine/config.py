@@ -81,7 +81,8 @@ class EngineConfig:
     superblock_interval_s: float = 1.0
     """The trim point is written at most this late, or after `superblock_bytes`."""
 
-    superblock_bytes: int = 64 * MIB
+    superblock_bytes: int = 32 * MIB
+    """Less than an upload of the smallest batches frees: until the trim point is written, a recovery scans them too."""
 
     catch_up_concurrency: int = 16
     """Ranged GETs of cold reads in flight at once; their own lane, so that they never slow the tail. A store
