@@ -112,12 +112,10 @@ class Checker:
 
     def _look_at_batches_under_way(self, appender: Appender) -> None:
         """I4. Clients see a mark that came too early only where a crash then takes the batch away, which few seeds play."""
-        for acks in (appender._forming, *(acks for _, acks, _ in appender._groups)):
-            for partition, place, _, _ in acks:
-                if partition is not None and place is not None and partition.log.high_watermark > place[0]:
-                    raise Violation(
-                        f"I4: stream {partition.stream_id} shows offset {place[0]}, which is not durable yet"
-                    )
+        for group in filter(None, (appender._forming, *appender._groups)):
+            for partition, ((offset, *_), *_) in group.batches.items():
+                if partition.log.high_watermark > offset:
+                    raise Violation(f"I4: stream {partition.stream_id} shows offset {offset}, which is not durable yet")
 
     def _look_at_partition(self, state: State, partition: Partition) -> None:
         try:

@@ -3,9 +3,12 @@
 import asyncio
 from functools import partial
 
-from automq_broker.engine.partition import Appended
+from automq_broker.engine.append import Done
+from automq_broker.engine.engine import Engine
+from automq_broker.engine.partition import Appended, Partition
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire import records
+from automq_broker.wire.apis.k00_produce import PartitionProduceData
 from automq_broker.wire.codes import ErrorCode
 
 from sim.clients import TRY_AGAIN, Client, Scene, find
@@ -14,6 +17,16 @@ from sim.process import BrokerProcess, Gone
 
 _IN_FLIGHT_MAX = 5
 _OUTCOME_UNKNOWN = object()
+
+
+def _append(engine: Engine, partition: Partition, batch: bytes, done: Done, timeout_s: float) -> None:
+    """Append as the Produce handler does: on the fast path if that takes the batch."""
+    data, rows = PartitionProduceData(index=partition.index, records=memoryview(batch)), []
+    is_named = engine.open_partitions.by_name.get((partition.topic, partition.index)) is partition
+    if not is_named or engine.fast_appender.append(partition.topic, iter([data]), rows, frozenset(range(5)), None):
+        engine.append(partition, bytearray(batch), done, timeout_s=timeout_s)
+    else:
+        engine.appender.when_durable(partial(done, Appended(rows[0].base_offset, -1, rows[0].log_start_offset)))
 
 
 class Producer(Client):
@@ -66,8 +79,7 @@ class Producer(Client):
             futures.append(future)
             done = partial(self._told, process, sent, outcomes, future)
             try:
-                engine = process.running.engine
-                engine.append(find(process, key), bytearray(sent.data), done, timeout_s=self.rng.uniform(0.5, 20.0))
+                _append(process.running.engine, find(process, key), sent.data, done, self.rng.uniform(0.5, 20.0))
             except ClientFault as fault:
                 done(fault)
         await asyncio.gather(*futures)

@@ -13,6 +13,7 @@ from automq_broker.engine.fast_append import FastAppender
 from automq_broker.engine.joining import TransactionalAppends, Word
 from automq_broker.handlers import fast_fetch, fetch, produce
 from automq_broker.handlers.context import TransactionServices
+from automq_broker.handlers.fetch_rows import permitted_names
 from automq_broker.kernel.errors import ClientFault, CloseConnection
 from automq_broker.kernel.later import Later
 from automq_broker.log.partition import PartitionLog
@@ -289,7 +290,9 @@ def fetch_request(rng, engine):
 
 
 def on_the_general_path(request, context):
-    return fetch.fetch_from_anywhere(request, context, fetch.poll_deadline(request, context))
+    return fetch.fetch_from_anywhere(
+        request, permitted_names(request, context), context, fetch.poll_deadline(request, context), ()
+    )
 
 
 async def response_of(answer):

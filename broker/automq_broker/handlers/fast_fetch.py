@@ -13,19 +13,16 @@ from itertools import chain
 from typing import Any
 
 from automq_broker.engine.partition import Partition
-from automq_broker.handlers.access import Operation, topic_named
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import budget_of
-from automq_broker.handlers.fetch_rows import COPIED_BYTES_MAX
+from automq_broker.handlers.fetch_rows import COPIED_BYTES_MAX, TopicNames
 from automq_broker.handlers.long_poll import LongPoll
 from automq_broker.log.partition import Isolation
 from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchRequest, FetchResponse, FetchTopic
 from automq_broker.wire.fetch import PLAIN_ROWS_FROM, PlainRows
 
-_IDS_SINCE = 13
-
-GeneralPath = Callable[[FetchRequest, RequestContext, float, Iterable[Partition]], Any]
-"""Answers any fetch by a deadline; see `handlers.fetch.fetch_from_anywhere`."""
+GeneralPath = Callable[[float, Iterable[Partition]], Any]
+"""Answers the request by a deadline, with the partitions that were looked up; see `handlers.fetch.fetch_from_anywhere`."""
 
 _Topics = list[tuple[FetchTopic, list[Partition]]]
 """The topics of a request, each with the partition for each of its rows."""
@@ -42,12 +39,14 @@ class _Read:
     """A read_committed consumer is held back in some partition."""
 
 
-def answer(request: FetchRequest, context: RequestContext, deadline: float, general: GeneralPath) -> Any:
+def answer(
+    request: FetchRequest, names: TopicNames, context: RequestContext, deadline: float, general: GeneralPath
+) -> Any:
     """Answer at once or after a long poll, or pass the request to the general path."""
-    topics = _resolve(request, context)
+    topics = _resolve(request, names, context)
     read = None if topics is None else _read(request, topics, context)
     if topics is None or read is None:
-        return general(request, context, deadline, ())
+        return general(deadline, ())
     if request.max_wait_ms <= 0 or _missing_bytes(request, read, context) <= 0:
         return _finished(read, context)
     poll = LongPoll(deadline)
@@ -62,20 +61,14 @@ def has_answered(response: FetchResponse) -> bool:
     return bool(response.responses) and isinstance(response.responses[0].partitions, PlainRows)
 
 
-def _resolve(request: FetchRequest, context: RequestContext) -> _Topics | None:
+def _resolve(request: FetchRequest, names: TopicNames, context: RequestContext) -> _Topics | None:
     """Look up the partitions; None if the request as a whole is not for the fast path."""
     if context.api_version < PLAIN_ROWS_FROM or context.peer.fetches_next is not None:
         return None
     topics: _Topics = []
     by_name = context.services.engine.open_partitions.by_name
-    for topic in request.topics:
-        name = topic.topic
-        if context.api_version >= _IDS_SINCE:
-            row = context.services.metadata.state.topic_by_id(topic.topic_id)
-            if row is None:
-                return None
-            name = row.name
-        if not topic.partitions or not context.would_allow(Operation.READ, topic_named(name)):
+    for topic, name in zip(request.topics, names, strict=True):
+        if not isinstance(name, str):
             return None
         try:
             topics.append((topic, [by_name[name, want.partition] for want in topic.partitions]))
@@ -157,7 +150,7 @@ async def _poll(
             return _finished(read, context)
         _wait(request, topics, read, poll, context)
         del read  # its views would keep WAL buffers alive
-    response = general(request, context, poll.deadline, _partitions(topics))
+    response = general(poll.deadline, _partitions(topics))
     return response if isinstance(response, FetchResponse) else await response
 
 

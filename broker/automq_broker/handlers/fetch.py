@@ -16,6 +16,7 @@ rack_id, unless there are read replicas (`fetch_in_rack`); replica ids: there ar
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from automq_broker.engine.fetch_limits import Wanted, bucket_limits, wal_limits
@@ -25,7 +26,16 @@ from automq_broker.handlers import fast_fetch
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_asks import Ask, Budget, budget_of
 from automq_broker.handlers.fetch_gaps import SINGLE_GAPS_UNTIL, with_single_gaps
-from automq_broker.handlers.fetch_rows import fill, left_to_read, point_to_leader, read_now, refuse, resolve
+from automq_broker.handlers.fetch_rows import (
+    TopicNames,
+    fill,
+    left_to_read,
+    permitted_names,
+    point_to_leader,
+    read_now,
+    refuse,
+    resolve,
+)
 from automq_broker.handlers.long_poll import LongPoll
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k01_fetch import FetchRequest, FetchResponse
@@ -41,7 +51,9 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     """Returns the response, or an awaitable of it if the fetch has to wait."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-    return fast_fetch.answer(request, context, poll_deadline(request, context), fetch_from_anywhere)
+    names = permitted_names(request, context)
+    general = partial(fetch_from_anywhere, request, names, context)
+    return fast_fetch.answer(request, names, context, poll_deadline(request, context), general)
 
 
 def poll_deadline(request: FetchRequest, context: RequestContext) -> float:
@@ -51,7 +63,7 @@ def poll_deadline(request: FetchRequest, context: RequestContext) -> float:
 
 
 def fetch_from_anywhere(
-    request: FetchRequest, context: RequestContext, deadline: float, partitions: Iterable[Partition] = ()
+    request: FetchRequest, names: TopicNames, context: RequestContext, deadline: float, partitions: Iterable[Partition]
 ) -> Any:
     """The general path: answers from memory at once if that is enough, else waits for new records, the WAL or the bucket.
 
@@ -60,7 +72,7 @@ def fetch_from_anywhere(
     # As in Kafka: more than an answer may hold is not waited for.
     request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
     response = FetchResponse()
-    asks = _in_turn(resolve(request, response, context, iter(partitions)), context)
+    asks = _in_turn(resolve(request, names, response, context, iter(partitions)), context)
     budget = budget_of(request, context)
     is_whole = all(read_now(asks[place], budget, context) for place in left_to_read(asks))
     if is_whole and _is_enough(request, asks, budget):

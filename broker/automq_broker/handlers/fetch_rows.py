@@ -37,8 +37,21 @@ _COMMITTED = Isolation.READ_COMMITTED
 _UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 
+TopicNames = list[str | ClientFault | None]
+"""For each topic of a request: its name, or why the client may not read it. None if it names no partition."""
+
+
+def permitted_names(request: FetchRequest, context: RequestContext) -> TopicNames:
+    """Look up the topics of a request, and check the right to read each."""
+    return [_permitted(topic, context) if topic.partitions else None for topic in request.topics]
+
+
 def resolve(
-    request: FetchRequest, response: FetchResponse, context: RequestContext, known: Iterator[Partition]
+    request: FetchRequest,
+    names: TopicNames,
+    response: FetchResponse,
+    context: RequestContext,
+    known: Iterator[Partition],
 ) -> list[Ask]:
     """Gives `response` a row for each partition; those that cannot be read here have their error.
 
@@ -47,12 +60,11 @@ def resolve(
     asks: list[Ask] = []
     isolation = Isolation.of(request.isolation_level)
     is_committed, engine = isolation is _COMMITTED, context.services.engine
-    for topic in request.topics:
-        if not topic.partitions:
+    for topic, name in zip(request.topics, names, strict=True):
+        if name is None:
             continue
         rows: list[PartitionData] = []
         response.responses.append(FetchableTopicResponse(topic=topic.topic, topic_id=topic.topic_id, partitions=rows))
-        name = _permitted(topic, context)
         for want in topic.partitions:
             row = response_row(want.partition, [] if is_committed else None)
             rows.append(row)
@@ -216,4 +228,14 @@ def point_to_leader(ask: Ask, response: FetchResponse, context: RequestContext) 
         )
 
 
-__all__ = ["COPIED_BYTES_MAX", "fill", "left_to_read", "point_to_leader", "read_now", "refuse", "resolve"]
+__all__ = [
+    "COPIED_BYTES_MAX",
+    "TopicNames",
+    "fill",
+    "left_to_read",
+    "permitted_names",
+    "point_to_leader",
+    "read_now",
+    "refuse",
+    "resolve",
+]
