@@ -1,7 +1,7 @@
 """Kubernetes' custom metrics API with one metric, `utilisation` of an AutoMQCluster: what an adapter of one's monitoring is.
 
 The API server hands questions on to it (an APIService), the controller manager's own HPA asks them. It answers what the
-resource's status says, in percent of the network's baseline.
+resource's status says, in percent.
 """
 
 import json

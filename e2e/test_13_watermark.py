@@ -25,6 +25,23 @@ WATERMARK: dict[str, Any] = {
 }
 """A network so slow that the clients can fill it; they move about 1 megabit per second through each of three brokers."""
 PRESSING_RATE = 1500.0
+CPU_BOUND: dict[str, Any] = {
+    "brokers": {
+        "replicas": 2,
+        "resources": {"requests": {"memory": "1Gi"}, "limits": {"cpu": "200m", "memory": "1Gi"}},
+    },
+    "autoscaling": {
+        "mode": "Watermark",
+        "minReplicas": 2,
+        "maxReplicas": 3,
+        "networkBaselineMbps": 781,
+        "windows": {"scaleOutSeconds": 30, "scaleInSeconds": 60, "pauseAfterScaleInSeconds": 60},
+    },
+}
+"""Brokers with a fifth of a core each, and the network of an m6i.large."""
+SMALL_BATCH_RATE = 1500.0
+HELD_SECONDS = 180
+"""Three times the window and the pause of a scale-in."""
 FORGET_STATUS = '[{"op": "replace", "path": "/status", "value": {}}]'
 
 
@@ -56,6 +73,34 @@ def test_a_cluster_grows_above_the_high_mark_and_shrinks_below_the_low_one(
     figure("scale-in by watermark, longest produce stall", stall, most=budgets.STALL)
 
 
+@pytest.mark.slow
+def test_a_cpu_bound_cluster_grows_and_does_not_shrink_while_the_load_lasts(
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+) -> None:
+    clients = load(orders(**CPU_BOUND))
+    clients.press(SMALL_BATCH_RATE)
+    began = time.monotonic()
+    waiting.until(lambda: wanted(kubectl) == 3, "a third broker is wanted", seconds=budgets.WATERMARK_SHARE)
+    figure("CPU-bound -> more brokers are wanted", time.monotonic() - began)
+    assert any(note.startswith("scale to 3 brokers: processing utilisation") for note in events(kubectl))
+    waiting.until(lambda: has_partitions(kubectl, 3), "the new broker has partitions", seconds=budgets.WATERMARK_SHARE)
+    figure("CPU-bound -> the new broker carries its share", time.monotonic() - began)
+
+    until = time.monotonic() + HELD_SECONDS
+    while time.monotonic() < until:
+        scaling = status(kubectl)["scaling"]
+        print(scaling)
+        assert scaling["desired"] == 3, events(kubectl)
+        assert scaling["networkPercent"] < 5, "the network alone would have caused a scale-in"
+        time.sleep(10)
+    assert status(kubectl)["scaling"]["limitingResource"] == "Processing"
+
+    clients.judge()
+    began = time.monotonic()
+    waiting.until(lambda: wanted(kubectl) == 2, "two brokers are wanted", seconds=budgets.WATERMARK_IN)
+    figure("CPU-bound load ends -> fewer brokers are wanted", time.monotonic() - began)
+
+
 def test_kubernetes_own_autoscaler_scales_by_what_the_status_says(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, manifest: Callable[..., str]
 ) -> None:
@@ -80,6 +125,16 @@ def wanted(kubectl: Kubectl) -> int | None:
     """How many brokers the operator wants; None while it has not decided yet."""
     desired: int | None = status(kubectl).get("scaling", {}).get("desired")
     return desired
+
+
+def events(kubectl: Kubectl) -> list[str]:
+    """The messages of the cluster's Events."""
+    return [each["message"] for each in kubectl.list("events", "--field-selector=involvedObject.name=orders")]
+
+
+def has_partitions(kubectl: Kubectl, count: int) -> bool:
+    """Whether this many brokers lead at least three partitions each."""
+    return sum(broker["partitions"] >= 3 for broker in status(kubectl)["brokers"]) == count
 
 
 def share(kubectl: Kubectl, before: set[str]) -> int:

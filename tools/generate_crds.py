@@ -55,6 +55,7 @@ CLUSTER_COLUMNS = (
     ("Replicas", "integer", ".status.replicas", 0),
     ("Ready", "integer", ".status.readyReplicas", 0),
     ("Utilisation %", "integer", ".status.scaling.utilisationPercent", 0),
+    ("Limited by", "string", ".status.scaling.limitingResource", 0),
     ("Recovering", "integer", ".status.recovering", 0),
     ("Version", "string", ".status.version", 0),
     ("Reason", "string", f"{READY}.reason", 0),

@@ -38,9 +38,11 @@ _READ = (
     metrics.BUCKET_TROUBLE,
     metrics.WAL_DENIED,
     metrics.INTER_BROKER_SECRETS,
+    metrics.UTILISATION,
+    metrics.CPU_SHARE,
 )
 _SAMPLES = {
-    each.name: re.compile(rf'\n{each.name}(?:\{{(?:direction="(\w+)")?\}})? ([0-9.eE+-]+)(?=\n)'.encode())
+    each.name: re.compile(rf'\n{each.name}(?:\{{(?:(?:direction|resource)="(\w+)")?\}})? ([0-9.eE+-]+)(?=\n)'.encode())
     for each in _READ
 }
 """A page has thousands of lines; a pattern that begins with letters is looked for much faster than each line is read."""
@@ -72,6 +74,10 @@ class Figures:
     """How many inter-broker secrets it accepts; 0 for a release that reads its secret only at the start."""
     is_bucket_failing: bool = False
     is_wal_denied: bool = False
+    wal_s: float | None = None
+    processing_s: float | None = None
+    cpu_s: float | None = None
+    """Counters whose rates are its utilisation of each; None where it has none, as in older releases."""
 
     @property
     def network_in(self) -> float:
@@ -175,9 +181,9 @@ class BrokerApi:
         page = b"\n" + body
         try:
             found = {
-                (name, direction.decode()): float(value)
+                (name, label.decode()): float(value)
                 for name, pattern in _SAMPLES.items()
-                for direction, value in pattern.findall(page)
+                for label, value in pattern.findall(page)
             }
         except ValueError:
             return None
@@ -191,6 +197,9 @@ class BrokerApi:
             found.get((metrics.INTER_BROKER_SECRETS.name, ""), 0.0),
             bool(found.get((metrics.BUCKET_TROUBLE.name, ""))),
             bool(found.get((metrics.WAL_DENIED.name, ""))),
+            wal_s=found.get((metrics.UTILISATION.name, metrics.WAL)),
+            processing_s=found.get((metrics.UTILISATION.name, metrics.PROCESSING)),
+            cpu_s=found.get((metrics.CPU_SHARE.name, "")),
         )
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: admin.Question) -> A:

@@ -74,16 +74,64 @@ class Recovery:
         return self.entered[-1][1] - self.began_at
 
 
+class Resource(StrEnum):
+    """What can limit a broker, as the status names it."""
+
+    NETWORK = "Network"
+    WAL = "WAL"
+    PROCESSING = "Processing"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Utilisation:
+    """Means over the brokers that share the load, 1.0 at the limit; None for what is not known."""
+
+    network: float | None = None
+    wal: float | None = None
+    processing: float | None = None
+    cpu: float | None = None
+    """The used share of the CPU time that a broker can get. It is an input of projections, and no limit by itself."""
+    busiest: float = 0.0
+    """The highest utilisation of any resource at a single broker."""
+
+    @property
+    def by_resource(self) -> dict[Resource, float]:
+        """The figures that are known."""
+        figures = {Resource.NETWORK: self.network, Resource.WAL: self.wal, Resource.PROCESSING: self.processing}
+        return {resource: figure for resource, figure in figures.items() if figure is not None}
+
+    @property
+    def largest(self) -> float:
+        """The cluster's utilisation: that of the limiting resource."""
+        return max(self.by_resource.values(), default=0.0)
+
+    @property
+    def limit(self) -> Resource:
+        """The limiting resource."""
+        figures = self.by_resource
+        return max(figures, key=figures.__getitem__, default=Resource.NETWORK)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Saturation:
+    """Brokers were added because requests waited, although the brokers used only this share of their CPU time."""
+
+    cpu: float
+    brokers: int
+    """The number before the first such scale-out. The record is dropped when the cluster is that small again."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scaling:
     """What the watermark loop remembers: samples of the mean utilisation, and when it last changed anything."""
 
-    samples: tuple[tuple[float, float], ...] = ()
+    samples: tuple[tuple[float, Utilisation], ...] = ()
     shared_by: int | None = None
     """How many brokers shared the load that the samples tell of."""
     desired: int | None = None
     """How many brokers are wanted; None while that is set from outside."""
     changed_at: float | None = None
+    saturation: Saturation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,4 +166,4 @@ class Memory:
     """Names of the dynamic configs that the operator has set, so that it takes away no other."""
 
 
-__all__ = ["Memory", "Recovery", "RecoveryKey", "Scaling", "Stage"]
+__all__ = ["Memory", "Recovery", "RecoveryKey", "Resource", "Saturation", "Scaling", "Stage", "Utilisation"]

@@ -63,7 +63,15 @@ class ScalingStatus(_Part):
     desired: int | None = None
     """How many brokers are wanted."""
     utilisation_percent: int | None = None
-    """Mean of the brokers' utilisation; 100 is the network's baseline."""
+    """The largest of networkPercent, walPercent and processingPercent."""
+    limiting_resource: str | None = None
+    """Which of them that is: Network, WAL or Processing."""
+    network_percent: int | None = None
+    """Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where that is not known."""
+    wal_percent: int | None = None
+    """Mean of the brokers' WAL utilisation; 100 is wal.throughput."""
+    processing_percent: int | None = None
+    """Mean of the brokers' processing utilisation, from the time that requests wait for the event loop."""
     blocked_by: str = ""
     """Why nothing is changed although it should be."""
     last_scale_time: str | None = None

@@ -256,7 +256,7 @@ class Adopter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """What a broker moves, bytes per second, averaged where it is measured; `baseline` is what its network sustains."""
+    """What a broker moves, bytes per second, averaged where it is measured; `baseline` is what its node's network sustains."""
 
     node_id: int
     measured_at: float
@@ -265,11 +265,11 @@ class Load:
     baseline: float
     is_held_back: bool = False
     """Its bucket fails, or its log is so full that producers are slowed: clients may want more than it moves."""
-
-    @property
-    def utilisation(self) -> float:
-        """1.0 is the baseline; networks count each direction by itself, so the larger one decides."""
-        return max(self.bytes_in, self.bytes_out) / self.baseline
+    host: str = ""
+    wal: float | None = None
+    processing: float | None = None
+    cpu: float | None = None
+    """Its utilisation of these, 1.0 at the limit; None where it does not report one, as older releases do not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,6 +25,12 @@ AutoMQLoopDelayed:
   silent:
     at: 20m
     series: {'automq_loop_delay_seconds_bucket{pod="b0",le="0.01"}': "0+60x20", 'automq_loop_delay_seconds_bucket{pod="b0",le="+Inf"}': "0+60x20"}
+AutoMQBrokerSaturated:
+  fires:
+    at: 20m
+    series: {'automq_utilisation_seconds_total{pod="b0",resource="processing"}': "0+58x20", 'automq_utilisation_seconds_total{pod="b0",resource="wal"}': "0+3x20"}
+    with: {pod: b0, resource: processing}
+  silent: {at: 20m, series: {'automq_utilisation_seconds_total{pod="b0",resource="processing"}': "0+45x20"}}
 AutoMQMemoryLimitReached:
   fires: {at: 7m, series: {'automq_connections_waiting_for_memory{pod="b0"}': "0 2x10"}, with: {pod: b0}}
   silent: {at: 7m, series: {'automq_connections_waiting_for_memory{pod="b0"}': "0 2 2 0x10"}}
@@ -164,6 +170,12 @@ AutoMQVolumeDeleted:
 AutoMQScalingLimited:
   fires: {at: 40m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="ScalingLimited"}': "1x60"}, with: {resource: kafka/orders}}
   silent: {at: 40m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="ScalingLimited"}': "1x20 0x40"}}
+AutoMQClusterSaturated:
+  fires:
+    at: 12m
+    series: {'automq_operator_utilisation_by_limit_ratio{pod="o0",resource="kafka/orders",limit="WAL"}': "0.97x20", 'automq_operator_utilisation_by_limit_ratio{pod="o0",resource="kafka/orders",limit="Network"}': "0.3x20"}
+    with: {resource: kafka/orders, limit: WAL}
+  silent: {at: 12m, series: {'automq_operator_utilisation_by_limit_ratio{pod="o0",resource="kafka/orders",limit="WAL"}': "0.97x5 0.6x15"}}
 AutoMQDisruptionBlocked:
   fires: {at: 12m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}, with: {resource: kafka/orders}}
   silent: {at: 8m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="DisruptionBlocked"}': "1x60"}}

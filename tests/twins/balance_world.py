@@ -34,6 +34,8 @@ class Owner:
     decisions: Decisions
     wal_used_bytes: int = 0
     lacks_bucket: bool = False
+    counts_batches: bool = True
+    """False for a broker of a release whose heartbeats have no batches."""
     told_at: float = 0.0
     tasks: list["asyncio.Task[None]"] = field(default_factory=list)
 
@@ -46,6 +48,8 @@ class BalanceWorld:
         self.config = config if config is not None else BalancerConfig(is_enabled=True, rules=RULES)
         self.owners: dict[int, Owner] = {}
         self.rates: dict[int, tuple[float, float]] = {}
+        self.batch_rates: dict[int, float] = {}
+        """Produced batches per second, by stream."""
         self.opens: Counter[int] = Counter()
 
     async def add(self, node_id: int) -> Owner:
@@ -127,11 +131,14 @@ class BalanceWorld:
             for each, (bytes_in, bytes_out) in self.rates.items()
             if self.owner_of(each) == node_id
         }
+        batches = {each: round(self.batch_rates.get(each, 0.0) * passed_s) for each in streams}
         return Load(
             interval_ms=round(passed_s * 1000),
             bytes_in=sum(moved[0] for moved in streams.values()),
             bytes_out=sum(moved[1] for moved in streams.values()),
             streams=streams,
+            batches_in=sum(batches.values()) if owner.counts_batches else None,
+            stream_batches=batches if owner.counts_batches else {},
             wal_used_bytes=owner.wal_used_bytes,
             lacks_bucket=owner.lacks_bucket,
             wal_capacity_bytes=WAL_BYTES,

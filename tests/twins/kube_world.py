@@ -6,7 +6,7 @@
 import asyncio
 import atexit
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from typing import Any, TypeVar
 from uuid import UUID, uuid5
@@ -64,6 +64,8 @@ class Node:
     """Both as its file had them when it started."""
     moved: float = 0.0
     """What its traffic came to, bytes."""
+    utilised: dict[str, float] = field(default_factory=dict)
+    """Its counters of utilisation, by their names in Figures."""
 
 
 @dataclass(slots=True)
@@ -87,6 +89,8 @@ class KubeWorld:
     refuses: str = ""
     """A name that brokers take no value for."""
     is_bucket_up: bool = True
+    utilisation: dict[str, float] = field(default_factory=dict)
+    """The rates of those counters at each broker. Empty: the brokers are of a release that has none."""
     traffic: float = 0.0
     """Bytes per second of every broker that has partitions, in and out."""
     is_provider_up: bool = True
@@ -247,6 +251,8 @@ class KubeWorld:
         self.api.now += seconds
         for broker in self.brokers.values():
             broker.moved += seconds * self.traffic if broker.open else 0.0
+            for name, rate in self.utilisation.items():
+                broker.utilised[name] = broker.utilised.get(name, 0.0) + seconds * rate
         self.controllers.step()
         self._follow()
 
@@ -459,9 +465,10 @@ class Brokers:
         moved, secrets = self.world.brokers[node_id].moved, self.world.secrets.get(node_id, 1)
         is_failing = self.world.controllers.lacks_bucket(self.world.pod(node_id))
         is_denied = self.world.pod(node_id)["spec"]["containers"][0]["image"] in self.world.wal_denied_images
-        return Figures(
+        figures = Figures(
             moved, moved, 0.0, 1.0, secrets=secrets, is_bucket_failing=is_failing or is_denied, is_wal_denied=is_denied
         )
+        return replace(figures, **self.world.brokers[node_id].utilised)
 
     async def change(self, node_ids: Sequence[int], call: admin.Call, model: type[A], question: Any) -> A:
         """As the controller does it."""

@@ -71,7 +71,7 @@ def test_consumers_that_stay_in_their_zone_lower_every_bill():
             "$5,658 (AutoMQ); $5,862 (AutoMQ, log in the bucket); $45,787 (Kafka, 3 replicas); $16,627 (Kafka, tiered storage)."
         )
     )
-    assert cost_of(zones=1).notes == ()
+    assert [note for note in cost_of(zones=1).notes if not note.startswith("With batches of")] == []
 
 
 @pytest.mark.parametrize(("zones", "expected"), [(1, 0), (2, 7008), (3, 10_512), (6, 10_512)])
@@ -197,3 +197,17 @@ def test_the_printed_file_gives_the_same_bills():
 def test_a_wrong_file_is_refused_with_the_cause(text, cause):
     with pytest.raises(Refused, match=f"^p.toml.*{cause}"):
         parse_prices(text.encode(), "p.toml")
+
+
+def test_small_batches_need_more_brokers_and_the_note_names_the_limit():
+    def priced(batch_bytes):
+        load = described(bytes_per_s=100e6, fan_out=1, retention_s=3600, zones=1, batch_bytes=batch_bytes)
+        prices = {"produced_batch_cpu": 20, "read_batch_cpu": 5, "produced_gb_cpu": 1.5, "read_gb_cpu": 0.5}
+        return report.of_workload(load, with_values(prices, "ours"))
+
+    large, small = priced(16_384), priced(200)
+    assert large.bills[0].brokers == 3
+    assert "limited by network" in large.notes[0]
+    # 500,000 batches a second at 25 µs and 0.1 GB at 2 s are 12.7 cores, and a broker may use 0.7 of one.
+    assert small.bills[0].brokers == 19
+    assert "limited by processing at 7.9 MB/s" in small.notes[0]

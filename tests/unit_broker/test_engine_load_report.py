@@ -19,8 +19,8 @@ def report_of(partitions):
     )
 
 
-def partition(bytes_in=0, bytes_out=0):
-    return SimpleNamespace(bytes_in=bytes_in, bytes_out=bytes_out)
+def partition(bytes_in=0, bytes_out=0, batches_in=0):
+    return SimpleNamespace(bytes_in=bytes_in, bytes_out=bytes_out, batches_in=batches_in)
 
 
 def test_bytes_are_those_since_the_last_report():
@@ -45,6 +45,19 @@ def test_a_partition_that_was_opened_anew_counts_from_its_beginning():
         report.take()
         partitions[1] = partition(3, 0)
         assert report.take().streams == {1: (3, 0)}
+
+    run_virtual(scenario())
+
+
+def test_a_partition_with_many_small_batches_is_named_before_those_with_more_bytes():
+    async def scenario():
+        partitions = {stream_id: partition(1_000_000, 0, 1) for stream_id in range(1, STREAMS_MAX + 1)}
+        partitions[0] = partition(500_000, 0, 5000)
+        report = report_of(partitions)
+        load = report.take()
+        assert (load.stream_batches[0], load.batches_in) == (5000, 5000 + STREAMS_MAX)
+        partitions[0].batches_in += 7
+        assert report.take().stream_batches == {0: 7}
 
     run_virtual(scenario())
 

@@ -8,7 +8,7 @@ from automq_operator.decide.drain import is_anybody_else_there, why_draining
 from automq_operator.decide.plan import plan
 from automq_operator.decide.values import FailoverPolicy, Plan, Policy, RolloutPolicy, ScalePolicy, Window
 from automq_operator.decide.windows import is_open, opens_in
-from automq_operator.memory import Memory, Scaling
+from automq_operator.memory import Memory, Scaling, Utilisation
 from automq_operator.observe.rates import Rates
 from automq_operator.steps import (
     DeleteVolume,
@@ -490,7 +490,10 @@ def test_fewer_brokers_come_late_one_at_a_time_and_only_if_the_rest_can_carry_it
     assert [step.count for step in planned.steps if isinstance(step, ScaleTo)] == [2]
     policy = replace(SCALING.scale, low=0.7)
     busy = replace(
-        loaded(twin, 0.6, 0.6, 0.6), memory=Memory(scaling=Scaling(samples=((0.0, 0.6), (twin.now - 5, 0.6))))
+        loaded(twin, 0.6, 0.6, 0.6),
+        memory=Memory(
+            scaling=Scaling(samples=((0.0, Utilisation(network=0.6)), (twin.now - 5, Utilisation(network=0.6))))
+        ),
     )
     deferred = plan(busy, twin.now, replace(SCALING, scale=policy))
     assert deferred.steps == ()
@@ -530,7 +533,7 @@ def test_a_clock_that_is_set_back_ends_the_window_too() -> None:
 def test_never_more_brokers_than_partitions_could_use() -> None:
     twin = ClusterTwin.of(3)
     world = replace(loaded(twin, 1.0, 1.0, 1.0), partitions=3)
-    samples = tuple((twin.now - 60 + each * 10, 1.0) for each in range(6))
+    samples = tuple((twin.now - 60 + each * 10, Utilisation(network=1.0)) for each in range(6))
     planned = plan(replace(world, memory=Memory(scaling=Scaling(samples=samples))), twin.now, SCALING)
     assert planned.steps == ()
     assert "3 partitions use no more" in planned.deferrals[0].reason

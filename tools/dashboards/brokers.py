@@ -58,6 +58,11 @@ BROKERS_PAGE = Dashboard(
                         for each in (0.5, 0.99)
                     ),
                 ),
+                Panel(
+                    "Utilisation",
+                    "percentunit",
+                    ((rate("automq_utilisation_seconds_total", "pod, resource"), "{{pod}} {{resource}}"),),
+                ),
                 Panel("Event loop, delay", "s", quantiles("automq_loop_delay_seconds")),
                 each_broker(
                     "Memory of requests in flight",

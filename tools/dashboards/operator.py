@@ -58,6 +58,16 @@ OPERATOR_PAGE = Dashboard(
                     "Steps", "ops", ((rate("automq_operator_actions_total", "kind, result"), "{{kind}} {{result}}"),)
                 ),
                 Panel(
+                    "Utilisation of the clusters",
+                    "percentunit",
+                    (
+                        (
+                            "max by (resource, limit) (automq_operator_utilisation_by_limit_ratio{$selector})",
+                            "{{resource}} {{limit}}",
+                        ),
+                    ),
+                ),
+                Panel(
                     "What waits, by what holds it up",
                     "none",
                     (("sum by (resource, gate) (automq_operator_waiting{$selector})", "{{resource}} {{gate}}"),),

@@ -7,11 +7,13 @@ all else is served, and no other broker would fare better.
 """
 
 import contextlib
+import time
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from importlib.metadata import version
 from typing import Any
 
+from automq_broker.adapters.cpu_limit import cpu_limit
 from automq_broker.adapters.metered_bucket import MeteredBucket
 from automq_broker.adapters.secret_files import SecretFiles
 from automq_broker.admin import broker_samples
@@ -25,12 +27,14 @@ from automq_broker.admin.pages import build_routes
 from automq_broker.admin.request_meters import RequestMeters
 from automq_broker.admin.share_samples import share_samples
 from automq_broker.admin.token import Token
+from automq_broker.admin.utilisation import Counters, UtilisationMeter
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.console import BrokerConsole
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.assembly.listeners import admin_tls
+from automq_broker.assembly.wal import wal_bandwidth
 from automq_broker.contract import admin, metrics, readiness
-from automq_broker.contract.metrics import Sample
+from automq_broker.contract.metrics import Sample, Total
 from automq_broker.controller.balancer import Balancer
 from automq_broker.controller.decisions import Decisions
 from automq_broker.controller.node import MetadataNode
@@ -163,12 +167,14 @@ class AdminPages:
         control = self._control
         if not (self._running and self._server and self._bucket and self._groups and control):
             raise Bug("the console was started before the broker")
+        utilisation = self._measure_utilisation(self._running.engine, self._server, supervisor)
         self._console = BrokerConsole(
             settings=self._settings,
             token=self._token,
             engine=self._running.engine,
             server=self._server,
             meters=self.meters,
+            utilisation=utilisation,
             bucket=self._bucket,
             groups=self._groups,
             decisions=self.decisions,
@@ -178,6 +184,24 @@ class AdminPages:
             controller=lambda: _controller(control),
         )
         self._console.start(self._clock, supervisor)
+
+    def _measure_utilisation(self, engine: Engine, server: Server, supervisor: Supervisor) -> UtilisationMeter:
+        def counters() -> Counters:
+            intake = server.intake
+            return Counters(
+                loop_cpu_s=time.thread_time(),
+                process_cpu_s=time.process_time(),
+                loop_waits=self._loop_watch.waits,
+                intake_waits=Total(intake.requests_total, intake.waited_seconds_total),
+                backlog_s=intake.backlog_seconds_total,
+                wal_bytes=engine.appender.bytes_total,
+            )
+
+        bandwidth = wal_bandwidth(self._settings)
+        meter = UtilisationMeter(self._clock, counters, cpu_limit=cpu_limit, wal_bytes_per_s=bandwidth)
+        self._metrics.add_source(meter.samples)
+        supervisor.start("utilisation", meter.run())
+        return meter
 
     async def _console_page(self, request: Request) -> Response:
         if self._console is None:

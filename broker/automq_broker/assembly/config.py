@@ -19,6 +19,7 @@ from automq_broker.settings import Settings
 from automq_broker.transactions.config import TransactionConfig
 
 _GOALS = {
+    "BatchRateDistributionGoal": Goal.BATCHES,
     "NetworkInUsageDistributionGoal": Goal.NETWORK_IN,
     "NetworkOutUsageDistributionGoal": Goal.NETWORK_OUT,
     "LeaderCountDistributionGoal": Goal.LEADERS,
@@ -96,6 +97,11 @@ def balancer_config(settings: Settings) -> BalancerConfig:
     """When the controller moves partitions by itself."""
     given = settings.balancer
     aims = {
+        Goal.BATCHES: Aim(
+            goal=Goal.BATCHES,
+            floor=given.autobalancer_controller_batch_rate_distribution_detect_threshold,
+            deviation=given.autobalancer_controller_batch_rate_distribution_detect_avg_deviation,
+        ),
         Goal.NETWORK_IN: Aim(
             goal=Goal.NETWORK_IN,
             floor=given.autobalancer_controller_network_in_usage_distribution_detect_threshold,

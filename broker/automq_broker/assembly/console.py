@@ -14,6 +14,7 @@ from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.http import Request, Response, problem
 from automq_broker.admin.request_meters import RequestMeters
 from automq_broker.admin.token import Token
+from automq_broker.admin.utilisation import UtilisationMeter
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.console.activity import RateHistory, StatusHistory
 from automq_broker.contract import admin
@@ -46,6 +47,7 @@ class BrokerConsole:
     engine: Engine
     server: Server
     meters: RequestMeters
+    utilisation: UtilisationMeter
     bucket: MeteredBucket
     groups: GroupCoordinators
     decisions: Decisions
@@ -97,6 +99,7 @@ class BrokerConsole:
             balancer=self.balancer,
             connections=lambda: self.server.connection_count,
             troubles=lambda: {"bucket": self.bucket.trouble, "groups": self.groups.trouble},
+            utilisation=self.utilisation,
         )
 
     @cached_property

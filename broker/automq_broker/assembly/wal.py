@@ -36,6 +36,14 @@ def measured(settings: Settings) -> Settings:
     return settings.with_wal_capacity(grown_capacity(path))
 
 
+def wal_bandwidth(settings: Settings) -> int | None:
+    """The bytes per second that the WAL's volume sustains; None if no limit is set, and for a WAL in a bucket."""
+    if settings.wal_bucket_uri is not None:
+        return None
+    bandwidth = parse_wal_uri(settings.wal_uri)[2].get("iobandwidth", settings.wal.bandwidth)
+    return bandwidth if bandwidth > 0 else None
+
+
 @contextlib.asynccontextmanager
 async def wal_device(
     settings: Settings, say: Callable[[str], None]
@@ -114,4 +122,4 @@ async def _closing(device: DirectWal | BulkWal) -> AsyncIterator[None]:
                 log.error("the write-ahead log does not answer; what is under way ends with the process")
 
 
-__all__ = ["bulk_wal", "leadership_uuid", "measured", "wal_device"]
+__all__ = ["bulk_wal", "leadership_uuid", "measured", "wal_bandwidth", "wal_device"]

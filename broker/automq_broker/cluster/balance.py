@@ -8,7 +8,7 @@ stays met, one that is not comes no further from it. So repeated planning over a
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -20,12 +20,18 @@ _TRIES_MAX: Final = 200
 class Goal(StrEnum):
     """What is to be even between brokers."""
 
+    BATCHES = "batches"
     NETWORK_IN = "network-in"
     NETWORK_OUT = "network-out"
     LEADERS = "leaders"
 
 
-_VERBS: Final = {Goal.NETWORK_IN: "receives", Goal.NETWORK_OUT: "sends", Goal.LEADERS: "leads"}
+_VERBS: Final = {
+    Goal.BATCHES: "receives",
+    Goal.NETWORK_IN: "receives",
+    Goal.NETWORK_OUT: "sends",
+    Goal.LEADERS: "leads",
+}
 
 
 class Node(NamedTuple):
@@ -36,10 +42,12 @@ class Node(NamedTuple):
     unnamed_in: float = 0.0
     unnamed_out: float = 0.0
     excluded: str = ""
+    unnamed_batches: float | None = 0.0
+    """None for a broker of a release that does not count batches."""
 
 
 class Partition(NamedTuple):
-    """A partition at the broker that is to serve it; bytes per second. `stays` says why it is not to be moved."""
+    """A partition at the broker that is to serve it; rates are per second. `stays` says why it is not to be moved."""
 
     stream_id: int
     name: str
@@ -47,6 +55,7 @@ class Partition(NamedTuple):
     bytes_in: float = 0.0
     bytes_out: float = 0.0
     stays: str = ""
+    batches_in: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,7 +113,14 @@ def plan(nodes: Sequence[Node], partitions: Sequence[Partition], rules: Rules) -
     """The moves that make the load even by `rules`, each partition at most once; and every refusal with its reason."""
     refusals = [Refusal(f"broker {node.node_id}", node.excluded, node.excluded) for node in nodes if node.excluded]
     refusals += _staying(partitions)
-    board = _Board([node for node in nodes if not node.excluded], partitions, rules)
+    eligible = [node for node in nodes if not node.excluded]
+    uncounted = [node.node_id for node in eligible if node.unnamed_batches is None]
+    if uncounted and any(aim.goal is Goal.BATCHES for aim in rules.aims):
+        # Such a broker would look idle and receive the partitions of all others.
+        rules = replace(rules, aims=tuple(aim for aim in rules.aims if aim.goal is not Goal.BATCHES))
+        reason = f"broker {min(uncounted)} runs a release that does not report batches"
+        refusals.append(Refusal(Goal.BATCHES, "not reported", reason))
+    board = _Board(eligible, partitions, rules)
     if len(board.nodes) < 2:
         reason = f"balancing needs two eligible brokers, and the cluster has {len(board.nodes)}"
         return Plan(moves=(), refusals=(*refusals, Refusal("all goals", "too few brokers", reason)))
@@ -149,6 +165,7 @@ class _Board:
         self.nodes = {node.node_id: node for node in sorted(nodes)}
         self.rules = rules
         self._loads: dict[Goal, dict[int, float]] = {
+            Goal.BATCHES: {node_id: node.unnamed_batches or 0.0 for node_id, node in self.nodes.items()},
             Goal.NETWORK_IN: {node_id: node.unnamed_in for node_id, node in self.nodes.items()},
             Goal.NETWORK_OUT: {node_id: node.unnamed_out for node_id, node in self.nodes.items()},
             Goal.LEADERS: dict.fromkeys(self.nodes, 0.0),
@@ -294,13 +311,17 @@ class _Board:
 
 
 def _amount(partition: Partition, goal: Goal) -> float:
+    if goal is Goal.BATCHES:
+        return partition.batches_in
     if goal is Goal.NETWORK_IN:
         return partition.bytes_in
     return partition.bytes_out if goal is Goal.NETWORK_OUT else 1.0
 
 
 def _shown(goal: Goal, value: float) -> str:
-    return _partitions(value) if goal is Goal.LEADERS else f"{_number(goal, value)} MiB/s"
+    if goal is Goal.LEADERS:
+        return _partitions(value)
+    return f"{_number(goal, value)} {'batches/s' if goal is Goal.BATCHES else 'MiB/s'}"
 
 
 def _partitions(count: float) -> str:
@@ -309,6 +330,8 @@ def _partitions(count: float) -> str:
 
 
 def _number(goal: Goal, value: float) -> str:
+    if goal is Goal.BATCHES:
+        return f"{value:z,.0f}"
     return f"{value:,.1f}".removesuffix(".0") if goal is Goal.LEADERS else f"{value / (1 << 20):z.2f}"
 
 

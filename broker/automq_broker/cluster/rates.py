@@ -1,4 +1,4 @@
-"""Bytes per second of every partition and broker over a sliding window, from the load that heartbeats tell."""
+"""Bytes and batches per second of every partition and broker over a sliding window, from the load that heartbeats tell."""
 
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
@@ -12,14 +12,17 @@ WINDOW_S: Final = 15.0
 
 @dataclass(slots=True, kw_only=True)
 class NodeRates:
-    """What a node told over the window, bytes per second. `unnamed_*` is of the partitions that are too many to name."""
+    """What a node told over the window, per second. `unnamed_*` is of the partitions that are too many to name."""
 
     heard_at: float
     window_s: float
     bytes_in: float
     bytes_out: float
+    batches_in: float
     unnamed_in: float
     unnamed_out: float
+    unnamed_batches: float | None
+    """None for a broker of a release that does not count batches."""
     last: Load
 
 
@@ -59,8 +62,10 @@ class Rates:
             window_s=seconds,
             bytes_in=total_in / seconds if seconds else 0.0,
             bytes_out=total_out / seconds if seconds else 0.0,
+            batches_in=sum(load.batches_in or 0 for _, load in heard.reports) / seconds if seconds else 0.0,
             unnamed_in=max(0, total_in - named_in) / seconds if seconds else 0.0,
             unnamed_out=max(0, total_out - named_out) / seconds if seconds else 0.0,
+            unnamed_batches=_unnamed_batches(heard),
             last=heard.reports[-1][1],
         )
 
@@ -77,6 +82,18 @@ class Rates:
                     rates[stream_id] = (sum_in + bytes_in / seconds, sum_out + bytes_out / seconds)
         return dict(rates)
 
+    def stream_batches(self) -> dict[int, float]:
+        """Produced batches per second of every partition that was named, wherever it was served meanwhile."""
+        rates: defaultdict[int, float] = defaultdict(float)
+        for heard in self._nodes.values():
+            seconds = _seconds(heard)
+            if not seconds:
+                continue
+            for _, load in heard.reports:
+                for stream_id, batches in load.stream_batches.items():
+                    rates[stream_id] += batches / seconds
+        return dict(rates)
+
     def forget(self, node_ids: set[int]) -> None:
         """Keep only what these nodes told."""
         self._nodes = {node_id: heard for node_id, heard in self._nodes.items() if node_id in node_ids}
@@ -89,6 +106,16 @@ def _seconds(heard: _Heard) -> float:
 def _named(heard: _Heard) -> tuple[int, int]:
     named = [moved for _, load in heard.reports for moved in load.streams.values()]
     return sum(bytes_in for bytes_in, _ in named), sum(bytes_out for _, bytes_out in named)
+
+
+def _unnamed_batches(heard: _Heard) -> float | None:
+    unnamed = 0
+    for _, load in heard.reports:
+        if load.batches_in is None:
+            return None
+        unnamed += max(0, load.batches_in - sum(load.stream_batches.values()))
+    seconds = _seconds(heard)
+    return unnamed / seconds if seconds else 0.0
 
 
 __all__ = ["WINDOW_S", "NodeRates", "Rates"]

@@ -12,6 +12,7 @@ from automq_broker.commands import cost_views
 from automq_broker.commands.admin_client import AdminClient, Unreachable
 from automq_broker.commands.cluster_options import client_options
 from automq_broker.contract import admin
+from automq_broker.contract.capacity import BATCH_BYTES_MIN
 from automq_broker.cost import report
 from automq_broker.cost.prices import Prices, prices_file
 from automq_broker.cost.workload import described
@@ -39,11 +40,19 @@ def _quantity(units: Mapping[str, float], examples: str) -> Callable[[str], floa
     return amount
 
 
+def _batch_bytes(text: str) -> float:
+    size = _quantity({"": 1, **_BYTES}, "500B, 1kB or 16KiB")(text)
+    if size < BATCH_BYTES_MIN:
+        raise click.BadParameter(f"{text!r} is less than the {BATCH_BYTES_MIN} bytes of a batch's header")
+    return size
+
+
 @click.command(
     epilog="""\b
 Examples:
   automq cost                  the cluster that runs here, from its counters
   automq cost --ingest 100MB/s --fan-out 3 --retention 7d --zones 3
+  automq cost --ingest 100MB/s --batch-size 1kB
   automq cost --print-prices > prices.toml; automq cost --prices prices.toml
 """
 )
@@ -70,6 +79,12 @@ Examples:
     help="How long it is kept.",
 )
 @click.option("--zones", type=click.IntRange(1, 16), default=3, show_default=True, help="Of brokers and clients.")
+@click.option(
+    "--batch-size",
+    metavar="SIZE",
+    type=_batch_bytes,
+    help="Mean size of the producers' record batches, compressed. 16KiB by default; keyed records often give 1kB or less.",
+)
 @click.option("--prices", "path", type=click.Path(path_type=Path), help="A TOML file with your prices and machines.")
 @click.option("--print-prices", is_flag=True, help="Print such a file, with the source of each value.")
 @click.option("--claims", is_flag=True, help="Check the published claims about this architecture.")
@@ -83,6 +98,7 @@ def command(
     fan_out: float,
     retention: float,
     zones: int,
+    batch_size: float | None,
     path: Path | None,
     print_prices: bool,
     claims: bool,
@@ -99,7 +115,9 @@ def command(
     if ingest is None:
         cost = _of_cluster(client, prices if path else None)
     else:
-        load = described(bytes_per_s=ingest, fan_out=fan_out, retention_s=retention, zones=zones)
+        load = described(
+            bytes_per_s=ingest, fan_out=fan_out, retention_s=retention, zones=zones, batch_bytes=batch_size
+        )
         cost = report.of_workload(load, prices)
     cost_views.show_cost(cost, as_json=as_json, explain=explain)
 
@@ -107,8 +125,10 @@ def command(
 def _of_cluster(client: AdminClient, prices: Prices | None) -> admin.Cost:
     """At the broker's prices, unless others are given."""
     source_of = click.get_current_context().get_parameter_source
-    if any(source_of(name) is not ParameterSource.DEFAULT for name in ("fan_out", "retention", "zones")):
-        raise click.UsageError("--fan-out, --retention and --zones describe a load: give its --ingest, too")
+    if any(source_of(name) is not ParameterSource.DEFAULT for name in ("fan_out", "retention", "zones", "batch_size")):
+        raise click.UsageError(
+            "--batch-size, --fan-out, --retention and --zones describe a load: give its --ingest, too"
+        )
     try:
         cost = client.ask(admin.COST, admin.Cost)
     except Unreachable as error:

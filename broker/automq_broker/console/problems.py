@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from automq_broker.console.values import Json
+from automq_broker.contract import metrics
 from automq_broker.contract.admin import Broker, BrokerStatus, Cluster
 
 ADVICE: Final = {
@@ -14,10 +15,13 @@ ADVICE: Final = {
     "AutoMQRecoveryStuck": "Its partitions reopen on other brokers when the log is in the bucket. Act if this takes minutes.",
     "AutoMQWalFull": "Producers wait until uploads make room. Check the bucket and the network to it.",
     "AutoMQProducersSlowed": "Uploads do not keep up. Check the bucket, or add brokers.",
+    "AutoMQBrokerSaturated": "Clients wait for this broker. Add brokers, or give it more of that resource.",
     "AutoMQBucketTrouble": "Check the bucket's endpoint and the broker's credentials.",
     "AutoMQGroupsNotLoaded": "The broker's log names the partition that cannot be loaded.",
 }
 """By runbook."""
+
+_RESOURCES: Final = {metrics.PROCESSING: "processing capacity", metrics.WAL: "WAL throughput"}
 
 
 class Problem(NamedTuple):
@@ -61,6 +65,8 @@ def _of_load(load: Json) -> Iterator[tuple[str, str]]:
         yield "AutoMQWalFull", "has a full write-ahead log"
     elif load["is_slowing"]:
         yield "AutoMQProducersSlowed", "slows its producers down"
+    if resource := load.get("saturated"):  # older brokers do not report it
+        yield "AutoMQBrokerSaturated", f"is at the limit of its {_RESOURCES.get(resource, resource)}"
     if trouble := load["troubles"]["bucket"]:
         yield "AutoMQBucketTrouble", f"has trouble with the bucket: {trouble}"
     if trouble := load["troubles"]["groups"]:

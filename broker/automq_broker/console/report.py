@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from automq_broker.admin.utilisation import UtilisationMeter
 from automq_broker.console.activity import RateHistory, StatusHistory
 from automq_broker.console.values import Json
 from automq_broker.controller.balancer import Balancer
@@ -23,6 +24,7 @@ class Reporter:
     balancer: Balancer | None
     connections: Callable[[], int]
     troubles: Callable[[], dict[str, str | None]]
+    utilisation: UtilisationMeter
 
     async def report(self, request: DescribeActivityRequest) -> Json | None:
         """None for a subject that this broker cannot tell of."""
@@ -52,6 +54,8 @@ class Reporter:
             "upload_lag_bytes": self.engine.uploader.waiting_bytes,
             "connections": self.connections(),
             "troubles": self.troubles(),
+            "utilisation": self.utilisation.latest,
+            "saturated": self.utilisation.saturated,
             "history": self.rates.since(since_s),
         }
 
@@ -76,12 +80,14 @@ class Reporter:
         loads = {node_id: balancer.load_of(node_id) for node_id in self.engine.metadata.state.nodes}
         return {
             "loads": {str(node_id): [load.bytes_in, load.bytes_out] for node_id, load in loads.items() if load},
+            "batches": {str(node_id): load.batches_in for node_id, load in loads.items() if load},
             "moves": [
                 {
                     "partition": move.partition.name,
                     "source": move.partition.node_id,
                     "target": move.target,
                     "load": [move.partition.bytes_in, move.partition.bytes_out],
+                    "batches": move.partition.batches_in,
                     "reason": move.reason,
                 }
                 for move in plan.moves

@@ -5,6 +5,7 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field, ValidationError
 
 from automq_broker.contract.admin import Question
+from automq_broker.contract.capacity import BATCH_BYTES_MIN
 
 Json = dict[str, Any]
 """An answer. Only the pages of the same release read it, so it is no part of `contract`."""
@@ -43,6 +44,7 @@ class Load(Question):
     fan_out: float = Field(ge=0, le=1e4)
     retention_s: float = Field(ge=0, le=1e10)
     zones: int = Field(ge=1, le=16)
+    batch_bytes: float | None = Field(default=None, ge=BATCH_BYTES_MIN, le=1e9)
 
 
 class View(Question):

@@ -8,6 +8,8 @@ from typing import Final
 DYNAMIC_CONFIGS: Final = frozenset(
     {
         "autobalancer.controller.anomaly.detect.interval.ms",
+        "autobalancer.controller.batch.rate.distribution.detect.avg.deviation",
+        "autobalancer.controller.batch.rate.distribution.detect.threshold",
         "autobalancer.controller.enable",
         "autobalancer.controller.exclude.broker.ids",
         "autobalancer.controller.exclude.topics",

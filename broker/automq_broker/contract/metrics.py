@@ -73,6 +73,17 @@ READY = _gauge("automq_ready", "1 while /readyz says 200.")
 LOOP_DELAY = Metric(
     "automq_loop_delay_seconds", Kind.HISTOGRAM, "How late the event loop runs a timer: its queueing delay."
 )
+UTILISATION = _counter(
+    "automq_utilisation_seconds_total",
+    "Its rate is the utilisation of a resource, 1 at its limit: processing, and wal where s3.wal.bandwidth is set.",
+    "resource",
+)
+PROCESSING, WAL = "processing", "wal"
+"""Its resources."""
+CPU_SHARE = _counter(
+    "automq_cpu_share_seconds_total",
+    "Its rate is the used share of the CPU time that the broker can get: one core for the event loop, or its CPU limit.",
+)
 
 # --- requests and connections
 REQUESTS = _counter("automq_requests_total", "Requests answered.", "api")

@@ -172,6 +172,7 @@ class Balancer:
             rack=row.rack,
             unnamed_in=rates.unnamed_in if rates else 0.0,
             unnamed_out=rates.unnamed_out if rates else 0.0,
+            unnamed_batches=rates.unnamed_batches if rates else 0.0,
             excluded=self._why_excluded(row, config),
         )
 
@@ -187,6 +188,7 @@ class Balancer:
     async def _partitions(self, config: BalancerConfig) -> list[Partition]:
         """All of them; gives way to the loop in between, a change meanwhile only makes the plan a little older."""
         state, rates, now = self._metadata.state, self._metadata.service.rates.streams(), self._clock.monotonic()
+        batches = self._metadata.service.rates.stream_batches()
         found = []
         for count, stream_id in enumerate(list(state.streams), 1):
             if count % _STREAMS_PER_BREATH == 0:
@@ -204,7 +206,8 @@ class Balancer:
             elif not self._rest.is_over(stream.stream_id, now, config.pacing.rest_s):
                 stays = f"moved in the last {config.pacing.rest_s:.0f} s"
             name = f"{topic.name}-{stream.partition}"
-            found.append(Partition(stream.stream_id, name, stream.assigned, bytes_in, bytes_out, stays))
+            batches_in = batches.get(stream.stream_id, 0.0)
+            found.append(Partition(stream.stream_id, name, stream.assigned, bytes_in, bytes_out, stays, batches_in))
         return found
 
     # --- what is done ---------------------------------------------------------------------------------------------

@@ -65,8 +65,14 @@ def _request(node_id: NodeId, broker_epoch: BrokerEpoch, load: Load) -> NodeHear
         interval_ms=load.interval_ms,
         bytes_in=load.bytes_in,
         bytes_out=load.bytes_out,
+        batches_in=-1 if load.batches_in is None else load.batches_in,
         partitions=[
-            PartitionLoad(stream_id=stream_id, bytes_in=bytes_in, bytes_out=bytes_out)
+            PartitionLoad(
+                stream_id=stream_id,
+                bytes_in=bytes_in,
+                bytes_out=bytes_out,
+                batches_in=load.stream_batches.get(stream_id, 0),
+            )
             for stream_id, (bytes_in, bytes_out) in load.streams.items()
         ],
         features=[

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from automq_broker.contract.admin import Usage
+from automq_broker.contract.capacity import BROKER_CORES
 from automq_broker.cost import lines
 from automq_broker.cost.lines import Driver, Line, System
 from automq_broker.cost.prices import Prices
@@ -16,7 +17,10 @@ _IDLE_PUTS = given("idle_puts", 1 / 3, "1/s", "the active controller renews its 
 _UPLOADS = given("uploads", 2, "", "assumed: a byte is uploaded once, and once more by object compaction")
 _BULKS = given("bulks", 4, "1/s", "a busy broker stores its log every 250 ms")
 _HEARTBEATS = given("heartbeats", 1 / 5, "1/s", "an idle broker rewrites its log's superblock every 5 s")
-_BATCH_SIZE = given("batch_size", 0.001, "MB", "assumed: a light load comes in batches of 1 kB, each stored by itself")
+_LIGHT_BATCH = given(
+    "light_batch", 0.001, "MB", "assumed: a light load comes in batches of 1 kB, each stored by itself"
+)
+_BROKER_CORES = given("broker_cores", BROKER_CORES, "", "a broker has one event loop")
 _BULK_SIZE = given("bulk_size", (8 << 20) / MB, "MB", "a broker stores its log sooner once 8 MiB are waiting")
 _BROKERS_LEAST = 3
 
@@ -32,11 +36,27 @@ class Deployment:
     wal_puts: Term | None = None
 
 
-def sized(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> Deployment:
-    """As many brokers as network and logs need."""
+def cores(load: Workload, prices: Prices) -> Term:
+    """The CPU cores that all brokers together need: a part for the bytes, and a part for the batches."""
+    for_bytes = (load.ingest * prices.produced_gb_cpu + load.egress * prices.read_gb_cpu) / 1000
+    for_batches = (load.ingest * prices.produced_batch_cpu + load.egress * prices.read_batch_cpu) / load.batch_size
+    return (for_bytes + for_batches).named("cores")
+
+
+def demands(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> dict[str, Term]:
+    """How many fully utilised brokers the load needs of each resource."""
     uploads = _UPLOADS + 1 if is_wal_in_bucket else _UPLOADS
     sent = (load.egress + load.ingest * uploads).named("sent", "MB/s")
-    busy = largest(sent / prices.machine_network, load.ingest / prices.broker_ingest)
+    return {
+        "network": sent / prices.machine_network,
+        "WAL throughput": load.ingest / prices.broker_ingest,
+        "processing": cores(load, prices) / _BROKER_CORES,
+    }
+
+
+def sized(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> Deployment:
+    """As many brokers as network, WAL throughput and processing need."""
+    busy = largest(*demands(load, prices, is_wal_in_bucket=is_wal_in_bucket).values())
     return Deployment(
         brokers=largest(_BROKERS_LEAST, load.zones, ceil(busy / prices.utilisation)).named("brokers"),
         puts=largest(_IDLE_PUTS, load.ingest / 1000 * _PUTS_PER_GB).named("puts", "1/s"),
@@ -69,7 +89,7 @@ def wal_on_disk(load: Workload, deployment: Deployment, prices: Prices) -> Syste
 def wal_in_bucket(load: Workload, deployment: Deployment, prices: Prices) -> System:
     """PUTs in place of volumes."""
     brokers = deployment.brokers
-    by_time = smallest(brokers * _BULKS, load.ingest / _BATCH_SIZE)
+    by_time = smallest(brokers * _BULKS, load.ingest / _LIGHT_BATCH)
     puts = deployment.wal_puts or largest(brokers * _HEARTBEATS, by_time, load.ingest / _BULK_SIZE)
     wal = lines.requests("PUT of logs", puts, prices.put_price)
     return System("automq-s3-wal", "AutoMQ, log in the bucket", brokers, _lines(load, deployment, prices, wal))
@@ -86,4 +106,4 @@ def _lines(load: Workload, deployment: Deployment, prices: Prices, *wal: Line) -
     )
 
 
-__all__ = ["Deployment", "running", "sized", "wal_in_bucket", "wal_on_disk"]
+__all__ = ["Deployment", "cores", "demands", "running", "sized", "wal_in_bucket", "wal_on_disk"]

@@ -4,6 +4,7 @@ import tomllib
 from dataclasses import dataclass, fields, replace
 from typing import Final
 
+from automq_broker.contract import capacity
 from automq_broker.contract.text import utf8_of
 from automq_broker.cost.terms import Term, given
 from automq_broker.kernel.errors import Refused
@@ -11,6 +12,7 @@ from automq_broker.kernel.errors import Refused
 FILE_BYTES_MAX: Final = 64 * 1024
 
 _LIST = "AWS list price, us-east-1, 2026"
+_MEASURED = "measured: docs/benchmarks.md"
 _LEAST, _MOST = 1e-9, 1e9
 _SHARES = frozenset({"utilisation", "kafka_disk_fill"})
 
@@ -30,6 +32,10 @@ class Prices:
     disk_free_speed: Term = given("disk_free_speed", 125, "MB/s", "what an EBS gp3 volume includes")
     utilisation: Term = given("utilisation", 0.7, "", "assumed: the share of a machine that the mean load may take")
     broker_ingest: Term = given("broker_ingest", 125, "MB/s", "assumed: what one AutoMQ broker takes, as its gp3 does")
+    produced_batch_cpu: Term = given("produced_batch_cpu", capacity.CPU_US_PER_PRODUCED_BATCH, "µs", _MEASURED)
+    read_batch_cpu: Term = given("read_batch_cpu", capacity.CPU_US_PER_READ_BATCH, "µs", _MEASURED)
+    produced_gb_cpu: Term = given("produced_gb_cpu", capacity.CPU_S_PER_PRODUCED_GB, "s", _MEASURED)
+    read_gb_cpu: Term = given("read_gb_cpu", capacity.CPU_S_PER_READ_GB, "s", _MEASURED)
     wal_size: Term = given("wal_size", 20, "GB", "assumed: the volume of one write-ahead log")
     kafka_disk_fill: Term = given("kafka_disk_fill", 0.5, "", "assumed: the rest is for peaks and for moving replicas")
     kafka_disk_size: Term = given("kafka_disk_size", 16_000, "GB", "assumed: the most that one Kafka broker gets")

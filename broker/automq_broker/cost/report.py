@@ -118,6 +118,8 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
             silent = ", ".join(map(str, usage.silent_brokers))
             yield f"No answer from broker {silent}: traffic, requests and disks are too low by that share."
         yield "Storage is what the bucket holds now: it grows until retention deletes as much as is produced."
+    elif load.ingest.value:
+        yield _capacity_note(load, prices, bills[0].brokers)
     if load.zones.value > 1:
         yield "Traffic between zones is an estimate for clients that are spread evenly over the zones."
     _, consumers = lines.clients(load, prices)
@@ -127,6 +129,15 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
             f"Consumers that set client.rack save up to ${saved:,.0f} a month on every system: on Kafka by fetching from "
             f"followers, on AutoMQ in groups with members in every zone. That leaves {totals}."
         )
+
+
+def _capacity_note(load: Workload, prices: Prices, brokers: int) -> str:
+    resource, demand = max(automq.demands(load, prices).items(), key=lambda item: item[1].value)
+    return (
+        f"With batches of {load.batch_size.value:,.0f} bytes, an AutoMQ broker is limited by {resource} at "
+        f"{load.ingest.value / demand.value:,.1f} MB/s of ingest; each of the {brokers} uses about "
+        f"{automq.cores(load, prices).value / brokers:.2f} cores. Kafka is sized by network and disks only."
+    )
 
 
 __all__ = ["of_cluster", "of_workload"]

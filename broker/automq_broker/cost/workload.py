@@ -4,12 +4,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from automq_broker.contract.admin import Usage
+from automq_broker.contract.capacity import DEFAULT_BATCH_BYTES
 from automq_broker.cost.terms import Term, given
 
 MB: Final = 1e6
 GB: Final = 1e9
 MONTH_HOURS: Final = given("month_hours", 730, "h", "a twelfth of a year")
 MONTH: Final = given("month", MONTH_HOURS.value * 3600, "s", "730 hours")
+_DEFAULT_BATCH = given("batch_size", DEFAULT_BATCH_BYTES, "B", "assumed: a full batch at Java's default batch.size")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,6 +22,8 @@ class Workload:
     egress: Term
     stored: Term
     zones: Term
+    batch_size: Term = _DEFAULT_BATCH
+    """The mean size of a record batch in bytes."""
 
     @property
     def produced(self) -> Term:
@@ -32,7 +36,9 @@ class Workload:
         return (self.egress * MONTH / 1000).named("consumed", "GB a month")
 
 
-def described(*, bytes_per_s: float, fan_out: float, retention_s: float, zones: int) -> Workload:
+def described(
+    *, bytes_per_s: float, fan_out: float, retention_s: float, zones: int, batch_bytes: float | None = None
+) -> Workload:
     """A steady load that has run for as long as its retention."""
     ingest = given("ingest", bytes_per_s / MB, "MB/s", "given")
     return Workload(
@@ -40,6 +46,7 @@ def described(*, bytes_per_s: float, fan_out: float, retention_s: float, zones: 
         egress=(ingest * given("fan_out", fan_out, "", "given")).named("egress", "MB/s"),
         stored=(ingest * given("retention", retention_s, "s", "given") / 1000).named("stored", "GB"),
         zones=given("zones", zones, "", "given"),
+        batch_size=_DEFAULT_BATCH if batch_bytes is None else given("batch_size", batch_bytes, "B", "given"),
     )
 
 

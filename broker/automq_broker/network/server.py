@@ -15,6 +15,7 @@ from automq_broker.network.connection import Connection
 from automq_broker.network.identity import Authenticator, NoAuthentication
 from automq_broker.network.meters import Meters, NoMeters
 from automq_broker.network.quotas import ClientQuotas
+from automq_broker.network.rations import Intake
 from automq_broker.network.shared import Serve, Shared
 from automq_broker.network.sockets import listen
 from automq_broker.network.values import Bound, ConnectionRow, Limits, Listener
@@ -154,6 +155,11 @@ class Server:
     def connection_count(self) -> int:
         """Open connections, without those in their TLS handshake."""
         return len(self._connections)
+
+    @property
+    def intake(self) -> Intake:
+        """The queue in which Produce requests wait for the event loop."""
+        return self._shared.intake
 
     @property
     def in_flight_bytes(self) -> int:

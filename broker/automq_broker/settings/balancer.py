@@ -8,6 +8,7 @@ _CLUSTER = Update.CLUSTER_WIDE
 _PREFIX = "autobalancer.controller."
 
 GoalName = Literal[
+    "BatchRateDistributionGoal",
     "NetworkInUsageDistributionGoal",
     "NetworkOutUsageDistributionGoal",
     "LeaderCountDistributionGoal",
@@ -29,11 +30,17 @@ class BalancerSettings(Group):
     )
     autobalancer_controller_goals: tuple[GoalName, ...] = names(
         _PREFIX + "goals",
-        ("NetworkInUsageDistributionGoal", "NetworkOutUsageDistributionGoal", "LeaderCountDistributionGoal"),
+        (
+            "BatchRateDistributionGoal",
+            "NetworkInUsageDistributionGoal",
+            "NetworkOutUsageDistributionGoal",
+            "LeaderCountDistributionGoal",
+        ),
         choices=get_args(GoalName),
         update=_CLUSTER,
         meaning="What is to be even, by weight: a goal never undoes one before it.",
-        why="AutoMQ's two, and the count of leaders, so that an idle cluster is spread before the load comes.",
+        why="Batches first: small ones saturate a broker's CPU long before its network. Then AutoMQ's two goals, and the "
+        "count of leaders, so that an idle cluster is spread before the load comes.",
     )
     autobalancer_controller_anomaly_detect_interval_ms: int = long(
         _PREFIX + "anomaly.detect.interval.ms",
@@ -54,6 +61,25 @@ class BalancerSettings(Group):
         update=_CLUSTER,
         meaning="A broker whose newest load report is older takes no part.",
         why="AutoMQ's default.",
+    )
+    autobalancer_controller_batch_rate_distribution_detect_threshold: int = long(
+        _PREFIX + "batch.rate.distribution.detect.threshold",
+        2000,
+        low=0,
+        high=LONG_MAX,
+        unit="batches/s",
+        update=_CLUSTER,
+        meaning="As long as no broker receives more produced batches than this, nothing is moved for them.",
+        why="Fewer batches take only a small part of a core.",
+    )
+    autobalancer_controller_batch_rate_distribution_detect_avg_deviation: float = decimal(
+        _PREFIX + "batch.rate.distribution.detect.avg.deviation",
+        0.2,
+        low=0.01,
+        high=10.0,
+        update=_CLUSTER,
+        meaning="A batch rate that is further from the average than this part of it is uneven.",
+        why="Twice the deviation of bytes, which leaves the later goals room for their moves.",
     )
     autobalancer_controller_network_in_usage_distribution_detect_threshold: int = long(
         _PREFIX + "network.in.usage.distribution.detect.threshold",

@@ -44,6 +44,14 @@ groups:
           summary: Broker {{ $labels.pod }} has too little CPU
           description: One turn of its loop in a hundred is {{ $value | humanizeDuration }} late; every answer waits as long.
           runbook_url: RUNBOOKS/AutoMQLoopDelayed.md
+      - alert: AutoMQBrokerSaturated
+        expr: rate(automq_utilisation_seconds_total{job="NAMESPACE/NAME"}[5m]) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.pod }} is saturated: {{ $labels.resource }}"
+          description: Its {{ $labels.resource }} utilisation is {{ $value | humanizePercentage }}; its clients are slowed down.
+          runbook_url: RUNBOOKS/AutoMQBrokerSaturated.md
       - alert: AutoMQMemoryLimitReached
         expr: automq_connections_waiting_for_memory{job="NAMESPACE/NAME"} > 0
         for: 5m

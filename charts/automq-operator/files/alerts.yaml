@@ -116,6 +116,14 @@ groups:
           summary: "{{ $labels.resource }} is not scaled as its load or its spec asks for"
           description: The message of the condition ScalingLimited says what holds it up.
           runbook_url: RUNBOOKS/AutoMQScalingLimited.md
+      - alert: AutoMQClusterSaturated
+        expr: max by (resource, limit) (automq_operator_utilisation_by_limit_ratio{job="NAMESPACE/NAME"}) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }} is saturated: {{ $labels.limit }}"
+          description: The brokers' mean utilisation is {{ $value | humanizePercentage }}; the cluster needs more brokers.
+          runbook_url: RUNBOOKS/AutoMQClusterSaturated.md
       - alert: AutoMQDisruptionBlocked
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="DisruptionBlocked"}) == 1
         for: 10m

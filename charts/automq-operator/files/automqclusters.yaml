@@ -153,6 +153,13 @@ spec:
                         additionalProperties:
                           pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                           x-kubernetes-preserve-unknown-fields: true
+                  batchBytes:
+                    type: integer
+                    minimum: 61
+                    maximum: 1073741824
+                    description: The mean size of the producers' record batches. It raises the CPU request to what a broker
+                      needs to fill wal.throughput with such batches, at most to one core and to the CPU limit. The default
+                      request suffices for batches of 16 KiB.
                   config:
                     type: object
                     description: Settings of every broker by their names in docs/configuration.md. Those that change at any
@@ -745,7 +752,7 @@ spec:
                     - External
                     - Watermark
                     description: 'External: brokers.replicas does, written by people, kubectl scale, an HPA or KEDA. Watermark:
-                      the operator does, by the brokers'' network traffic; then kubectl scale is refused.'
+                      the operator does, by the brokers'' utilisation; then kubectl scale is refused.'
                     default: External
                   minReplicas:
                     type: integer
@@ -763,8 +770,8 @@ spec:
                     type: number
                     minimum: 0.1
                     maximum: 1.0
-                    description: Above this utilisation brokers are added. 1.0 is the network's baseline, in the direction
-                      that moves more.
+                    description: Above this utilisation brokers are added. 1.0 is the limit of network, WAL throughput or
+                      processing capacity.
                     default: 0.8
                   lowWatermark:
                     type: number
@@ -776,9 +783,9 @@ spec:
                     type: integer
                     minimum: 1
                     maximum: 1000000
-                    description: 'What a broker''s network sustains in each direction, in megabits per second. Unset: known
-                      from the node''s EC2 instance type; where that says nothing, nothing is scaled, and the condition ScalingLimited
-                      says so.'
+                    description: 'What a node''s network sustains in each direction, in megabits per second; brokers on one
+                      node share it. Unset: known from the node''s EC2 instance type. Where that says nothing, no broker is
+                      removed, and the condition ScalingLimited says so.'
                   windows:
                     type: object
                     description: Times.
@@ -1092,7 +1099,21 @@ spec:
                     description: How many brokers are wanted.
                   utilisationPercent:
                     type: integer
-                    description: Mean of the brokers' utilisation; 100 is the network's baseline.
+                    description: The largest of networkPercent, walPercent and processingPercent.
+                  limitingResource:
+                    type: string
+                    description: 'Which of them that is: Network, WAL or Processing.'
+                  networkPercent:
+                    type: integer
+                    description: Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where
+                      that is not known.
+                  walPercent:
+                    type: integer
+                    description: Mean of the brokers' WAL utilisation; 100 is wal.throughput.
+                  processingPercent:
+                    type: integer
+                    description: Mean of the brokers' processing utilisation, from the time that requests wait for the event
+                      loop.
                   blockedBy:
                     type: string
                     description: Why nothing is changed although it should be.
@@ -1231,6 +1252,10 @@ spec:
     - name: Utilisation %
       type: integer
       jsonPath: .status.scaling.utilisationPercent
+      priority: 0
+    - name: Limited by
+      type: string
+      jsonPath: .status.scaling.limitingResource
       priority: 0
     - name: Recovering
       type: integer
@@ -1399,6 +1424,13 @@ spec:
                         additionalProperties:
                           pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
                           x-kubernetes-preserve-unknown-fields: true
+                  batchBytes:
+                    type: integer
+                    minimum: 61
+                    maximum: 1073741824
+                    description: The mean size of the producers' record batches. It raises the CPU request to what a broker
+                      needs to fill wal.throughput with such batches, at most to one core and to the CPU limit. The default
+                      request suffices for batches of 16 KiB.
                   config:
                     type: object
                     description: Settings of every broker by their names in docs/configuration.md. Those that change at any
@@ -1999,7 +2031,7 @@ spec:
                     - External
                     - Watermark
                     description: 'External: brokers.replicas does, written by people, kubectl scale, an HPA or KEDA. Watermark:
-                      the operator does, by the brokers'' network traffic; then kubectl scale is refused.'
+                      the operator does, by the brokers'' utilisation; then kubectl scale is refused.'
                     default: External
                   minReplicas:
                     type: integer
@@ -2017,8 +2049,8 @@ spec:
                     type: number
                     minimum: 0.1
                     maximum: 1.0
-                    description: Above this utilisation brokers are added. 1.0 is the network's baseline, in the direction
-                      that moves more.
+                    description: Above this utilisation brokers are added. 1.0 is the limit of network, WAL throughput or
+                      processing capacity.
                     default: 0.8
                   lowWatermark:
                     type: number
@@ -2030,9 +2062,9 @@ spec:
                     type: integer
                     minimum: 1
                     maximum: 1000000
-                    description: 'What a broker''s network sustains in each direction, in megabits per second. Unset: known
-                      from the node''s EC2 instance type; where that says nothing, nothing is scaled, and the condition ScalingLimited
-                      says so.'
+                    description: 'What a node''s network sustains in each direction, in megabits per second; brokers on one
+                      node share it. Unset: known from the node''s EC2 instance type. Where that says nothing, no broker is
+                      removed, and the condition ScalingLimited says so.'
                   windows:
                     type: object
                     description: Times.
@@ -2346,7 +2378,21 @@ spec:
                     description: How many brokers are wanted.
                   utilisationPercent:
                     type: integer
-                    description: Mean of the brokers' utilisation; 100 is the network's baseline.
+                    description: The largest of networkPercent, walPercent and processingPercent.
+                  limitingResource:
+                    type: string
+                    description: 'Which of them that is: Network, WAL or Processing.'
+                  networkPercent:
+                    type: integer
+                    description: Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where
+                      that is not known.
+                  walPercent:
+                    type: integer
+                    description: Mean of the brokers' WAL utilisation; 100 is wal.throughput.
+                  processingPercent:
+                    type: integer
+                    description: Mean of the brokers' processing utilisation, from the time that requests wait for the event
+                      loop.
                   blockedBy:
                     type: string
                     description: Why nothing is changed although it should be.
@@ -2485,6 +2531,10 @@ spec:
     - name: Utilisation %
       type: integer
       jsonPath: .status.scaling.utilisationPercent
+      priority: 0
+    - name: Limited by
+      type: string
+      jsonPath: .status.scaling.limitingResource
       priority: 0
     - name: Recovering
       type: integer

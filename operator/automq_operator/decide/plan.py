@@ -13,7 +13,7 @@ from automq_operator.decide.features import plan_features
 from automq_operator.decide.hosts import plan_hosts, with_machines
 from automq_operator.decide.objects import plan_objects, plan_retire
 from automq_operator.decide.rollout import lacks_only_machines, plan_rollout
-from automq_operator.decide.scale import plan_scale
+from automq_operator.decide.scale import current_utilisation, plan_scale
 from automq_operator.decide.values import Deferral, Plan, Policy
 from automq_operator.decide.waits import elapsed
 from automq_operator.decide.windows import with_postponed_form
@@ -26,6 +26,11 @@ _REPLACEMENT_MAX_S: Final = 180.0
 
 def plan(world: World, now: float, policy: Policy) -> Plan:
     """The whole plan for this moment; at most one step about each broker, that of the highest planner."""
+    planned = _plan(world, now, policy)
+    return replace(planned, utilisation=current_utilisation(world, planned.memory, now, policy.scale))
+
+
+def _plan(world: World, now: float, policy: Policy) -> Plan:
     if world.held:
         return Plan(deferrals=(Deferral(subject="cluster", gate="held", reason=world.held),), memory=world.memory)
     objects, hosts = plan_objects(world), plan_hosts(world)

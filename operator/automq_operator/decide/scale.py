@@ -1,22 +1,26 @@
-"""Scaling by network watermark: more brokers above the high mark soon, fewer below the low mark late.
+"""Scaling by watermark: more brokers above the high mark soon, fewer below the low mark late.
 
-Utilisation is a mean of ratios (each broker's larger direction over its own baseline), so mixed machines count right. It
-is looked at only when a whole window was seen, and never while anything recovers, rolls, drains or moves: then figures
-tell of the disturbance.
+Utilisation is the largest of three means over the brokers: network, WAL throughput and processing. It counts only when a
+whole window was seen, and never while anything recovers, rolls, drains or moves: then the figures show the disturbance.
 """
 
 from dataclasses import replace
 from math import ceil
 
 from automq_operator.decide.drain import why_leaving
+from automq_operator.decide.utilisation import mean_of, measured, network_skew, projected
 from automq_operator.decide.values import Deferral, Plan, ScalePolicy
 from automq_operator.decide.waits import elapsed
-from automq_operator.memory import Memory, Scaling
+from automq_operator.memory import Memory, Resource, Saturation, Scaling, Utilisation
 from automq_operator.steps import ScaleTo
-from automq_operator.world import Status, World
+from automq_operator.world import Load, Status, World
 
 _SUBJECT = "scaling"
 _GAP_MAX_S = 120.0
+_SATURATED = 0.9
+_NAMES = {Resource.NETWORK: "network", Resource.WAL: "WAL", Resource.PROCESSING: "processing"}
+
+_Samples = tuple[tuple[float, Utilisation], ...]
 
 
 def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | None, busy: str | None) -> Plan:
@@ -24,9 +28,12 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
     # Bounds change the number too, and the watermark goes on from there: its own last one may be far from what the load needs.
     desired = len(world.slots) if policy else None
     if policy is None or policy.maximum <= policy.minimum:
-        plan = Plan(memory=replace(memory, scaling=Scaling(desired=desired, changed_at=memory.scaling.changed_at)))
+        scaling = Scaling(desired=desired, changed_at=memory.scaling.changed_at)
+        plan = Plan(deferrals=_saturated(world, memory, now), memory=replace(memory, scaling=scaling))
     else:
-        memory = replace(memory, scaling=replace(memory.scaling, desired=desired))
+        saturation = memory.scaling.saturation
+        saturation = saturation if saturation and len(world.slots) > saturation.brokers else None
+        memory = replace(memory, scaling=replace(memory.scaling, desired=desired, saturation=saturation))
         plan = _by_watermark(world, memory, now, policy, busy)
     if not world.refused:
         return plan
@@ -37,17 +44,17 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
 def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy, busy: str | None) -> Plan:
     """Samples are remembered even when nothing may change."""
     active = _sharing(world, memory)
-    sample, lack = _sample(world, active, now, policy)
+    loads = _fresh(world, active, now, policy.stale_s)
+    is_complete = bool(active) and len(loads) == len(active)
     # A disturbance ends the window: what follows it must be seen whole. So does another number of brokers that share the load.
     is_over = busy or memory.scaling.shared_by not in (None, len(active))
     kept = () if is_over else _within(memory.scaling.samples, now, max(policy.window_s, policy.in_window_s))
-    samples = kept if sample is None else (*kept, (now, sample))
+    samples = (*kept, (now, measured(loads, held_back=policy.target))) if is_complete else kept
     scaling = replace(memory.scaling, samples=samples, shared_by=len(active))
     plan = Plan(memory=replace(memory, scaling=scaling))
-    why_not = busy or lack
-    if why_not:
-        return replace(plan, deferrals=(Deferral(subject=_SUBJECT, gate="busy", reason=why_not),))
-    return _decide(world, scaling, now, policy, plan)
+    if busy or not is_complete:
+        return _defer(plan, "busy", busy or f"fresh figures of {len(active) - len(loads)} brokers are missing")
+    return _decide(world, loads, now, policy, plan)
 
 
 def _sharing(world: World, memory: Memory) -> set[int]:
@@ -56,18 +63,28 @@ def _sharing(world: World, memory: Memory) -> set[int]:
     return active - _emptied(world, memory)
 
 
-def _sample(world: World, active: set[int], now: float, policy: ScalePolicy) -> tuple[float | None, str | None]:
-    """The mean utilisation of these brokers, or why there is none."""
-    loads = [each for each in world.loads if each.node_id in active]
-    fresh = [each for each in loads if elapsed(each.measured_at, now) <= policy.stale_s]
-    if not active or len(fresh) < len(active):
-        return None, f"fresh figures of {len(active) - len(fresh)} brokers are missing"
-    if any(each.baseline <= 0 for each in fresh):
-        return None, "the network baseline of a broker is not known"
-    mean = sum(each.utilisation for each in fresh) / len(fresh)
-    # What is held back is not idle: fewer brokers would have less room in their logs, and look more idle still.
-    least = (policy.high + policy.low) / 2 if any(each.is_held_back for each in fresh) else 0.0
-    return max(mean, least), None
+def current_utilisation(world: World, memory: Memory, now: float, policy: ScalePolicy | None) -> Utilisation | None:
+    """The latest figures, computed as for the watermark; None if no resource's utilisation is known."""
+    loads = _fresh(world, _sharing(world, memory), now, _GAP_MAX_S)
+    found = measured(loads, held_back=(policy or ScalePolicy()).target) if loads else None
+    return found if found is not None and found.by_resource else None
+
+
+def _saturated(world: World, memory: Memory, now: float) -> tuple[Deferral, ...]:
+    """Reports saturation where the operator may not add brokers."""
+    found = current_utilisation(world, memory, now, None)
+    if found is None or found.largest <= _SATURATED:
+        return ()
+    reason = f"the brokers are saturated: {_described(found)}, and the operator does not choose their number"
+    return (Deferral(subject=_SUBJECT, gate="saturated", reason=reason),)
+
+
+def _fresh(world: World, node_ids: set[int], now: float, age_max_s: float) -> list[Load]:
+    return [each for each in world.loads if each.node_id in node_ids and elapsed(each.measured_at, now) <= age_max_s]
+
+
+def _described(utilisation: Utilisation) -> str:
+    return f"{_NAMES[utilisation.limit]} utilisation {utilisation.largest:.0%}"
 
 
 def _emptied(world: World, memory: Memory) -> set[int]:
@@ -78,7 +95,7 @@ def _emptied(world: World, memory: Memory) -> set[int]:
     }
 
 
-def _within(samples: tuple[tuple[float, float], ...], now: float, window_s: float) -> tuple[tuple[float, float], ...]:
+def _within(samples: _Samples, now: float, window_s: float) -> _Samples:
     """Those of the window, and the one before it: it shows that the window was seen from its beginning.
 
     A new window begins after the clock was set back, and after a gap, as when the resource was paused: else the first sample
@@ -90,39 +107,44 @@ def _within(samples: tuple[tuple[float, float], ...], now: float, window_s: floa
     return samples[max(begin - 1, 0) :]
 
 
-def _mean(scaling: Scaling, now: float, window_s: float) -> float | None:
+def _mean(scaling: Scaling, now: float, window_s: float) -> Utilisation | None:
     """Mean over the window; None until the whole window was seen."""
     samples = scaling.samples
     if not samples or samples[0][0] > now - window_s + window_s / 10:
         return None
     within = [value for at, value in samples if at > now - window_s]
-    return sum(within) / len(within) if within else None
+    return mean_of(within) if within else None
 
 
-def _decide(world: World, scaling: Scaling, now: float, policy: ScalePolicy, plan: Plan) -> Plan:
-    count = len(world.slots)
-    since_s = elapsed(scaling.changed_at, now) if scaling.changed_at is not None else float("inf")
-    mean = _mean(scaling, now, policy.window_s)
-    if mean is None:
+def _decide(world: World, loads: list[Load], now: float, policy: ScalePolicy, plan: Plan) -> Plan:
+    recent = _mean(plan.memory.scaling, now, policy.window_s)
+    if recent is not None and recent.largest > policy.high:
+        return _scale_out(world, recent, now, policy, plan)
+    if any(each.baseline <= 0 for each in loads):
+        return _defer(plan, "busy", "the network baseline of a broker is not known")
+    if recent is None:
         return _defer(plan, "window", f"utilisation was not seen for {policy.window_s:.0f} s yet")
-    if mean > policy.high:
-        return _scale_out(world, mean, count, since_s, policy, plan, scaling, now)
-    longest = _mean(scaling, now, policy.in_window_s)
-    if longest is not None and longest < policy.low and mean < policy.low:
+    longest = _mean(plan.memory.scaling, now, policy.in_window_s)
+    if longest is not None and longest.largest < policy.low and recent.largest < policy.low:
         if leaving := why_leaving(world, plan.memory):
             return _defer(plan, "busy", leaving)
-        return _scale_in(world, longest, count, since_s, policy, plan, scaling, now)
+        return _scale_in(world, loads, (longest, recent), now, policy, plan)
     return plan
 
 
-def _scale_out(
-    world: World, mean: float, count: int, since_s: float, policy: ScalePolicy, plan: Plan, scaling: Scaling, now: float
-) -> Plan:
-    seen = f"utilisation {mean:.0%} is above {policy.high:.0%}"
-    target = (policy.high + policy.low) / 2
+def _since_change_s(plan: Plan, now: float) -> float:
+    changed_at = plan.memory.scaling.changed_at
+    return elapsed(changed_at, now) if changed_at is not None else float("inf")
+
+
+def _scale_out(world: World, recent: Utilisation, now: float, policy: ScalePolicy, plan: Plan) -> Plan:
+    seen = f"{_described(recent)} is above {policy.high:.0%}"
+    count, since_s = len(world.slots), _since_change_s(plan, now)
     waiting = _waiting(world)
     empty = sum(map(world.is_wanted, _emptied(world, plan.memory) | waiting))
-    wanted = min(empty + ceil((count - empty) * mean / target), count + policy.out_step, policy.maximum)
+    wanted = min(
+        empty + ceil((count - empty) * recent.largest / policy.target), count + policy.out_step, policy.maximum
+    )
     usable = min(wanted, max(world.partitions, count))
     if world.unaddressed:
         return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waits}")
@@ -137,9 +159,19 @@ def _scale_out(
         return _defer(plan, "limit", f"{seen}, but {limit}")
     if since_s < policy.out_pause_s:
         return _defer(plan, "pause", f"{seen}, but the last change was {since_s:.0f} s ago")
-    return _change(
-        plan, scaling, now, ScaleTo(count=usable, reason=f"{seen}; {usable} brokers bring it near {target:.0%}")
-    )
+    step = ScaleTo(count=usable, reason=f"{seen}; {usable} brokers bring it near {policy.target:.0%}")
+    return _change(plan, now, step, _saturation(plan.memory.scaling.saturation, recent, count, policy))
+
+
+def _saturation(known: Saturation | None, recent: Utilisation, count: int, policy: ScalePolicy) -> Saturation | None:
+    """What to remember of a scale-out from `count` brokers.
+
+    Bursts or a busy node can make requests wait at a low CPU share. Without this record the added brokers would end the
+    waiting, the CPU share would allow a scale-in, and the cluster would alternate between the two sizes.
+    """
+    if not recent.cpu or (recent.processing or 0.0) <= policy.high:
+        return known
+    return Saturation(cpu=recent.cpu, brokers=min(count, known.brokers) if known else count)
 
 
 def _waiting(world: World) -> set[int]:
@@ -167,36 +199,50 @@ def _is_in_every_zone(world: World, waiting: set[int]) -> bool:
 
 
 def _scale_in(
-    world: World, mean: float, count: int, since_s: float, policy: ScalePolicy, plan: Plan, scaling: Scaling, now: float
+    world: World,
+    loads: list[Load],
+    windows: tuple[Utilisation, Utilisation],
+    now: float,
+    policy: ScalePolicy,
+    plan: Plan,
 ) -> Plan:
-    seen = f"utilisation {mean:.0%} is below {policy.low:.0%}"
+    """`windows` holds the means of the long and the short window. The remaining brokers must be able to carry both."""
+    seen = f"{_described(windows[0])} is below {policy.low:.0%}"
+    count, since_s, saturation = len(world.slots), _since_change_s(plan, now), plan.memory.scaling.saturation
     if count <= policy.minimum:
         return plan
-    after = _with_one_less(world, plan.memory, mean)
-    if after is None:
+    growth = _growth(world, plan.memory)
+    if growth is None:
         return _defer(plan, "simulation", f"{seen}, but only one broker serves")
     if [each.node_id for each in world.instances if each.is_working] == [world.first_to_go]:
         return _defer(plan, "simulation", f"{seen}, but broker {world.first_to_go} is the only one that is ready")
-    if after >= policy.high * policy.in_margin:
-        return _defer(plan, "simulation", f"{seen}, but {count - 1} brokers would be at {after:.0%}")
+    # The CPU share at which the brokers were last saturated counts as the high watermark.
+    cpu_weight = max(1.0, policy.high / saturation.cpu) if saturation else 1.0
+    skew = network_skew(loads, world.first_to_go) if growth > 1 else 1.0
+    estimates = (projected(each, growth, network_skew=skew, cpu_weight=cpu_weight) for each in windows)
+    after = max(estimates, key=lambda each: each.largest)
+    remaining = f"the {_NAMES[after.limit]} utilisation of {count - 1} brokers"
+    if after.largest >= policy.high * policy.in_margin:
+        return _defer(plan, "simulation", f"{seen}, but {remaining} would be at {after.largest:.0%}")
+    if growth > 1 and (busiest := max(each.busiest for each in windows)) > policy.high:
+        return _defer(plan, "simulation", f"{seen}, but the busiest broker is at {busiest:.0%}")
     if since_s < policy.in_pause_s:
         return _defer(plan, "pause", f"{seen}, but the last change was {since_s:.0f} s ago")
-    return _change(
-        plan, scaling, now, ScaleTo(count=count - 1, reason=f"{seen}; {count - 1} brokers will be at {after:.0%}")
-    )
+    step = ScaleTo(count=count - 1, reason=f"{seen}; {remaining} will be at {after.largest:.0%}")
+    return _change(plan, now, step, saturation)
 
 
-def _with_one_less(world: World, memory: Memory, mean: float) -> float | None:
-    """Utilisation once the next broker to go is gone; None if no other is there to take its load."""
+def _growth(world: World, memory: Memory) -> float | None:
+    """By what factor each broker's load grows when the next one to go is gone; None if no other can take its load."""
     idle = _emptied(world, memory) | _waiting(world)
     if world.first_to_go in idle:
-        return mean
+        return 1.0
     serving = sum(slot.node_id not in idle for slot in world.slots)
-    return mean * serving / (serving - 1) if serving > 1 else None
+    return serving / (serving - 1) if serving > 1 else None
 
 
-def _change(plan: Plan, scaling: Scaling, now: float, step: ScaleTo) -> Plan:
-    changed = replace(scaling, samples=(), desired=step.count, changed_at=now)
+def _change(plan: Plan, now: float, step: ScaleTo, saturation: Saturation | None) -> Plan:
+    changed = replace(plan.memory.scaling, samples=(), desired=step.count, changed_at=now, saturation=saturation)
     return replace(plan, steps=(step,), memory=replace(plan.memory, scaling=changed))
 
 
@@ -204,4 +250,4 @@ def _defer(plan: Plan, gate: str, reason: str) -> Plan:
     return replace(plan, deferrals=(Deferral(subject=_SUBJECT, gate=gate, reason=reason),))
 
 
-__all__ = ["plan_scale"]
+__all__ = ["current_utilisation", "plan_scale"]

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from automq_operator.memory import Memory
+from automq_operator.memory import Memory, Utilisation
 from automq_operator.steps import Step
 
 
@@ -24,6 +24,8 @@ class Plan:
     memory: Memory = field(default_factory=Memory)
     paused: frozenset[int] = frozenset()
     """Brokers that it leaves as they are, since people have asked for that."""
+    utilisation: Utilisation | None = None
+    """For the status and the metrics; None while no broker's load is known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +68,7 @@ class FailoverPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScalePolicy:
-    """The watermark loop; utilisation 1.0 is the network's baseline. Off unless `maximum` is above `minimum`."""
+    """The watermark loop; utilisation 1.0 is the limit of a resource. Off unless `maximum` is above `minimum`."""
 
     minimum: int = 1
     maximum: int = 1
@@ -85,6 +87,11 @@ class ScalePolicy:
     """Scale-in needs the remaining brokers below this part of `high`."""
     stale_s: float = 20.0
     """Figures older than this are no figures."""
+
+    @property
+    def target(self) -> float:
+        """The utilisation that a scale-out aims at."""
+        return (self.high + self.low) / 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from automq_operator.kube import Object
 from automq_operator.memory import Memory
 from automq_operator.observe.belonging import is_left_behind
 from automq_operator.observe.certificates import trusted_by_clients
+from automq_operator.observe.cpu_request import millicores
 from automq_operator.observe.fields import is_ready
 from automq_operator.observe.identity import told_id
 from automq_operator.observe.look import Look
@@ -153,6 +154,7 @@ def cluster_of(look: Look, installation: Installation, memory: Memory) -> Cluste
         restart=metadata.get("annotations", {}).get(names.RESTART, ""),
         addresses=_addresses(look.objects, spec, metadata["name"]),
         authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
+        needed_millicores=millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0,
     )
     cluster = _as_it_runs(cluster, look)
     return replace(cluster, cluster_id=told_id(look, cluster))

@@ -26,8 +26,7 @@ Source: EC2's published network baselines."""
 class _Sample:
     uid: str
     at: float
-    bytes_in: float
-    bytes_out: float
+    figures: Figures
 
 
 class Rates:
@@ -37,26 +36,40 @@ class Rates:
         self._samples: dict[int, _Sample] = {}
         self._loads: dict[int, Load] = {}
 
-    def load(self, node_id: int, uid: str, figures: Figures, baseline_mbps: int | None, now: float) -> Load | None:
+    def load(
+        self, node_id: int, uid: str, figures: Figures, baseline_mbps: int | None, now: float, host: str = ""
+    ) -> Load | None:
         """The broker's load; None until two looks at the same process were far enough apart."""
         before = self._samples.get(node_id)
-        sample = _Sample(uid, now, figures.network_in, figures.network_out)
-        if before is None or before.uid != uid or sample.bytes_in < before.bytes_in or now < before.at:
-            self._samples[node_id] = sample
+        if before is None or before.uid != uid or _is_restarted(before.figures, figures) or now < before.at:
+            self._samples[node_id] = _Sample(uid, now, figures)
             self._loads.pop(node_id, None)
             return None
-        passed_s = now - before.at
+        passed_s, old = now - before.at, before.figures
         if passed_s >= _LEAST_S:
-            self._samples[node_id] = sample
+            self._samples[node_id] = _Sample(uid, now, figures)
             self._loads[node_id] = Load(
                 node_id=node_id,
                 measured_at=now,
-                bytes_in=(sample.bytes_in - before.bytes_in) / passed_s,
-                bytes_out=(sample.bytes_out - before.bytes_out) / passed_s,
+                bytes_in=(figures.network_in - old.network_in) / passed_s,
+                bytes_out=(figures.network_out - old.network_out) / passed_s,
                 baseline=(baseline_mbps or 0) * 125_000.0,
                 is_held_back=figures.is_bucket_failing or figures.wal_used > _SLOW_FILL * figures.wal_capacity,
+                host=host,
+                wal=_rate(old.wal_s, figures.wal_s, passed_s),
+                processing=_rate(old.processing_s, figures.processing_s, passed_s),
+                cpu=_rate(old.cpu_s, figures.cpu_s, passed_s),
             )
         return self._loads.get(node_id)
+
+
+def _is_restarted(before: Figures, after: Figures) -> bool:
+    """A container that restarts in its pod keeps the pod's uid, and counts from zero."""
+    return after.network_in < before.network_in or (after.cpu_s or 0.0) < (before.cpu_s or 0.0)
+
+
+def _rate(before: float | None, after: float | None, seconds: float) -> float | None:
+    return None if before is None or after is None else max(0.0, after - before) / seconds
 
 
 __all__ = ["MBPS", "Rates"]

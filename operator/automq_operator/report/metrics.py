@@ -48,6 +48,18 @@ WAITING: Final = Gauge(
     "automq_operator_waiting", "What waits now, by what holds it up.", ("resource", "gate"), registry=REGISTRY
 )
 RECOVERIES: Final = Gauge("automq_operator_recoveries", "Recoveries under way.", ("resource",), registry=REGISTRY)
+UTILISATION: Final = Gauge(
+    "automq_operator_utilisation_ratio",
+    "The cluster's utilisation, 1 at its limit: the largest of network, WAL and processing. For an HPA or KEDA.",
+    ("resource",),
+    registry=REGISTRY,
+)
+UTILISATION_BY_LIMIT: Final = Gauge(
+    "automq_operator_utilisation_by_limit_ratio",
+    "The same for each limit that is known: Network, WAL, Processing.",
+    ("resource", "limit"),
+    registry=REGISTRY,
+)
 RECONCILED_AT: Final = Gauge(
     "automq_operator_last_turn_timestamp_seconds",
     "When the resource was last looked after to the end.",
@@ -71,5 +83,7 @@ __all__ = [
     "REGISTRY",
     "SCALES",
     "STAGES",
+    "UTILISATION",
+    "UTILISATION_BY_LIMIT",
     "WAITING",
 ]

@@ -13,6 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from automq_operator.broker_api import Figures
+from automq_operator.decide.utilisation import measured
 from automq_operator.decide.values import Plan
 from automq_operator.memory import Recovery
 from automq_operator.report.lines import Changes, describe
@@ -138,7 +139,7 @@ class ScreenReport:
 
     def _brokers(self, world: World) -> Table:
         table = Table(box=None, pad_edge=False, header_style="dim")
-        for column in ("Broker", "Status", "Epoch", "Leaders", "In/s", "Out/s", "WAL", ""):
+        for column in ("Broker", "Status", "Epoch", "Leaders", "In/s", "Out/s", "WAL", "Utilisation", ""):
             table.add_column(column)
         for node_id in world.node_ids():
             table.add_row(*self._row(world, node_id))
@@ -160,7 +161,17 @@ class ScreenReport:
         if broker is not None and broker.is_cordoned:
             notes.append("draining")
         epoch, leaders = ("-", "-") if broker is None else (str(broker.broker_epoch), str(broker.partitions_open))
-        return [str(node_id), status, epoch, leaders, bytes_in, bytes_out, wal, ", ".join(notes)]
+        return [
+            str(node_id),
+            status,
+            epoch,
+            leaders,
+            bytes_in,
+            bytes_out,
+            wal,
+            _utilisation(world, node_id),
+            ", ".join(notes),
+        ]
 
     def _rates(self, node_id: int) -> tuple[str, str, str]:
         figures, now = self._figures().get(node_id), time.monotonic()
@@ -176,6 +187,13 @@ class ScreenReport:
             _size(max(0.0, figures.bytes_out - before.bytes_out) / seconds),
             wal,
         )
+
+
+def _utilisation(world: World, node_id: int) -> str:
+    """The broker's most utilised resource."""
+    loads = [each for each in world.loads if each.node_id == node_id]
+    found = measured(loads, held_back=0.0) if loads else None
+    return f"{found.largest:.0%} {found.limit}" if found is not None and found.by_resource else "-"
 
 
 def _all_run(world: World) -> bool:

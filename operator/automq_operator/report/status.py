@@ -6,7 +6,7 @@ from typing import Any
 
 from automq_operator import names
 from automq_operator.decide.values import Plan
-from automq_operator.memory import Recovery
+from automq_operator.memory import Recovery, Resource
 from automq_operator.report.conditions import conditions, merged
 from automq_operator.shapes import services
 from automq_operator.shapes.cluster import Cluster
@@ -24,7 +24,7 @@ from automq_operator.status import (
 from automq_operator.steps import Step
 from automq_operator.world import Broker, Status, World
 
-_VOLATILE = ("utilisationPercent", "blockedBy")
+_VOLATILE = ("utilisationPercent", "limitingResource", "networkPercent", "walPercent", "processingPercent", "blockedBy")
 """Changes of these alone are written with the next change of anything else, or once a minute."""
 
 
@@ -68,7 +68,7 @@ def status(
         cluster_id_checked_by=checked_by or None,
         recovering=sum(not each.is_done for each in planned.memory.recoveries),
         brokers=[_broker(cluster, world, node_id) for node_id in world.node_ids()],
-        scaling=_scaling(world, planned, now),
+        scaling=_scaling(planned),
         recoveries=[_recovery(each, now) for each in planned.memory.recoveries],
         blocked=[
             BlockedStatus(subject=each.subject, gate=each.gate, reason=_steady(each.reason))
@@ -139,14 +139,18 @@ def _wal(broker: Broker | None) -> Any:
             return "InUse"
 
 
-def _scaling(world: World, planned: Plan, now: float) -> ScalingStatus:
-    loads = [each for each in world.loads if each.baseline > 0 and now - each.measured_at < 60.0]
-    mean = sum(each.utilisation for each in loads) / len(loads) if loads else None
+def _scaling(planned: Plan) -> ScalingStatus:
+    found = planned.utilisation
+    percent = {resource: round(figure * 100) for resource, figure in found.by_resource.items()} if found else {}
     changed_at = planned.memory.scaling.changed_at
     blocked = next((each.reason for each in planned.deferrals if each.subject == "scaling"), "")
     return ScalingStatus(
         desired=planned.memory.scaling.desired,
-        utilisation_percent=round(mean * 100) if mean is not None else None,
+        utilisation_percent=max(percent.values(), default=None),
+        limiting_resource=found.limit.value if found else None,
+        network_percent=percent.get(Resource.NETWORK),
+        wal_percent=percent.get(Resource.WAL),
+        processing_percent=percent.get(Resource.PROCESSING),
         blocked_by=blocked,
         last_scale_time=stamp(changed_at) if changed_at is not None else None,
     )

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from automq_operator import names
-from automq_operator.quantity import size_bytes
+from automq_operator.quantity import parse, size_bytes
 from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Bucket
 
 Manifest = dict[str, Any]
@@ -72,6 +72,21 @@ class Cluster:
     """Names in the present certificate that clients are still sent to."""
     cluster_id: str = ""
     """The Kafka cluster that starting brokers must find in the bucket; "" where they are not told."""
+    needed_millicores: int = 0
+    """The CPU that a broker needs for `brokers.batchBytes`; 0 where that is not set."""
+
+    @property
+    def resources(self) -> dict[str, Any]:
+        """Requests and limits of the broker's container: those of the spec, with a CPU request of at least what is needed."""
+        given = self.spec.brokers.resources
+        requests, limit = given.get("requests") or {}, (given.get("limits") or {}).get("cpu")
+        needed = self.needed_millicores if limit is None else min(self.needed_millicores, int(parse(limit) * 1000))
+        # Kubernetes takes the limit for a request that is not given.
+        requested = requests.get("cpu") if requests.get("cpu") is not None else limit
+        if needed <= parse(requested or 0) * 1000:
+            return given
+        # In the API server's canonical form, so that the StatefulSet does not seem to have drifted.
+        return given | {"requests": requests | {"cpu": f"{needed}m" if needed % 1000 else str(needed // 1000)}}
 
     @property
     def image(self) -> str:

@@ -198,7 +198,7 @@ def _broker(cluster: Cluster) -> Manifest:
             {"name": "internal", "containerPort": names.INTERNAL_PORT},
             {"name": "admin", "containerPort": names.ADMIN_PORT},
         ],
-        "resources": cluster.spec.brokers.resources,
+        "resources": cluster.resources,
         # Start and life ask whether the loop turns, and no more: neither the bucket nor a recovery ends a broker.
         "startupProbe": _probe("/healthz", period_s=2, failures=60),
         "livenessProbe": _probe("/healthz", period_s=10, failures=6),

@@ -32,18 +32,18 @@ class Autoscaling(Part):
 
     mode: Literal["External", "Watermark"] = "External"
     """External: brokers.replicas does, written by people, kubectl scale, an HPA or KEDA. Watermark: the operator does,
-    by the brokers' network traffic; then kubectl scale is refused."""
+    by the brokers' utilisation; then kubectl scale is refused."""
     min_replicas: Annotated[int, Field(ge=1, le=REPLICAS_MAX)] = 1
     """Never fewer; in both modes."""
     max_replicas: Annotated[int, Field(ge=1, le=REPLICAS_MAX)] = REPLICAS_MAX
     """Never more; in both modes."""
     high_watermark: Annotated[float, Field(ge=0.1, le=1.0)] = 0.8
-    """Above this utilisation brokers are added. 1.0 is the network's baseline, in the direction that moves more."""
+    """Above this utilisation brokers are added. 1.0 is the limit of network, WAL throughput or processing capacity."""
     low_watermark: Annotated[float, Field(ge=0.0, le=0.9)] = 0.4
     """Below it one is removed."""
     network_baseline_mbps: Annotated[int, Field(ge=1, le=1000000)] | None = None
-    """What a broker's network sustains in each direction, in megabits per second. Unset: known from the node's EC2
-    instance type; where that says nothing, nothing is scaled, and the condition ScalingLimited says so."""
+    """What a node's network sustains in each direction, in megabits per second; brokers on one node share it. Unset: known
+    from the node's EC2 instance type. Where that says nothing, no broker is removed, and the condition ScalingLimited says so."""
     windows: Windows = Windows()
     """Times."""
     steps: ScaleSteps = ScaleSteps()

@@ -52,6 +52,9 @@ class Brokers(Part):
     cluster starts, and status.scaling.desired is what is wanted."""
     resources: Resources = {"requests": {"cpu": "500m", "memory": "2Gi"}, "limits": {"memory": "2Gi"}}
     """Requests and limits of the broker's container."""
+    batch_bytes: Annotated[int, Field(ge=61, le=1 << 30)] | None = None
+    """The mean size of the producers' record batches. It raises the CPU request to what a broker needs to fill wal.throughput
+    with such batches, at most to one core and to the CPU limit. The default request suffices for batches of 16 KiB."""
     config: Annotated[dict[str, Annotated[str, Field(max_length=4096)]], Field(max_length=200)] = {}
     """Settings of every broker by their names in docs/configuration.md. Those that change at any time take effect at once;
     a change of the others rolls the brokers."""

@@ -5,7 +5,7 @@ from automq_broker.wire.schema import Array, Field, Message, NEW, NewDefault, Sc
 
 
 class PartitionLoad(Message):
-    __slots__ = ("stream_id", "bytes_in", "bytes_out")
+    __slots__ = ("stream_id", "bytes_in", "bytes_out", "batches_in")
 
     def __init__(
         self,
@@ -13,10 +13,12 @@ class PartitionLoad(Message):
         stream_id: int = 0,
         bytes_in: int = 0,
         bytes_out: int = 0,
+        batches_in: int = 0,
     ) -> None:
         self.stream_id = stream_id
         self.bytes_in = bytes_in
         self.bytes_out = bytes_out
+        self.batches_in = batches_in
 
     SCHEMA = Schema(
         flexible="0+",
@@ -25,6 +27,7 @@ class PartitionLoad(Message):
             Field("stream_id", "int64", "0+", 0),
             Field("bytes_in", "int64", "0+", 0),
             Field("bytes_out", "int64", "0+", 0),
+            Field("batches_in", "int64", "0+", 0, tag=0, tagged="0+"),
         ),
     )
 
@@ -55,7 +58,7 @@ class FeatureRange(Message):
 
 
 class NodeHeartbeatRequest(Message):
-    __slots__ = ("controller_epoch", "node_id", "broker_epoch", "applied_seq", "is_draining", "wal_used_bytes", "wal_capacity_bytes", "connections", "interval_ms", "bytes_in", "bytes_out", "partitions", "features", "lacks_bucket")
+    __slots__ = ("controller_epoch", "node_id", "broker_epoch", "applied_seq", "is_draining", "wal_used_bytes", "wal_capacity_bytes", "connections", "interval_ms", "bytes_in", "bytes_out", "partitions", "features", "lacks_bucket", "batches_in")
 
     def __init__(
         self,
@@ -74,6 +77,7 @@ class NodeHeartbeatRequest(Message):
         partitions: list[PartitionLoad] = NEW,
         features: list[FeatureRange] = NEW,
         lacks_bucket: bool = False,
+        batches_in: int = -1,
     ) -> None:
         self.controller_epoch = controller_epoch
         self.node_id = node_id
@@ -89,6 +93,7 @@ class NodeHeartbeatRequest(Message):
         self.partitions = [] if partitions is NEW else partitions
         self.features = [] if features is NEW else features
         self.lacks_bucket = lacks_bucket
+        self.batches_in = batches_in
 
     SCHEMA = Schema(
         flexible="0+",
@@ -108,6 +113,7 @@ class NodeHeartbeatRequest(Message):
             Field("partitions", Array(PartitionLoad), "0+", NewDefault(list)),
             Field("features", Array(FeatureRange), "0+", NewDefault(list), tag=0, tagged="0+"),
             Field("lacks_bucket", "bool", "0+", False, tag=1, tagged="0+"),
+            Field("batches_in", "int64", "0+", -1, tag=2, tagged="0+"),
         ),
     )
 

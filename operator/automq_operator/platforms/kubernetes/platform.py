@@ -17,7 +17,7 @@ from automq_operator.decide.cordons import without_lifted
 from automq_operator.decide.values import Plan, Policy
 from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.loop import StepFailedError
-from automq_operator.memory import Memory
+from automq_operator.memory import Memory, Utilisation
 from automq_operator.observe import frame, identity, pods, secret_rotation
 from automq_operator.observe.answers import answers_of, astray, chosen, unaccounted
 from automq_operator.observe.certified_names import with_names_in_use
@@ -104,7 +104,7 @@ class KubernetesPlatform:
         self._provider = provider
         self._verdicts = Verdicts(provider, self.title) if provider is not None else None
         self._rates = Rates()
-        self._samples: tuple[tuple[float, float], ...] = ()
+        self._samples: tuple[tuple[float, Utilisation], ...] = ()
         self._waiting = Waiting()
         self._stranded = Stranded()
         self.used = Used(namespace)
@@ -282,9 +282,9 @@ class KubernetesPlatform:
         for node_id, figures in zip(answering, await asyncio.gather(*map(brokers.figures, answering)), strict=True):
             pod = by_node[node_id]
             if figures is not None:
-                baseline = given or MBPS.get(types.get(pod["spec"].get("nodeName", ""), ""))
-                uid = pod["metadata"]["uid"]
-                found.append(self._rates.load(node_id, uid, figures, baseline, self._now()))
+                uid, host = pod["metadata"]["uid"], pod["spec"].get("nodeName", "")
+                baseline = given or MBPS.get(types.get(host, ""))
+                found.append(self._rates.load(node_id, uid, figures, baseline, self._now(), host))
         self._loads_seen = tuple(each for each in found if each is not None)
         return self._loads_seen
 

@@ -28,6 +28,8 @@ _RECONCILE_MAX_S: Final = 300.0
 _PASSING_MAX: Final = 3
 """So many reconciles in a row may fail by what passes by itself before the resource tells of it."""
 _EVENTS_MAX: Final = 20
+_WARNINGS: Final = (" -- not done: ", "no proof", "unavailable", "cannot start", "no place to run", "are saturated")
+"""A line that contains one of these becomes an Event of type Warning."""
 
 
 class Reconciler:
@@ -202,9 +204,7 @@ def _applied(steps: list[ApplyObject]) -> str:
 
 
 def _event(resource: Object, line: str, now: float) -> Object:
-    is_bad = any(
-        each in line for each in (" -- not done: ", "no proof", "unavailable", "cannot start", "no place to run")
-    )
+    is_bad = any(each in line for each in _WARNINGS)
     return event(kube.CLUSTER, resource, "Waiting" if is_bad else "Decided", line, now, is_bad=is_bad)
 
 

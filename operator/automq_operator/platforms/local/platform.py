@@ -11,6 +11,7 @@ from automq_operator import broker_api
 from automq_operator.broker_api import BrokerApi, Figures, NoAnswerError, RefusedError
 from automq_operator.loop import StepFailedError
 from automq_operator.memory import Memory
+from automq_operator.observe.rates import Rates
 from automq_operator.platforms.local import clock
 from automq_operator.platforms.local.fleet import HOST, Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
@@ -38,7 +39,7 @@ from automq_operator.steps import (
     UncordonBroker,
     UntaintHost,
 )
-from automq_operator.world import Broker, Host, Instance, InstanceState, Slot, Status, Volume, World
+from automq_operator.world import Broker, Host, Instance, InstanceState, Load, Slot, Status, Volume, World
 
 _MEMORY = TypeAdapter(Memory)
 _UNREADY_S = 30.0
@@ -58,6 +59,7 @@ class LocalPlatform:
         self._files = OwnFiles(layout)
         self._place = Place(layout.data)
         self._lost = f"{layout.data} was moved, deleted or replaced"
+        self._rates = Rates()
         self.figures: dict[int, Figures] = {}
         self.known: tuple[Broker, ...] | None = None
         """The brokers of the metadata at the last look; None if no broker told."""
@@ -98,11 +100,21 @@ class LocalPlatform:
             ),
             hosts=(Host(name=HOST),),
             adopters=tuple(self._fleet.seen_adopters()),
+            loads=self._loads(instances),
             partitions=metadata.cluster.partitions if metadata else 0,
             partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
             waits=self._waits() or self._unready(instances),
             memory=self._memory,
         )
+
+    def _loads(self, instances: list[Instance]) -> tuple[Load, ...]:
+        """Loopback has no network baseline, so only WAL throughput and processing count."""
+        found = (
+            self._rates.load(each.node_id, each.uid, self.figures[each.node_id], None, clock.now(), HOST)
+            for each in instances
+            if each.node_id in self.figures
+        )
+        return tuple(each for each in found if each is not None)
 
     async def look_last(self) -> tuple[Broker, ...] | None:
         """`known`, asked again before a stop: a loss that was accepted a moment ago leaves no log to be missed."""

@@ -7,6 +7,7 @@ import { Badge, Bar, Card, Loaded } from "../parts/blocks.js";
 import { Table, text } from "../parts/table.js";
 
 const TONES = { ACTIVE: "good", RECOVERING: "warn", FENCED: "bad", RESCUING: "bad" };
+const RESOURCES = { processing: "Processing", wal: "WAL throughput" };
 const HIGH_SHARE = 0.75;
 
 export function Zones({ brokers, controller }) {
@@ -37,10 +38,16 @@ function broker({ node_id, status, is_cordoned, partitions_open, load }, isContr
         <${Badge} tone=${isSilent ? "bad" : TONES[status]}>${isSilent ? "Silent" : sentence(status.toLowerCase())}<//>
       </div>
     </header>
-    <div class="gauges">${gauge("CPU", cores)}${gauge("Log fill", load?.wal_used_bytes / load?.wal_capacity_bytes)}</div>
+    <div class="gauges">
+      ${gauge("CPU", cores)}${utilisation(load)}${gauge("Log fill", load?.wal_used_bytes / load?.wal_capacity_bytes)}
+    </div>
     <dl class="facts">${Object.entries(facts).map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
   </article>`;
 }
+
+/** Older brokers report no utilisation, and a WAL without a bandwidth limit has none. */
+const utilisation = (load) =>
+  Object.entries(load?.utilisation ?? {}).map(([resource, share]) => gauge(RESOURCES[resource] ?? resource, share));
 
 const gauge = (label, share) =>
   html`<span class="muted">${label}</span><${Bar} share=${share} tone=${share > HIGH_SHARE ? "high" : ""} />

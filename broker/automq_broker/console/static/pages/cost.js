@@ -12,14 +12,15 @@ import { Bills, Explained, explained, perGb, perMonth } from "./bills.js";
 import { topicLink } from "./topics.js";
 
 const [OWN, OTHER] = ["This cluster", "Another load"];
-const EXAMPLE = { ingest: 100, fanOut: 3, days: 7, zones: 3 };
+const EXAMPLE = { ingest: 100, fanOut: 3, days: 7, zones: 3, batch: 16_384 };
 const IDLE_BYTES_PER_S = 100_000;
 const IDLE = `Almost nothing is produced, so these bills say little about a busy cluster. Choose “${OTHER}” to price one.`;
-const loadOf = ({ ingest, fanOut, days, zones }) => ({
+const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch }) => ({
   bytes_per_s: ingest * 1e6,
   fan_out: Number(fanOut),
   retention_s: days * 86_400,
   zones: Number(zones),
+  batch_bytes: Number(batch),
 });
 
 const CLAIMS = [
@@ -60,6 +61,7 @@ function LoadForm({ described, onSubmit }) {
       ${field("Times read", "fanOut", { max: 10_000 })}
       ${field("Retention, days", "days", { max: 100_000 })}
       ${field("Zones", "zones", { min: 1, max: 16, step: 1 })}
+      ${field("Batch size, bytes", "batch", { min: 61, max: 1e9 })}
     <//>
   <//>`;
 }

@@ -6,9 +6,11 @@ import { Bar, Card } from "../parts/blocks.js";
 import { Form } from "../parts/forms.js";
 import { Table, text } from "../parts/table.js";
 
+const whole = (value) => count(Math.round(value));
 const MEASURES = [
   { name: "Produce", format: rate, ofBroker: (plan, id) => plan.loads[id][0], ofMove: (move) => move.load[0] },
   { name: "Fetch", format: rate, ofBroker: (plan, id) => plan.loads[id][1], ofMove: (move) => move.load[1] },
+  { name: "Batches/s", format: whole, ofBroker: (plan, id) => plan.batches?.[id] ?? 0, ofMove: (move) => move.batches ?? 0 },
   { name: "Partitions", format: count, ofBroker: (plan, id) => plan.partitions[id] ?? 0, ofMove: () => 1 },
 ];
 const COLUMNS = [

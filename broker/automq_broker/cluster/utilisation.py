@@ -1,0 +1,47 @@
+"""How much of its processing capacity a broker uses, computed from how long requests wait for the event loop.
+
+CPU use alone is a poor measure. Clients send larger batches when a broker answers later, so a loop that is 80 % busy may
+take several times its load. Waiting alone is poor too: under a CPU limit no request waits until the limit is reached.
+So waiting decides whether a broker is saturated, and CPU use keeps the figure from reading idle shortly before that.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from automq_broker.contract.capacity import BROKER_CORES
+
+HALF_UTILISED_WAIT_S: Final = 0.005
+"""The mean wait that counts as 50 %. As in a queue with one server, 80 % is four times this wait and 90 % nine times."""
+
+BUSY_WITHOUT_WAITING: Final = 0.7
+"""The utilisation of a broker that uses all its CPU time while no request waits: below the default high watermark."""
+
+_PER_CPU_SHARE_MAX: Final = 10.0
+"""Caps utilisation at this multiple of the CPU share. A nearly idle broker on an overloaded node also answers late,
+but more brokers would not help it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoopFigures:
+    """Means over one interval."""
+
+    wait_s: float
+    """How long a request waited: for the loop to read it, and then in the queue of Produce requests."""
+    backlog_share: float
+    """The share of the time in which that queue was not empty. It shows saturation by a few connections, whose further
+    requests wait unseen in their sockets."""
+    cpu_share: float
+
+
+def cpu_share(*, loop_cores: float, process_cores: float, limit_cores: float | None) -> float:
+    """The used share of the CPU time that a broker can get: one core for its loop, and its CPU limit for all threads."""
+    return min(1.0, max(loop_cores / BROKER_CORES, process_cores / limit_cores if limit_cores else 0.0))
+
+
+def processing_utilisation(loop: LoopFigures) -> float:
+    """From 0 for an idle broker to 1 for one whose clients always wait."""
+    waiting = max(loop.wait_s / (loop.wait_s + HALF_UTILISED_WAIT_S), loop.backlog_share)
+    return min(1.0, max(waiting, BUSY_WITHOUT_WAITING * loop.cpu_share), _PER_CPU_SHARE_MAX * loop.cpu_share)
+
+
+__all__ = ["BUSY_WITHOUT_WAITING", "HALF_UTILISED_WAIT_S", "LoopFigures", "cpu_share", "processing_utilisation"]

@@ -1,0 +1,20 @@
+"""The CPU that a broker needs at a given batch size, from the measured capacity of a broker."""
+
+from math import ceil
+from typing import Final
+
+from automq_broker.contract import capacity
+
+_STEP: Final = 100
+"""Millicores. A request that changes restarts the brokers, so small corrections of the capacity should not change it."""
+
+
+def millicores(batch_bytes: int, wal_mib_per_s: int) -> int:
+    """Enough to fill the WAL's throughput and serve one consumer, but no more than one event loop can use."""
+    rate = wal_mib_per_s << 20
+    batches = rate / batch_bytes
+    cores = capacity.cpu_seconds(bytes_in=rate, batches_in=batches, bytes_out=rate, batches_out=batches)
+    return ceil(min(cores, capacity.BROKER_CORES) * 1000 / _STEP) * _STEP
+
+
+__all__ = ["millicores"]
