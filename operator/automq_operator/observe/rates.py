@@ -1,6 +1,7 @@
 """Counters to rates: what each broker moves, from two looks at least some seconds apart, never across a restart."""
 
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from automq_operator.broker_api import Figures
@@ -57,8 +58,8 @@ class Rates:
                 is_held_back=figures.is_bucket_failing or figures.wal_used > _SLOW_FILL * figures.wal_capacity,
                 host=host,
                 wal=_rate(old.wal_s, figures.wal_s, passed_s),
-                processing=_rate(old.processing_s, figures.processing_s, passed_s),
-                cpu=_rate(old.cpu_s, figures.cpu_s, passed_s),
+                processing=_rate(old.processing_s, figures.processing_s, passed_s, most=1.0),
+                cpu=_rate(old.cpu_s, figures.cpu_s, passed_s, most=1.0),
             )
         return self._loads.get(node_id)
 
@@ -68,8 +69,9 @@ def _is_restarted(before: Figures, after: Figures) -> bool:
     return after.network_in < before.network_in or (after.cpu_s or 0.0) < (before.cpu_s or 0.0)
 
 
-def _rate(before: float | None, after: float | None, seconds: float) -> float | None:
-    return None if before is None or after is None else max(0.0, after - before) / seconds
+def _rate(before: float | None, after: float | None, seconds: float, *, most: float = inf) -> float | None:
+    """`most` is what the rate cannot exceed, although it may seem to when a busy broker answers one scrape late."""
+    return None if before is None or after is None else min(most, max(0.0, after - before) / seconds)
 
 
 __all__ = ["MBPS", "Rates"]
