@@ -1,11 +1,9 @@
-"""Consecutive batches of one stream, as an upload takes them from the tail."""
+"""Consecutive batches of one stream, as an upload or a read of the WAL takes them from the tail."""
 
 from array import array
-from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from automq_broker.cache.entry import Entry
-from automq_broker.kernel.ids import Lsn, Offset
+from automq_broker.kernel.ids import Offset
 
 
 @dataclass(slots=True)
@@ -22,6 +20,7 @@ class BatchRun:
     size: "array[int]"
     timestamp: "array[int]"
     count: "array[int]"
+    _size_bytes: int = field(default=-1, init=False, repr=False, compare=False)
 
     def __len__(self) -> int:
         return len(self.base)
@@ -45,14 +44,10 @@ class BatchRun:
 
     @property
     def size_bytes(self) -> int:
-        """Of all batches."""
-        return sum(self.size)
-
-    def entries(self) -> Iterator[Entry]:
-        """Batch by batch, without segments."""
-        columns = zip(self.base, self.delta, self.lsn, self.size, self.timestamp, self.count, strict=True)
-        for base, delta, lsn, size, timestamp, count in columns:
-            yield Entry(Offset(base), Offset(base + delta), Lsn(lsn), size, timestamp, count, None)
+        """The size of all batches; it is summed only once."""
+        if self._size_bytes < 0:
+            self._size_bytes = sum(self.size)
+        return self._size_bytes
 
 
 __all__ = ["BatchRun"]

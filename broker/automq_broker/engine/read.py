@@ -7,18 +7,18 @@ Who reads committed records is told which transactions were aborted among them, 
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
+from itertools import accumulate, takewhile
 
+from automq_broker.cache.run import BatchRun
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.aborted import AbortedTransactions
 from automq_broker.engine.cold import ColdReader
-from automq_broker.engine.failed_reads import FailedReads
-from automq_broker.engine.overdue_reads import OverdueReads
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.resumable_reads import ResumableReads
-from automq_broker.engine.ring_reads import RingReads
+from automq_broker.engine.ring_reads import READ_BYTES_MAX, RingReads
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation, PartitionLog
@@ -37,6 +37,8 @@ _RESOLVE_TRIES = 5
 _BATCHES_IN_MEMORY_MAX = 4096
 """Upper bound on views in one answer; the rest comes with the next fetch."""
 
+_LOG_INTERVAL_S = 5.0
+
 
 @dataclass(slots=True)  # COST: one for each partition of each fetch, and a frozen one is several times slower to make
 class ReadAnswer:
@@ -53,6 +55,27 @@ class ReadAnswer:
     aborted: Sequence[Aborted] = ()
     has_more: bool = False
     """Readable records follow these batches."""
+    end_offset: int = -1
+    """The offset after the last batch. Only set if the batches were read from the WAL or the bucket."""
+    sources: Collection[ObjectId] = ()
+    """The objects that the batches were read from."""
+
+    def copied(self) -> "ReadAnswer":
+        """Returns the same answer in a buffer of its own size. Views keep alive all that was read with them."""
+        if len(self.segments) == 1 and memoryview(self.segments[0].obj).nbytes == self.size_bytes:
+            return self
+        return replace(self, segments=[memoryview(b"".join(self.segments))])
+
+    def cut(self, max_bytes: int) -> "ReadAnswer":
+        """Returns the batches that fit `max_bytes`, and at least all up to the first that has records."""
+        if self.size_bytes <= max_bytes:
+            return self
+        (data,), has_records = self.copied().segments, False
+        for position, header in records.iter_headers(data):
+            if has_records and position + header.size_bytes > max_bytes:
+                return replace(self, segments=[data[:position]], size_bytes=position, end_offset=header.base_offset)
+            has_records = has_records or header.records_count > 0
+        return self
 
 
 def _answer(
@@ -86,10 +109,7 @@ class Reader:
         self._load_producers = load_producers
         self._when_ours = when_ours
         self.ring = RingReads(writer, device)
-        self._evicted = ResumableReads(self.ring.batches) if device.waits_out_outages else self.ring
-        self.overdue = OverdueReads()
-        self.failed = FailedReads()
-        self._logged = FailedReads()
+        self._logged: set[str] = set()
         self.tail_bytes_total = 0
         self.storage_errors_total = 0
 
@@ -110,20 +130,11 @@ class Reader:
         limit = log.readable_end(isolation)
         if offset >= limit or max_bytes <= 0:
             return _answer(log, [], 0)
-        tail_start = self._cache.tail_start(partition.stream_id)
-        if tail_start is None or offset < tail_start or (transactions and offset < transactions.aborted_from):
+        if transactions and offset < transactions.aborted_from:
             return None
-        entries = self._cache.read(partition.stream_id, offset, limit, max_bytes, _BATCHES_IN_MEMORY_MAX)
-        segments: list[memoryview] = []
-        size, end = 0, offset
-        for entry in entries:
-            if entry.segments is None:
-                break
-            segments.extend(entry.segments)
-            size += entry.size_bytes
-            end = Offset(entry.last_offset + 1)
-        if not segments:
+        if (found := self._cache.views(partition.stream_id, offset, limit, max_bytes)) is None:
             return None
+        segments, size, end = found
         self.tail_bytes_total += size
         aborted = () if transactions is None else transactions.aborted_among(offset, end)
         return _answer(log, segments, size, aborted, end < limit)
@@ -169,7 +180,7 @@ class Reader:
             sources: set[ObjectId] = set()
             try:
                 if tail_start is not None and offset >= tail_start:
-                    segments, size, end = await self._from_ring(partition, offset, limit, max_bytes)
+                    segments, size, end = await self.from_wal(partition, offset, limit, max_bytes)
                 else:
                     segments, size, end = await self.from_bucket(
                         partition.stream_id, offset, limit, max_bytes, reader, sources=sources
@@ -187,14 +198,34 @@ class Reader:
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER, str(error)) from error
                 trouble = error
                 continue
-            return _answer(partition.log, segments, size, aborted, end < limit)
+            answer = _answer(partition.log, segments, size, aborted, end < limit)
+            answer.end_offset, answer.sources = end, sources
+            return answer
         raise self._storage_error(partition, offset, str(trouble))
+
+    def refreshed(
+        self, partition: Partition, offset: Offset, isolation: Isolation, earlier: ReadAnswer
+    ) -> ReadAnswer | None:
+        """Returns an earlier answer of `read` with the watermarks of now, or None if it must be read again.
+
+        Raises ClientFault NOT_LEADER_OR_FOLLOWER or OFFSET_OUT_OF_RANGE if the records may not be served any more.
+        """
+        log = partition.log
+        if not partition.is_open:
+            raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if offset < log.start_offset:
+            raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
+        if not earlier.size_bytes or not self.are_live(earlier.sources):
+            return None
+        has_more = earlier.has_more or -1 < earlier.end_offset < log.readable_end(isolation)
+        return _answer(log, earlier.segments, earlier.size_bytes, earlier.aborted, has_more)
 
     def _storage_error(self, partition: Partition, offset: Offset, reason: str) -> ClientFault:
         """COST: the log has each reason once in a while. One lost object is that of thousands of partitions."""
         self.storage_errors_total += 1
-        if self._logged.next_look_at(reason) is None:
-            self._logged.note(reason)
+        if reason not in self._logged:
+            self._logged.add(reason)
+            asyncio.get_running_loop().call_later(_LOG_INTERVAL_S, self._logged.discard, reason)
             log.error(
                 "stored data cannot be read",
                 extra={"topic": partition.topic, "partition": partition.index, "offset": offset, "reason": reason},
@@ -212,22 +243,50 @@ class Reader:
         if offset > partition.log.end_offset:
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
 
-    async def _from_ring(
+    async def from_wal(
         self, partition: Partition, offset: Offset, limit: Offset, max_bytes: int
     ) -> tuple[list[memoryview], int, Offset]:
-        entries = self._cache.read(partition.stream_id, offset, limit, max_bytes, _BATCHES_IN_MEMORY_MAX)
-        evicted = [entry for entry in entries if entry.segments is None]
-        segments = await self._evicted.batches(evicted)
-        del evicted[len(segments) :]
-        size = sum(entry.size_bytes for entry in evicted)
-        end = Offset(evicted[-1].last_offset + 1) if evicted else offset
-        for entry in entries[len(evicted) :]:
-            if entry.segments is None:
-                break
-            segments.extend(entry.segments)
-            size += entry.size_bytes
-            end = Offset(entry.last_offset + 1)
-        return segments, size, end
+        """Reads at least one batch that the tail index lists. Raises Retry if it does not list `offset` any more."""
+        run = self._indexed(partition, offset, limit, self._cache.end_lsn, _BATCHES_IN_MEMORY_MAX)
+        if not run:
+            raise Retry(f"offset {offset} of stream {partition.stream_id} is not in the WAL any more", delay_s=0.0)
+        run = run[: max(1, sum(1 for _ in takewhile(max_bytes.__ge__, accumulate(run.size))))]
+        evicted = bisect_left(run.lsn, self._cache.held_from)
+        cached = b"".join(self._cache.bodies(run.lsn[evicted:], run.size[evicted:]))
+        segments = await self.ring.shared(run[:evicted])
+        return [*segments, memoryview(cached)] if cached else segments, run.size_bytes, run.end_offset
+
+    def wal_shares(self, wanted: Sequence[tuple[Partition, Offset, int]], budget_bytes: int) -> dict[Partition, int]:
+        """Divides a response among the partitions whose next batch only the WAL has. `wanted` has offsets and size limits.
+
+        Each gets its batches in one range of the WAL, which begins at the oldest of them and holds about `budget_bytes`. So
+        the partitions advance together and that range is read once. If they took turns at the response instead, each turn
+        would read the same range again for one partition's batches.
+        """
+        in_wal, first_lsn = [], self._cache.end_lsn
+        for partition, offset, max_bytes in wanted:
+            if first := self._indexed(partition, offset, partition.log.high_watermark, self._cache.held_from, 1):
+                in_wal.append((partition, offset, max_bytes))
+                first_lsn = min(first_lsn, first.lsn[0])
+        length = max(READ_BYTES_MAX, budget_bytes)
+        while len(in_wal) > 1:
+            end_lsn, shares = first_lsn + length, {}
+            for partition, offset, max_bytes in in_wal:
+                run = self._indexed(partition, offset, partition.log.high_watermark, end_lsn, _BATCHES_IN_MEMORY_MAX)
+                shares[partition] = min(max_bytes, run.size_bytes) if run else 0
+            if 2 * sum(shares.values()) > budget_bytes or end_lsn >= self._cache.end_lsn:
+                return shares
+            length *= 2
+        return {}
+
+    def _indexed(
+        self, partition: Partition, offset: Offset, limit: Offset, end_lsn: int, batches_max: int
+    ) -> BatchRun | None:
+        """The batches from `offset` to `limit` that begin below `end_lsn`; None if the tail index begins later."""
+        tail_start = self._cache.tail_start(partition.stream_id)
+        if tail_start is None or offset < tail_start:
+            return None
+        return self._cache.run(partition.stream_id, offset, limit, end_lsn, batches_max)
 
     async def from_bucket(
         self, stream_id: StreamId, offset: Offset, limit: Offset, max_bytes: int, reader: str, *, sources: set[ObjectId]
@@ -249,7 +308,12 @@ class Reader:
 
         SAFETY: the log cleaner's checkpoints need not tell of aborted records that it took out.
         """
-        self._cold.check_live(sources)
+        if not self.are_live(sources):
+            raise NotFound(f"one of the objects {sorted(sources)} was replaced meanwhile")
+
+    def are_live(self, sources: Collection[ObjectId]) -> bool:
+        """Whether the metadata still list all these objects."""
+        return self._cold.are_live(sources)
 
     async def decided(
         self, stream_id: StreamId, segments: list[memoryview], offset: Offset, end: Offset, known_from: int, reader: str

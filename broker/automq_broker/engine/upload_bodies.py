@@ -9,12 +9,11 @@ import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from operator import attrgetter
 
 from automq_broker.cache.run import BatchRun
-from automq_broker.cache.tail import Entry, TailCache
+from automq_broker.cache.tail import TailCache
 from automq_broker.cache.tail_blocks import PinnedBlocks
-from automq_broker.engine.ring_reads import RingReads
+from automq_broker.engine.ring_reads import RingReads, Segments
 from automq_broker.engine.upload_turns import TURN_BATCHES, UploadTurns
 from automq_broker.kernel.ids import Offset
 from automq_broker.objects.objects import Batch
@@ -25,8 +24,11 @@ _SLAB_BYTES = 4 << 20
 _JOINED_FROM = 16
 """COST: so many pieces are joined in C before they are copied, which is quicker than copying each."""
 
-_Found = dict[int, memoryview]
-"""Batches that were read from the ring, by LSN."""
+_PIECE_BATCHES = TURN_BATCHES // 2
+"""A data block has thousands of small batches; they are gathered this many at a time."""
+
+_Found = dict[int, Segments]
+"""The evicted batches of each data block, read from the WAL, by the LSN of the last of them."""
 
 
 class Stretch:
@@ -76,7 +78,8 @@ class UploadBodies:
         first_lsn = min(run.lsn[0] for run in runs)
         pinned = self._cache.pinned(first_lsn, last.lsn[-1], last.size[-1]) if is_pinned else None
         held_from = self._cache.held_from
-        evicted = [run[: bisect_left(run.lsn, held_from)] for run in runs if run.lsn[0] < held_from]
+        blocks = (block for run in runs if run.lsn[0] < held_from for block in self._blocks(run))
+        evicted = [block[: bisect_left(block.lsn, held_from)] for block in blocks if block.lsn[0] < held_from]
         return Stretch(pinned, partial(self._read, evicted))
 
     async def gather(self, runs: Sequence[BatchRun], stretch: Stretch | None = None) -> list[list[Batch]]:
@@ -87,12 +90,10 @@ class UploadBodies:
         blocks: list[list[Batch]] = [[] for _ in runs]
         for run, of_run in zip(runs, blocks, strict=True):
             for block in self._blocks(run):
-                # Looked up when its turn comes: the cache may have let go of more meanwhile.
-                evicted, segments = self._held(block, pinned, copies)
+                evicted, segments = await self._held(block, pinned, copies)
                 if evicted:
                     gaps.append((block[:evicted], segments))
                 of_run.append(_as_batch(block, segments))
-                await self._turns.after(len(block), 0 if copies is None else block.size_bytes)
         await self._fill(gaps, {} if stretch is None else await stretch.from_ring())
         return blocks
 
@@ -102,36 +103,38 @@ class UploadBodies:
             yield run[start:end]
             start = end
 
-    def _held(
+    async def _held(
         self, block: BatchRun, pinned: PinnedBlocks | None, copies: "_Copies | None"
     ) -> tuple[int, list[memoryview]]:
-        """How many of its first batches have left memory, and the bytes of the others."""
+        """How many of its first batches have left memory, and the bytes of the others.
+
+        It goes from the last batch to the first, because the cache may evict more between two turns of the loop.
+        """
         source = self._cache if pinned is None else pinned
-        evicted = bisect_left(block.lsn, source.held_from)
-        views = source.bodies(block.lsn[evicted:], block.size[evicted:])
-        if copies is None:
-            return evicted, views
-        copies.expect_less(sum(block.size[:evicted]))
-        return evicted, copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
+        segments: list[memoryview] = []
+        end = len(block)
+        while (start := bisect_left(block.lsn, source.held_from, max(0, end - _PIECE_BATCHES), end)) < end:
+            views = source.bodies(block.lsn[start:end], block.size[start:end])
+            if copies is not None:
+                views = copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
+            segments[:0] = views
+            await self._turns.after(end - start, 0 if copies is None else sum(map(len, views)))
+            end = start
+        if copies is not None:
+            copies.expect_less(sum(block.size[:end]))
+        return end, segments
 
     async def _fill(self, gaps: Sequence[tuple[BatchRun, list[memoryview]]], found: _Found) -> None:
         """Put the batches that only the ring has before the rest of their blocks. It is read once, in its own order."""
         missing = [run for run, _ in gaps if run.lsn[-1] not in found]
         read = await self._read(missing)
         for run, segments in gaps:
-            segments[:0] = map((found if run.lsn[-1] in found else read).__getitem__, run.lsn)
-            await self._turns.after(len(run) // 8)
+            segments[:0] = (found if run.lsn[-1] in found else read)[run.lsn[-1]]
+            await self._turns.after(1)
 
     async def _read(self, runs: Sequence[BatchRun]) -> _Found:
         self._make_room(sum(run.size_bytes for run in runs))
-        entries: list[Entry] = []
-        for run in runs:
-            for start in range(0, len(run), TURN_BATCHES):
-                some = run[start : start + TURN_BATCHES]
-                entries += some.entries()
-                await self._turns.after(len(some))
-        entries.sort(key=attrgetter("lsn"))
-        return dict(zip(map(attrgetter("lsn"), entries), await self._ring.batches(entries, self._turns), strict=True))
+        return dict(zip((run.lsn[-1] for run in runs), await self._ring.batches(runs, self._turns), strict=True))
 
 
 def _as_batch(block: BatchRun, segments: list[memoryview]) -> Batch:
