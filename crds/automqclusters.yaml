@@ -783,7 +783,7 @@ spec:
                     maximum: 1000000
                     description: 'What a node''s network sustains in each direction, in megabits per second; brokers on one
                       node share it. Unset: known from the node''s EC2 instance type. Where that says nothing, no broker is
-                      removed, and the condition ScalingLimited says so.'
+                      removed, and ScalingLimited says so.'
                   windows:
                     type: object
                     description: Times.
@@ -2062,7 +2062,7 @@ spec:
                     maximum: 1000000
                     description: 'What a node''s network sustains in each direction, in megabits per second; brokers on one
                       node share it. Unset: known from the node''s EC2 instance type. Where that says nothing, no broker is
-                      removed, and the condition ScalingLimited says so.'
+                      removed, and ScalingLimited says so.'
                   windows:
                     type: object
                     description: Times.

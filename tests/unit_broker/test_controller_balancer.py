@@ -258,7 +258,9 @@ def test_small_batches_are_spread_although_bytes_are_even_and_bytes_end_even_too
         await asyncio.sleep(300)
         assert [world.owner_of(each) for each in small].count(1) == 5
         assert world.is_even()
-        assert any(why.startswith("broker 0 receives") and "batches/s while broker 1" in why for _, why in world.reasons(0))
+        assert any(
+            why.startswith("broker 0 receives") and "batches/s while broker 1" in why for _, why in world.reasons(0)
+        )
         moved = world.opens.copy()
         await asyncio.sleep(900)
         assert world.opens == moved

@@ -1,4 +1,4 @@
-"""What this broker tells the controller of its load: bytes and batches per partition since the last report, and the WAL's fill."""
+"""This broker's load report to the controller: bytes and batches per partition since the last report, and the WAL's fill."""
 
 import heapq
 from collections.abc import Callable

@@ -212,10 +212,11 @@ def _scale_in(
     if count <= policy.minimum:
         return plan
     growth = _growth(world, plan.memory)
-    if growth is None:
-        return _defer(plan, "simulation", f"{seen}, but only one broker serves")
-    if [each.node_id for each in world.instances if each.is_working] == [world.first_to_go]:
-        return _defer(plan, "simulation", f"{seen}, but broker {world.first_to_go} is the only one that is ready")
+    if growth is None or [each.node_id for each in world.instances if each.is_working] == [world.first_to_go]:
+        why = (
+            "only one broker serves" if growth is None else f"broker {world.first_to_go} is the only one that is ready"
+        )
+        return _defer(plan, "simulation", f"{seen}, but {why}")
     # The CPU share at which the brokers were last saturated counts as the high watermark.
     cpu_weight = max(1.0, policy.high / saturation.cpu) if saturation else 1.0
     skew = network_skew(loads, world.first_to_go) if growth > 1 else 1.0

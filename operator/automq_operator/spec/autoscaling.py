@@ -43,7 +43,7 @@ class Autoscaling(Part):
     """Below it one is removed."""
     network_baseline_mbps: Annotated[int, Field(ge=1, le=1000000)] | None = None
     """What a node's network sustains in each direction, in megabits per second; brokers on one node share it. Unset: known
-    from the node's EC2 instance type. Where that says nothing, no broker is removed, and the condition ScalingLimited says so."""
+    from the node's EC2 instance type. Where that says nothing, no broker is removed, and ScalingLimited says so."""
     windows: Windows = Windows()
     """Times."""
     steps: ScaleSteps = ScaleSteps()
