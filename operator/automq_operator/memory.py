@@ -132,6 +132,8 @@ class Scaling:
     """How many brokers are wanted; None while that is set from outside."""
     changed_at: float | None = None
     saturation: Saturation | None = None
+    is_reported_saturated: bool = False
+    """Saturation was reported while the number of brokers is set from outside, and has not ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -57,6 +57,7 @@ def operators_port() -> Iterator[int]:
         each.clear()  # other tests of this process had clusters of the same name
     world = KubeWorld.of()
     world.create()
+    world.utilisation = {"processing_s": 0.5, "cpu_s": 0.6}
     reconciler = world.operator()
     world.settle(reconciler)
     world.change(brokers={"replicas": 4})
@@ -166,8 +167,8 @@ def asked_by(page: str) -> list[str]:
     return [each for each in quoted if re.search(r"\bautomq_|\bprocess_|\bup\b", each)]
 
 
-def test_the_query_that_keda_is_given_sees_the_brokers_traffic(prometheus: PrometheusServer) -> None:
+def test_the_query_that_keda_is_given_sees_the_clusters_utilisation(prometheus: PrometheusServer) -> None:
     page = (ROOT / "docs" / "kubernetes.md").read_text()
-    query = " ".join(page.partition("query: >-")[2].partition("threshold:")[0].split()).replace("[2m]", "[20s]")
+    query = page.partition("query: ")[2].partition("threshold:")[0].strip().replace("kafka/orders", "shop/orders")
     (found,) = prometheus.query(query)
-    assert float(found["value"][1]) > 0
+    assert float(found["value"][1]) == pytest.approx(0.5)

@@ -171,6 +171,7 @@ def test_a_load_moves_every_metric_that_does_not_need_a_fault(tmp_path: Path) ->
         wait_until(
             lambda: "automq_controller_renewals_total" in moved.names, 10, "the controller renews its leadership"
         )
+        wait_until(lambda: "automq_cpu_share_seconds_total" in moved.names, 20, "utilisation is measured")
     broker.stop()
     elsewhere = IN_OUTAGE | WITH_LOST_OBJECT | WITH_COMPACTION | IN_CLUSTER | AFTER_A_DEATH | set(RARE)
     assert {sample_name(metric) for metric in METRICS} - elsewhere - WITH_SHARE_GROUPS - moved.names == set()

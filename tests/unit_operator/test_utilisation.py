@@ -113,11 +113,14 @@ def test_status_events_and_metrics_name_the_limit_where_the_operator_does_not_sc
     world = KubeWorld.of()
     world.create()
     world.utilisation = {"processing_s": 0.95, "wal_s": 0.1, "cpu_s": 1.0}
-    world.run(world.operator(), 100)
+    reconciler = world.operator()
+    for processing in (0.95, 0.85, 0.95):
+        world.utilisation["processing_s"] = processing
+        world.run(reconciler, 100)
     scaling = world.status["scaling"]
     assert (scaling["utilisationPercent"], scaling["limitingResource"]) == (95, "Processing")
     assert (scaling["networkPercent"], scaling["walPercent"], scaling["processingPercent"]) == (0, 10, 95)
-    assert sum("processing utilisation 95%" in each for each in notes(world, "Warning")) == 1
+    assert sum("are saturated: processing utilisation" in each for each in notes(world, "Warning")) == 1
     cluster = {"resource": "shop/orders"}
     assert REGISTRY.get_sample_value("automq_operator_utilisation_ratio", cluster) == pytest.approx(0.95)
     by_limit = REGISTRY.get_sample_value("automq_operator_utilisation_by_limit_ratio", cluster | {"limit": "WAL"})

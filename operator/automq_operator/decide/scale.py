@@ -17,7 +17,8 @@ from automq_operator.world import Load, Status, World
 
 _SUBJECT = "scaling"
 _GAP_MAX_S = 120.0
-_SATURATED = 0.9
+_SATURATED, _RELIEVED = 0.9, 0.8
+"""Saturation begins above the first and ends below the second, so that a load near the limit is reported once."""
 _NAMES = {Resource.NETWORK: "network", Resource.WAL: "WAL", Resource.PROCESSING: "processing"}
 
 _Samples = tuple[tuple[float, Utilisation], ...]
@@ -28,8 +29,9 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
     # Bounds change the number too, and the watermark goes on from there: its own last one may be far from what the load needs.
     desired = len(world.slots) if policy else None
     if policy is None or policy.maximum <= policy.minimum:
-        scaling = Scaling(desired=desired, changed_at=memory.scaling.changed_at)
-        plan = Plan(deferrals=_saturated(world, memory, now), memory=replace(memory, scaling=scaling))
+        saturated = _saturated(world, memory, now)
+        scaling = Scaling(desired=desired, changed_at=memory.scaling.changed_at, is_reported_saturated=bool(saturated))
+        plan = Plan(deferrals=saturated, memory=replace(memory, scaling=scaling))
     else:
         saturation = memory.scaling.saturation
         saturation = saturation if saturation and len(world.slots) > saturation.brokers else None
@@ -73,7 +75,7 @@ def current_utilisation(world: World, memory: Memory, now: float, policy: ScaleP
 def _saturated(world: World, memory: Memory, now: float) -> tuple[Deferral, ...]:
     """Reports saturation where the operator may not add brokers."""
     found = current_utilisation(world, memory, now, None)
-    if found is None or found.largest <= _SATURATED:
+    if found is None or found.largest <= (_RELIEVED if memory.scaling.is_reported_saturated else _SATURATED):
         return ()
     reason = f"the brokers are saturated: {_described(found)}, and the operator does not choose their number"
     return (Deferral(subject=_SUBJECT, gate="saturated", reason=reason),)
