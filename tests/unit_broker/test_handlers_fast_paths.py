@@ -308,7 +308,8 @@ async def fetched(seed, handle):
         for step in range(250):
             await producers.step()
             await asyncio.sleep(0.0001)
-            version, room = rng.choice([10, 11, 12, 13, 18]), rng.choice([1 << 30] * 5 + [2000])
+            # No room in between: the general path leaves the last part of a nearly full response unused.
+            version, room = rng.choice([10, 11, 12, 13, 18]), rng.choice([1 << 30] * 5 + [900_000, 140])
             peer = SimpleNamespace(**{**vars(PEER), "fetches_next": None, "room": lambda room=room: room})
             answer = handle(fetch_request(rng, engine), dataclasses.replace(context, api_version=version, peer=peer))
             polls.append(asyncio.create_task(poll(answer, version)))
