@@ -67,7 +67,7 @@ class ScalingStatus(_Part):
     limiting_resource: str | None = None
     """Which of them that is: Network, WAL or Processing."""
     network_percent: int | None = None
-    """Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where that is not known."""
+    """Mean network utilisation of the brokers' nodes; 100 is their baseline. Absent where that is not known."""
     wal_percent: int | None = None
     """Mean of the brokers' WAL utilisation; 100 is wal.throughput."""
     processing_percent: int | None = None

@@ -314,8 +314,8 @@ def test_load_above_the_watermark_adds_brokers_and_spec_is_not_written() -> None
     assert world.resource["spec"]["brokers"]["replicas"] == 3
     assert world.status["scaling"]["desired"] == 5
     assert len(world.brokers) == 5
-    # Three brokers have a node each, at 96 %. Two share the fourth node, at 192 %.
-    assert world.status["scaling"]["utilisationPercent"] == 134
+    # Three nodes have one broker each and are at 96 %. The fourth has two and is at 192 %.
+    assert world.status["scaling"]["utilisationPercent"] == 120
     ((before, after, reason),) = world.scalings
     assert (before, after) == (3, 5)
     assert "is above" in reason

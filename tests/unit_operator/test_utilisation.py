@@ -78,7 +78,9 @@ def test_brokers_that_were_added_for_waiting_at_a_low_cpu_share_stay_until_the_l
     assert count(watch(twin, processing=0.16, cpu=0.225)) is None
     assert count(watch(twin, processing=0.1, cpu=0.15)) == 3
     twin = resized(twin, 3)
-    assert count(watch(twin, processing=0.14, cpu=0.2)) == 2, "at its former size the cluster is judged without that record"
+    assert count(watch(twin, processing=0.14, cpu=0.2)) == 2, (
+        "at its former size the cluster is judged without that record"
+    )
 
 
 def test_brokers_on_one_node_share_its_baseline() -> None:

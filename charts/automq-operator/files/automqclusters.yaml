@@ -1105,8 +1105,8 @@ spec:
                     description: 'Which of them that is: Network, WAL or Processing.'
                   networkPercent:
                     type: integer
-                    description: Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where
-                      that is not known.
+                    description: Mean network utilisation of the brokers' nodes; 100 is their baseline. Absent where that
+                      is not known.
                   walPercent:
                     type: integer
                     description: Mean of the brokers' WAL utilisation; 100 is wal.throughput.
@@ -2384,8 +2384,8 @@ spec:
                     description: 'Which of them that is: Network, WAL or Processing.'
                   networkPercent:
                     type: integer
-                    description: Mean of the brokers' network utilisation; 100 is the baseline of their nodes. Absent where
-                      that is not known.
+                    description: Mean network utilisation of the brokers' nodes; 100 is their baseline. Absent where that
+                      is not known.
                   walPercent:
                     type: integer
                     description: Mean of the brokers' WAL utilisation; 100 is wal.throughput.

@@ -9,7 +9,7 @@ from automq_operator.world import Load
 
 
 def measured(loads: Sequence[Load], *, held_back: float) -> Utilisation:
-    """The means over these brokers, of which there must be at least one.
+    """The means over these brokers, of which there must be at least one; for the network, the mean over their nodes.
 
     `held_back` is the least WAL utilisation while a broker slows its producers for want of room in its WAL. Such a cluster is
     not idle: fewer brokers would have less room, and would look more idle still.
@@ -19,7 +19,7 @@ def measured(loads: Sequence[Load], *, held_back: float) -> Utilisation:
     processing = [each.processing for each in loads if each.processing is not None]
     wal = _mean(wals)
     return Utilisation(
-        network=fmean(networks) if len(networks) == len(loads) else None,
+        network=fmean(networks) if all(each.baseline > 0 for each in loads) else None,
         wal=max(wal or 0.0, held_back) if any(each.is_held_back for each in loads) else wal,
         processing=_mean(processing),
         cpu=_mean(each.cpu for each in loads),
@@ -61,18 +61,22 @@ def network_skew(loads: Sequence[Load], leaving: int | None) -> float:
 
 
 def _networks(loads: Sequence[Load]) -> list[float]:
-    """For each broker with a known baseline, the traffic of all brokers on its node in the busier direction, over that."""
+    """For each node with a known baseline, the traffic of all its brokers in the busier direction, over that baseline."""
     received: defaultdict[str | int, float] = defaultdict(float)
     sent: defaultdict[str | int, float] = defaultdict(float)
     for each in loads:
         received[_node(each)] += each.bytes_in
         sent[_node(each)] += each.bytes_out
-    return [max(received[_node(each)], sent[_node(each)]) / each.baseline for each in loads if each.baseline > 0]
+    return [max(received[node], sent[node]) / baseline for node, baseline in _baselines(loads).items() if baseline > 0]
 
 
 def _inverse_bandwidths(loads: Sequence[Load]) -> list[float]:
     brokers_on = Counter(map(_node, loads))
-    return [brokers_on[_node(each)] / each.baseline for each in loads]
+    return [brokers_on[node] / baseline for node, baseline in _baselines(loads).items()]
+
+
+def _baselines(loads: Sequence[Load]) -> dict[str | int, float]:
+    return {_node(each): each.baseline for each in loads}
 
 
 def _node(load: Load) -> str | int:
