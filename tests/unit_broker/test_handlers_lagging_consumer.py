@@ -13,6 +13,7 @@ from automq_broker.wire.codes import ErrorCode
 from twins.engine_world import Life, World
 from twins.memory_bucket import Faults
 from twins.producing import NOW, partitions
+from twins.transactions import transactional
 from twins.virtual_time import run_virtual
 from unit_broker.test_handlers_cold_fetch import context_of, peer_with
 
@@ -28,6 +29,7 @@ class Consumer:
     """Fetches with the default limits of Kafka's clients, and checks every record."""
 
     def __init__(self, life: Life, assigned: Sequence[int] = range(PARTITIONS), *, is_local: bool = True) -> None:
+        self.isolation_level = 0
         self.offsets = dict.fromkeys(assigned, 0)
         self.errors: dict[int, int] = {}
         self.size_bytes = 0
@@ -45,9 +47,10 @@ class Consumer:
             for index, offset in self.offsets.items()
         ]
         topics = [FetchTopic(topic="t", partitions=wants)]
-        answer = fetch.handle(
-            FetchRequest(max_bytes=50 * MIB, min_bytes=1, max_wait_ms=500, topics=topics), self._context
+        request = FetchRequest(
+            max_bytes=50 * MIB, min_bytes=1, max_wait_ms=500, isolation_level=self.isolation_level, topics=topics
         )
+        answer = fetch.handle(request, self._context)
         response = answer if isinstance(answer, FetchResponse) else await answer
         for row in response.responses[0].partitions:
             index, data = row.partition_index, memoryview(b"".join(row.records))
@@ -103,6 +106,22 @@ def test_the_wal_is_read_once_and_in_large_pieces_while_the_bucket_is_down(is_lo
             assert consumer.size_bytes > 6 * MIB
             assert 0 < disk.reads_total - reads <= 2 * consumer.size_bytes // MIB
             assert disk.read_bytes_total - read_bytes < 1.25 * consumer.size_bytes
+
+    run_virtual(scenario())
+
+
+def test_partitions_that_wait_for_a_transaction_hold_back_no_other_partition_in_the_wal() -> None:
+    async def scenario() -> None:
+        async with broker(large_world()) as life:
+            life.bucket.faults = Faults(outage=True)
+            blocked = [life.running.engine.partition("t", index) for index in (0, 1)]
+            for sequence in range(30):
+                await asyncio.gather(*(each.append(transactional(9, 0, sequence, bytes(100_000))) for each in blocked))
+            await produce(life, 30)
+            consumer = Consumer(life, range(6))
+            consumer.isolation_level = 1
+            await consumer.poll()
+            assert list(consumer.offsets.values()) == [0, 0, 30, 30, 30, 30]
 
     run_virtual(scenario())
 

@@ -11,6 +11,7 @@ import pytest
 import uvloop
 from automq_broker.network.rations import (
     BYTES_PER_BATCH,
+    PRODUCED_BYTES_MAX,
     PRODUCED_BYTES_PER_ITERATION,
     REQUESTS_PER_TURN,
     Intake,
@@ -223,6 +224,7 @@ def test_producers_together_get_a_bounded_share_of_each_iteration_and_keep_their
 
     async def scenario():
         async with running_server(serve_unanswered) as f, asyncio.timeout(PATIENCE_S):
+            f.clock.stop()
             for client in [await f.client() for _ in range(20)]:
                 for _ in range(10):
                     client.send(0, 9, request)
@@ -237,12 +239,13 @@ def test_producers_together_get_a_bounded_share_of_each_iteration_and_keep_their
     assert 200 * batches * (batch_bytes + BYTES_PER_BATCH) / (busy[-1] - busy[0]) <= 1.2 * PRODUCED_BYTES_PER_ITERATION
 
 
-def test_a_large_produce_request_is_paid_for_by_later_iterations_and_the_wait_is_counted():
-    now, admitted_at = [0.0], []
+@pytest.mark.parametrize(("iteration_ms", "limit"), [(1, PRODUCED_BYTES_PER_ITERATION), (50, PRODUCED_BYTES_MAX)])
+def test_a_large_produce_request_is_paid_for_by_later_iterations_and_the_wait_is_counted(iteration_ms, limit):
+    now, admitted_at = [0], []
 
     async def scenario():
-        intake = Intake(lambda: now[0])
-        assert intake.admits(5 * PRODUCED_BYTES_PER_ITERATION, pytest.fail)
+        intake = Intake(lambda: now[0] * iteration_ms / 1000)
+        assert intake.admits(5 * limit, pytest.fail)
         assert not intake.admits(100, lambda: admitted_at.append(now[0]))
         for _ in range(10):
             now[0] += 1
@@ -252,4 +255,5 @@ def test_a_large_produce_request_is_paid_for_by_later_iterations_and_the_wait_is
 
     intake = asyncio.run(scenario())
     assert admitted_at == [6]
-    assert (intake.requests_total, intake.waited_seconds_total, intake.backlog_seconds_total) == (3, 5, 5)
+    assert intake.requests_total == 3
+    assert (intake.waited_seconds_total, intake.backlog_seconds_total) == pytest.approx([5 * iteration_ms / 1000] * 2)

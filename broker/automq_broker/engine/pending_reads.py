@@ -8,6 +8,7 @@ Afterwards it is *kept*, within the limits below, until a fetch delivers its rec
 """
 
 import asyncio
+import math
 from collections.abc import Collection
 from functools import partial
 from typing import Final, NamedTuple, Self
@@ -253,12 +254,13 @@ class PendingReads:
             self._drop(oldest)
         return True
 
-    def _expire_later(self, read: PendingRead) -> None:
+    def _expire_later(self, read: PendingRead, reached: float = -math.inf) -> None:
+        """Drops the read if its time to live ended at `reached`, the deadline of the timer that calls this."""
         due = read.used_at + ABANDONED_S if read.is_running else read.ended_at + KEPT_S
-        if read.expiry is not None and due <= read.expiry.when():
+        if due <= reached:
             self._drop(read)
         else:
-            read.expiry = asyncio.get_running_loop().call_at(due, self._expire_later, read)
+            read.expiry = asyncio.get_running_loop().call_at(due, self._expire_later, read, due)
 
     def _unkeep(self, read: PendingRead) -> None:
         if read.expiry is not None:

@@ -218,10 +218,13 @@ def _limit_interleaved(asks: list[Ask], budget_bytes: int, context: RequestConte
     """Sets each partition's `max_bytes`, and returns those that `engine.fetch_limits` has chosen.
 
     A partition with a pending read keeps the client's limit, so that its result fits and a slow read holds back no other.
+    One that waits for the end of a transaction does not advance, so the others must not wait for it.
     """
     engine, wanted = context.services.engine, []
     for ask in asks:
-        if ask.partition is not None and engine.pending_reads.find(ask.position) is None:
+        if ask.partition is None or ask.want.fetch_offset >= ask.partition.log.readable_end(ask.isolation):
+            continue
+        if engine.pending_reads.find(ask.position) is None:
             wanted.append(Wanted(ask.partition, ask.want.fetch_offset, ask.want.partition_max_bytes))
     limits = wal_limits(engine.cache, wanted, budget_bytes)
     limits |= bucket_limits(engine.cache, engine.metadata.state, wanted, budget_bytes)

@@ -17,24 +17,31 @@ USUAL_IN_FLIGHT: Final = 5
 """What Kafka's clients send ahead. A connection that had nothing left at hand may take as many without asking."""
 
 PRODUCED_BYTES_PER_ITERATION: Final = 96 * 1024
-"""The limit for all producers together. It must stay well below the 256 KiB that a consumer's socket takes at once."""
+"""The limit for all producers together, in an iteration of usual length."""
+
+PRODUCED_BYTES_PER_S: Final = 32_000_000
+"""A longer iteration raises the limit at this rate, so that many consumers that catch up do not starve the producers."""
+
+PRODUCED_BYTES_MAX: Final = 256 * 1024
+"""The limit never exceeds what a consumer's socket takes at once."""
 
 BYTES_PER_BATCH: Final = 256
 """What each batch counts beside its size. Without it an iteration could take a thousand batches and last 10 ms."""
 
 
 class Intake:
-    """A first-in, first-out queue that admits a fixed amount of Produce work per iteration of the event loop.
+    """A first-in, first-out queue that admits a limited amount of Produce work per iteration of the event loop.
 
     A request is always served whole. If it exceeds the limit, the following iterations admit that much less.
     """
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
+        self._limit_bytes = PRODUCED_BYTES_PER_ITERATION
         self._debt_bytes = 0
         self._waiting: deque[tuple[int, float, Callable[[], None]]] = deque()
         self._is_scheduled = False
-        self._backlog_counted_at = 0.0
+        self._scheduled_at = self._backlog_counted_at = 0.0
         self.requests_total = 0
         self.waited_seconds_total = 0.0
         """The sum of the times that requests spent in the queue."""
@@ -43,7 +50,7 @@ class Intake:
 
     def admits(self, size_bytes: int, resume: Callable[[], None]) -> bool:
         """Whether a request may be served now. If not, it is queued, and `resume` is called once it is admitted."""
-        if self._waiting or self._debt_bytes >= PRODUCED_BYTES_PER_ITERATION:
+        if self._waiting or self._debt_bytes >= self._limit_bytes:
             now = self._monotonic()
             if not self._waiting:
                 self._backlog_counted_at = now
@@ -60,23 +67,24 @@ class Intake:
     def _charge(self, size_bytes: int) -> None:
         self._debt_bytes += size_bytes
         if not self._is_scheduled:
-            self._is_scheduled = True
+            self._is_scheduled, self._scheduled_at = True, self._monotonic()
             asyncio.get_running_loop().call_soon(self._next_iteration)
 
     def _next_iteration(self) -> None:
-        loop, waiting = asyncio.get_running_loop(), self._waiting
-        self._debt_bytes = max(0, self._debt_bytes - PRODUCED_BYTES_PER_ITERATION)
+        loop, waiting, now = asyncio.get_running_loop(), self._waiting, self._monotonic()
+        earned_bytes = int((now - self._scheduled_at) * PRODUCED_BYTES_PER_S)
+        self._limit_bytes = min(max(PRODUCED_BYTES_PER_ITERATION, earned_bytes), PRODUCED_BYTES_MAX)
+        self._debt_bytes = max(0, self._debt_bytes - self._limit_bytes)
         if waiting:
-            now = self._monotonic()
             self.backlog_seconds_total += now - self._backlog_counted_at
             self._backlog_counted_at = now
-            while waiting and self._debt_bytes < PRODUCED_BYTES_PER_ITERATION:
+            while waiting and self._debt_bytes < self._limit_bytes:
                 size_bytes, since, resume = waiting.popleft()
                 self._debt_bytes += size_bytes
                 self.requests_total += 1
                 self.waited_seconds_total += now - since
                 loop.call_soon(resume)  # one callback each, so that a failure affects no other connection
-        self._is_scheduled = self._debt_bytes > 0
+        self._is_scheduled, self._scheduled_at = self._debt_bytes > 0, now
         if self._is_scheduled:
             loop.call_soon(self._next_iteration)
 
@@ -100,4 +108,12 @@ class Rations:
             loop.call_soon(go_on, ration)  # a callback each, so that one that fails strands no other
 
 
-__all__ = ["PRODUCED_BYTES_PER_ITERATION", "REQUESTS_PER_TURN", "USUAL_IN_FLIGHT", "Intake", "Rations"]
+__all__ = [
+    "BYTES_PER_BATCH",
+    "PRODUCED_BYTES_MAX",
+    "PRODUCED_BYTES_PER_ITERATION",
+    "REQUESTS_PER_TURN",
+    "USUAL_IN_FLIGHT",
+    "Intake",
+    "Rations",
+]
