@@ -356,7 +356,7 @@ class Appender:
     def _acknowledge(self, group: _Group) -> None:
         """Make the batches of a durable group readable, once for each partition, and acknowledge them."""
         self.write_seconds.observe(self._loop.time() - group.started_at)
-        awaited = []
+        awaited, group_batches, group_bytes = [], 0, 0
         for partition, batches in group.batches.items():
             if not partition.is_held:
                 continue
@@ -364,12 +364,14 @@ class Appender:
             log.durable_to(last[0] + last[1] + 1)
             size = self._cache.append_rows(partition.stream_id, batches)
             partition.batches_in += len(batches)
-            self.batches_total += len(batches)
-            self.bytes_total += size
+            group_batches += len(batches)
+            group_bytes += size
             if partition.is_internal or log.is_compacted:
                 self.compacted_bytes_total += size
             if partition.waits:
                 awaited.append((partition, size))
+        self.batches_total += group_batches
+        self.bytes_total += group_bytes
         for ack in group.acks:
             ack()
         # COST: fetches are woken last, or each ack would wait for the answers to all consumers of its partition.

@@ -19,9 +19,8 @@ from automq_broker.engine.partition import Partition
 from automq_broker.engine.validation import Validator, is_stored_as_sent
 from automq_broker.log.partition import NOT_USUAL
 from automq_broker.ports import Clock
-from automq_broker.wire.apis.k00_produce import PartitionProduceData, PartitionProduceResponse
+from automq_broker.wire.apis.k00_produce import PartitionProduceData
 from automq_broker.wire.batches import BATCH_HEADER_BYTES, CHECKED_FROM, HEADER, LOG_OVERHEAD_BYTES
-from automq_broker.wire.produce import response_row
 
 Filter = Callable[[Partition, PartitionProduceData], bool]
 """A further condition that a batch with a whole header must meet for the fast path."""
@@ -52,14 +51,14 @@ class FastAppender:
         self,
         topic: str,
         batches: Iterator[PartitionProduceData],
-        rows: list[PartitionProduceResponse],
+        accepted: list[tuple[int, int, int]],
         attributes: frozenset[int],
         passes: Filter | None,
     ) -> PartitionProduceData | None:
         """Append batches from the iterator up to the first unusual one, and return that one; None at the end.
 
-        `rows` gets the response for each appended batch, which must not be sent before `Appender.when_durable` calls back.
-        `attributes` are the values of the header's field that this request may use.
+        `accepted` gets the partition index, base offset and log start offset of each appended batch. The client must not
+        be told before `Appender.when_durable` calls back. `attributes` are the header values that the request may use.
         """
         now_ms, free_bytes = self._clock.now_ms(), self._admission.bytes_without_waiting()
         for data in batches:
@@ -86,7 +85,7 @@ class FastAppender:
                 return data
             self._appender.write(partition, batch, base_offset, header[_COUNT], header[_MAX_TIMESTAMP])
             partition.bytes_in += size
-            rows.append(response_row(data.index, base_offset, log.start_offset))
+            accepted.append((data.index, base_offset, log.start_offset))
         return None
 
 

@@ -18,6 +18,7 @@ appends them, and then refuses the parts in which Java's producer sends that bat
 
 from collections.abc import Iterator
 from functools import partial
+from itertools import starmap
 
 from automq_broker.engine.append import Done
 from automq_broker.engine.joining import Transacting
@@ -44,7 +45,7 @@ from automq_broker.wire.apis.k00_produce import (
 )
 from automq_broker.wire.batches import BATCH_HEADER_BYTES, COMPRESSION_MASK, MAGIC, TRANSACTIONAL
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.produce import response_row, response_topic
+from automq_broker.wire.produce import AcceptedRows, response_row, response_topic
 
 _ZSTD, _ZSTD_SINCE = 4, 7
 _CODECS, _CODECS_BEFORE_ZSTD = frozenset(range(_ZSTD + 1)), frozenset(range(_ZSTD))
@@ -129,16 +130,21 @@ def _append_usual(
     """Append a topic's next batches on the fast path. Returns the first that needs `_produce`, or None at the end."""
     if isinstance(name, ClientFault):
         return next(batches, None)
-    context, rows = pending.context, topic.partition_responses
+    context = pending.context
     attributes = _CODECS if context.api_version >= _ZSTD_SINCE else _CODECS_BEFORE_ZSTD
     is_transactional = bool(request.transactional_id) and has_transactions(context)
     if is_transactional:
         attributes = frozenset(codec | TRANSACTIONAL for codec in attributes)
     has_refusals = context.connection_id in context.services.refused_batches.connections
     passes = partial(_waits_for_nothing, topic, context) if is_transactional or has_refusals else None
-    before = len(rows)
-    unusual = context.services.engine.fast_appender.append(name, batches, rows, attributes, passes)
-    pending.has_usual |= len(rows) > before
+    accepted: list[tuple[int, int, int]] = []
+    unusual = context.services.engine.fast_appender.append(name, batches, accepted, attributes, passes)
+    if accepted:
+        pending.has_usual = True
+        if unusual is None and not topic.partition_responses:
+            topic.partition_responses = AcceptedRows(accepted)
+        else:
+            topic.partition_responses += starmap(response_row, accepted)
     return unusual
 
 

@@ -21,6 +21,7 @@ from automq_broker.log.admission import (
 )
 from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.producers import ProducerStates
+from automq_broker.log.transactions import ALL_STABLE
 from automq_broker.wire.batches import LOG_OVERHEAD_BYTES, MAGIC, TRANSACTIONAL, BatchHeader
 from automq_broker.wire.markers import Marker
 
@@ -253,7 +254,8 @@ class PartitionLog:
         if offset <= self.high_watermark:
             return False
         self.high_watermark = offset  # type: ignore[assignment]  # COST: Offset() is a call
-        self._transactions.settle(offset)
+        if self._transactions.first_unstable != ALL_STABLE:  # COST: most logs have no transactions
+            self._transactions.settle(offset)
         return True
 
     def advance_start(self, offset: Offset) -> bool:

@@ -16,13 +16,13 @@ REQUESTS_PER_TURN: Final = 128
 USUAL_IN_FLIGHT: Final = 5
 """What Kafka's clients send ahead. A connection that had nothing left at hand may take as many without asking."""
 
-PRODUCED_BYTES_PER_ITERATION: Final = 96 * 1024
+PRODUCED_BYTES_PER_ITERATION: Final = 256 * 1024
 """The limit for all producers together, in an iteration of usual length."""
 
 PRODUCED_BYTES_PER_S: Final = 32_000_000
 """A longer iteration raises the limit at this rate, so that many consumers that catch up do not starve the producers."""
 
-PRODUCED_BYTES_MAX: Final = 256 * 1024
+PRODUCED_BYTES_MAX: Final = 512 * 1024
 """The limit never exceeds what a consumer's socket takes at once."""
 
 BYTES_PER_BATCH: Final = 256

@@ -95,7 +95,10 @@ def _flexible_partitions(view: memoryview, position: int, count: int) -> tuple[l
         length = view[position + 4]
         position += 5
         if length > 0x7F:
-            length, position = long_uvarint(view, position)
+            if (second := view[position]) < 0x80:  # COST: every batch below 16 KiB, without a call
+                length, position = length - 0x80 + (second << 7), position + 1
+            else:
+                length, position = long_uvarint(view, position)
         if length:
             end = position + length - 1
             if end > frame_end:
@@ -185,6 +188,26 @@ def response_row(index: int, base_offset: int = 0, log_start_offset: int = -1) -
     return row
 
 
+class AcceptedRows:
+    """Rows of a topic whose batches were all appended with their own timestamps. They replace its list of messages.
+
+    COST: a tuple is made and encoded in a third of the time of a PartitionProduceResponse.
+    """
+
+    __slots__ = ("tuples",)
+
+    def __init__(self, tuples: list[tuple[int, int, int]]) -> None:
+        self.tuples = tuples
+        """Index, base offset and log start offset."""
+
+    def __len__(self) -> int:
+        return len(self.tuples)
+
+    def __getitem__(self, place: int) -> PartitionProduceResponse:
+        """A copy of one row as the message that it stands for."""
+        return response_row(*self.tuples[place])
+
+
 # --- the response -------------------------------------------------------------------------------------------------
 
 _ROW_V5 = struct.Struct(">ihqqq")
@@ -193,6 +216,9 @@ _ROW_V5 = struct.Struct(">ihqqq")
 _ROW_V8 = struct.Struct(">ihqqqih")
 _ROW_FLEXIBLE = struct.Struct(">ihqqqBBB")
 """The same, then no record errors and no error message; in flexible versions also no tagged field."""
+
+_ROW_ACCEPTED = struct.Struct(">i2xqqqB2x")
+"""A flexible row with its zeros left to the padding."""
 
 
 def encode_response(sink: Sink, message: ProduceResponse, version: int) -> None:
@@ -227,7 +253,11 @@ def _encode_flexible(sink: Sink, message: ProduceResponse, version: int) -> None
         head.append(0)
 
 
-def _write_flexible_rows(sink: Sink, rows: list[PartitionProduceResponse], version: int) -> None:
+def _write_flexible_rows(sink: Sink, rows: list[PartitionProduceResponse] | AcceptedRows, version: int) -> None:
+    if isinstance(rows, AcceptedRows):
+        for index, base_offset, start in rows.tuples:
+            sink.head += _ROW_ACCEPTED.pack(index, base_offset, -1, start, 1)
+        return
     for row in rows:
         if row.record_errors or row.error_message is not None or row.current_leader is not _NO_LEADER:
             codec.struct_codec(PartitionProduceResponse, version).write(sink, row)
@@ -259,4 +289,4 @@ def _write_plain_row(sink: Sink, row: PartitionProduceResponse, version: int) ->
         codec.struct_codec(PartitionProduceResponse, version).write(sink, row)
 
 
-__all__ = ["batch_count", "decode_request", "encode_response", "response_row", "response_topic"]
+__all__ = ["AcceptedRows", "batch_count", "decode_request", "encode_response", "response_row", "response_topic"]
