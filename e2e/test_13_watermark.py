@@ -28,7 +28,7 @@ PRESSING_RATE = 1500.0
 CPU_BOUND: dict[str, Any] = {
     "brokers": {
         "replicas": 2,
-        "resources": {"requests": {"memory": "1Gi"}, "limits": {"cpu": "200m", "memory": "1Gi"}},
+        "resources": {"requests": {"memory": "1Gi"}, "limits": {"cpu": "100m", "memory": "1Gi"}},
     },
     "autoscaling": {
         "mode": "Watermark",
@@ -38,7 +38,7 @@ CPU_BOUND: dict[str, Any] = {
         "windows": {"scaleOutSeconds": 30, "scaleInSeconds": 60, "pauseAfterScaleInSeconds": 60},
     },
 }
-"""Brokers with a fifth of a core each, and the network of an m6i.large."""
+"""Brokers with a tenth of a core each, and the network of an m6i.large."""
 SMALL_BATCH_RATE = 1500.0
 HELD_SECONDS = 180
 """Three times the window and the pause of a scale-in."""
@@ -95,10 +95,8 @@ def test_a_cpu_bound_cluster_grows_and_does_not_shrink_while_the_load_lasts(
         time.sleep(10)
     assert status(kubectl)["scaling"]["limitingResource"] == "Processing"
 
-    clients.judge()
-    began = time.monotonic()
+    clients.judge()  # it ends the load
     waiting.until(lambda: wanted(kubectl) == 2, "two brokers are wanted", seconds=budgets.WATERMARK_IN)
-    figure("CPU-bound load ends -> fewer brokers are wanted", time.monotonic() - began)
 
 
 def test_kubernetes_own_autoscaler_scales_by_what_the_status_says(
