@@ -17,13 +17,15 @@ USUAL_IN_FLIGHT: Final = 5
 """What Kafka's clients send ahead. A connection that had nothing left at hand may take as many without asking."""
 
 PRODUCED_BYTES_PER_ITERATION: Final = 256 * 1024
-"""The limit for all producers together, in an iteration of usual length."""
+"""The limit for all producers together, in an iteration of usual length.
+
+COST: 96 KiB took a fifth more CPU time per batch."""
 
 PRODUCED_BYTES_PER_S: Final = 32_000_000
 """A longer iteration raises the limit at this rate, so that many consumers that catch up do not starve the producers."""
 
 PRODUCED_BYTES_MAX: Final = 512 * 1024
-"""The limit never exceeds what a consumer's socket takes at once."""
+"""The limit never exceeds what a consumer's socket takes at once: Linux doubles the smallest send buffer that is set here."""
 
 BYTES_PER_BATCH: Final = 256
 """What each batch counts beside its size. Without it an iteration could take a thousand batches and last 10 ms."""
