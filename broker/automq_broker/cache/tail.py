@@ -185,15 +185,18 @@ class TailCache:
         if start < stream.head or stream.lsn[start] < self._blocks.held_from:
             return None
         end = len(base) if limit_offset >= stream.end else stream.position(limit_offset)
+        if end <= start:
+            return None
+        if end - start == 1:  # COST: the usual case for a consumer of many partitions, without slices of columns
+            size = stream.size[start]
+            return self._blocks.bodies((stream.lsn[start],), (size,)), size, base[start] + stream.delta[start] + 1
         if end - start > _BATCHES_PER_READ_MAX:
             end = start + _BATCHES_PER_READ_MAX
         sizes = stream.size[start:end]
         size = sum(sizes)
-        if size > max_bytes and end - start > 1:
+        if size > max_bytes:
             del sizes[max(1, bisect_right(list(accumulate(sizes)), max_bytes)) :]
             end, size = start + len(sizes), sum(sizes)
-        if not size:
-            return None
         return self._blocks.bodies(stream.lsn[start:end], sizes), size, base[end - 1] + stream.delta[end - 1] + 1
 
     def extend(self, stream_id: StreamId, run: BatchRun) -> None:

@@ -89,32 +89,32 @@ def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _R
         )
         for want, partition in zip(topic.partitions, partitions, strict=True):
             log, offset = partition.log, want.fetch_offset
+            epoch, start, high_watermark = log.leader_epoch, log.start_offset, log.high_watermark
             if not (
                 partition.is_open
+                and start <= offset <= high_watermark
+                and want.current_leader_epoch in (epoch, -1)
+                and want.last_fetched_epoch in (epoch, -1)
                 and log.is_stability_known
-                and want.current_leader_epoch in (log.leader_epoch, -1)
-                and want.last_fetched_epoch in (log.leader_epoch, -1)
-                and log.start_offset <= offset <= log.high_watermark
             ):
                 return None
-            end, stable = log.high_watermark, log.last_stable_offset
+            end, stable = high_watermark, log.last_stable_offset
             if is_committed and stable < end:
                 end, read.has_open_transaction = stable, True
             if offset >= end:
-                rows.tuples.append((want.partition, log.high_watermark, stable, log.start_offset, 0, ()))
+                rows.tuples.append((want.partition, high_watermark, stable, start, 0, ()))
                 continue
-            limit = min(want.partition_max_bytes, budget.left - read.size_bytes)
-            found = views(partition.stream_id, offset, end, limit)
+            found = views(partition.stream_id, offset, end, want.partition_max_bytes)
             if found is None or (is_committed and not log.producers.transactions.is_free_of_aborts(offset, end)):
                 return None
             segments, size, next_offset = found
-            if next_offset < end or size > limit:
+            read.size_bytes += size
+            if next_offset < end or size > want.partition_max_bytes or read.size_bytes > budget.left:
                 return None
             if budget.room <= COPIED_BYTES_MAX:
                 segments = [memoryview(b"".join(segments))]
-            rows.tuples.append((want.partition, log.high_watermark, stable, log.start_offset, size, segments))
+            rows.tuples.append((want.partition, high_watermark, stable, start, size, segments))
             read.sizes.append((partition, size))
-            read.size_bytes += size
     return read
 
 

@@ -188,14 +188,16 @@ def seal_records(
 
     `bodies` has the whole body of each record that is not a Kafka batch. COST: for batches, `record_crc` is written out.
     """
-    crcs = []
+    crcs, covered, pack_into = [], RECORD_HEADER_BYTES + BATCH_CRC_FROM, _BLOCK_CRC.pack_into
+    first_page, low_generation = lsn // BLOCK_ALIGNMENT, generation & 0xFFFFFFFF
     for at in positions:
         if at in bodies:
             crc = record_crc(block, at, lsn + at, generation, bodies[at])
         else:
-            seed = ((lsn + at) // BLOCK_ALIGNMENT ^ generation) & 0xFFFFFFFF
-            crc = crc32c(block[at + 4 : at + RECORD_HEADER_BYTES + BATCH_CRC_FROM], seed)
-        _BLOCK_CRC.pack_into(block, at, crc)
+            crc = crc32c(
+                block[at + 4 : at + covered], (first_page + at // BLOCK_ALIGNMENT ^ low_generation) & 0xFFFFFFFF
+            )
+        pack_into(block, at, crc)
         crcs.append(crc)
     return crcs
 
