@@ -73,7 +73,9 @@ class Peer(Protocol):
     software_version: str
 
     fetches_next: object
-    """The partition with which the next Fetch begins, as the last one left it out for want of room; None if none was."""
+    """The partition with which the next Fetch begins, as the last one left it out for want of room.
+
+    None if the last response had everything; only then is the fast path tried."""
 
     end_long_poll: Callable[[], None] | None
     """Has its Fetch answered now, if that still waits for records."""

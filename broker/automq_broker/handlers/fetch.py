@@ -43,6 +43,9 @@ from automq_broker.wire.codes import ErrorCode
 
 _NO_SESSION = 0
 
+_BEHIND = object()
+"""A `Peer.fetches_next` that names no partition. COST: the fast path would read in vain for a consumer that is behind."""
+
 _SLOW_READS_MAX = 128
 """Partitions with few records take at least this part of an answer: other readers' GETs queue behind theirs."""
 
@@ -88,7 +91,7 @@ def _in_turn(asks: list[Ask], context: RequestContext) -> list[Ask]:
     Many clients ask in the same order every time, and count on max_bytes being enough for all.
     """
     first = context.peer.fetches_next
-    if first is not None:
+    if first is not None and first is not _BEHIND:
         for place, ask in enumerate(asks):
             if ask.name == first:
                 return asks[place:] + asks[:place]
@@ -99,7 +102,8 @@ def _finished(response: FetchResponse, asks: list[Ask], budget: Budget, context:
     for ask in asks:
         if ask.size_bytes and ask.partition is not None:
             ask.partition.bytes_out += ask.size_bytes
-    context.peer.fetches_next = next((ask.name for ask in asks[1:] if ask.is_short), None) if budget.is_cut else None
+    left_out = next((ask.name for ask in asks[1:] if ask.is_short), None) if budget.is_cut else None
+    context.peer.fetches_next = _BEHIND if left_out is None and budget.unfilled else left_out
     return response
 
 
