@@ -5,10 +5,10 @@
 
 from typing import Final
 
-CPU_US_PER_PRODUCED_BATCH: Final = 15.0
-"""Microseconds for a produced batch of any size, its upload included."""
+CPU_US_PER_PRODUCED_BATCH: Final = 21.0
+"""Microseconds for a produced batch of any size, its upload included. Its bytes count separately."""
 
-CPU_US_PER_READ_BATCH: Final = 3.0
+CPU_US_PER_READ_BATCH: Final = 2.7
 """Microseconds for a batch of any size, for each consumer that reads it."""
 
 CPU_S_PER_PRODUCED_GB: Final = 1.74
