@@ -189,7 +189,7 @@ MUTANTS = {
             ),
         ),
         ("I15", "I16"),
-        first_seed=16,
+        first_seed=82,
     ),
     "a pace that idle time spoils": Mutant(
         (
