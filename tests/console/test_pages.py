@@ -431,5 +431,5 @@ def test_an_open_page_tells_of_a_broker_that_hangs_dies_and_is_taken_over(page: 
     page.get_by_label("Search decisions").fill(granted.locator("td").first.inner_text())
     expect(granted).to_have_count(1)
     press(page, "Dry run")
-    expect(page.locator(".pair", has_text="Broker 1")).to_have_count(3)
+    expect(page.locator(".pair", has_text="Broker 1")).to_have_count(4)  # batches, bytes in, bytes out, leaders
     assert_accessible(page)
