@@ -21,7 +21,7 @@ class Blocks:
         """How far a record's body lies behind its LSN, and behind the start of a block into which it goes on."""
         self._record_header_bytes = record_header_bytes
         self._block_header_bytes = block_header_bytes
-        self._lsns: list[int] = []  # COST: a list is searched in a third of the time of an array
+        self._lsns: list[int] = []  # COST: bisect is quicker on a list than on an array
         self._views: list[memoryview | None] = []
         self._head = 0
         self.held_from: int = NOTHING_HELD

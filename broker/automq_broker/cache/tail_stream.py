@@ -38,7 +38,7 @@ class TailStream:
 
     def __init__(self, stream_id: StreamId, base_offset: Offset) -> None:
         self.stream_id = stream_id
-        # COST: an unsigned array appends in a third of the time of a signed one.
+        # COST: CPython appends to an unsigned array faster than to a signed one.
         self.base = array("Q")
         self.delta = array("I")
         self.lsn = array("Q")

@@ -187,7 +187,7 @@ class PartitionLog:
         return Accepted(base_offset, last_offset, now_ms if is_log_append_time else -1)
 
     def prepare_usual(self, fields: tuple[int, ...], now_ms: int) -> Offset:
-        """Do what `prepare` does for the usual batch, at a third of the cost, and return its base offset.
+        """Do what `prepare` does for the usual batch, without making an object, and return its base offset.
 
         `fields` are those of a BatchHeader. The usual batch is valid, keeps its own timestamps, and is the next one of
         its producer. For any other batch this returns NOT_USUAL and changes nothing, and `prepare` decides.

@@ -209,7 +209,7 @@ def response_row(index: int, aborted: list[AbortedTransaction] | None) -> Partit
 class PlainRows:
     """Rows of a topic that have no error, tagged field or aborted transaction. They replace its list of PartitionData.
 
-    Only for versions from PLAIN_ROWS_FROM. COST: a tuple is made and encoded in a third of the time of a PartitionData.
+    Only for versions from PLAIN_ROWS_FROM. COST: a tuple is quicker to make and to encode than a PartitionData.
     """
 
     __slots__ = ("is_read_committed", "tuples")

@@ -191,7 +191,7 @@ def response_row(index: int, base_offset: int = 0, log_start_offset: int = -1) -
 class AcceptedRows:
     """Rows of a topic whose batches were all appended with their own timestamps. They replace its list of messages.
 
-    COST: a tuple is made and encoded in a third of the time of a PartitionProduceResponse.
+    COST: a tuple is quicker to make and to encode than a PartitionProduceResponse.
     """
 
     __slots__ = ("tuples",)

@@ -194,7 +194,7 @@ def largest_delta_if_keyed(batch: Buffer, count: int) -> int:
     """Return the largest timestamp delta of an uncompressed batch whose `count` records are well-formed and have keys.
 
     Returns -1 for any other batch, and for some rare good ones: a negative delta, or a varint of unusual length.
-    `iter_glances` decides on those. COST: a fifth of what that takes.
+    `iter_glances` decides on those. COST: this makes no call for the usual record.
     """
     position, largest = BATCH_HEADER_BYTES, 0
     try:
