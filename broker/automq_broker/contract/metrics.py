@@ -398,6 +398,46 @@ TRANSACTION_AGE = _gauge(
     "Age of the oldest transaction that is open or completing. read_committed consumers wait for it.",
 )
 
+# --- links: the active controller reports the gauges, and each broker counts its own work
+LINK_TOPICS = _gauge("automq_link_topics", "Topics of a link, by state.", "link", "state")
+LINK_FAILED_TOPICS = _gauge("automq_link_failed_topics", "Failed topics of a link, by reason.", "link", "reason")
+LINK_GROUPS = _gauge("automq_link_groups", "Consumer groups that a link covers, by state.", "link", "state")
+LINK_PAUSED = _gauge("automq_link_paused", "1 while the whole link is paused.", "link")
+LINK_SOURCE_REACHABLE = _gauge(
+    "automq_link_source_reachable", "1 if the source answered the last measurement, and is the same cluster.", "link"
+)
+LINK_LAG = _gauge(
+    "automq_link_lag_seconds",
+    "Age of the newest source end offsets that all copied topics have reached. It grows while the source is away.",
+    "link",
+)
+LINK_LAG_OFFSETS = _gauge("automq_link_lag_offsets", "Offsets that the source has and the copy lacks.", "link")
+LINK_RETENTION_USED = _gauge(
+    "automq_link_lag_retention_ratio",
+    "Largest ratio of a topic's lag to the source's retention.ms, or delete.retention.ms if it is compacted. "
+    "At 1 the source deletes what was not copied.",
+    "link",
+)
+LINK_STRAY_OFFSETS = _gauge(
+    "automq_link_stray_offsets", "Offsets written at the source to topics that were already promoted.", "link"
+)
+LINK_CUTOVER = _gauge(
+    "automq_link_cutover_seconds", "Duration of the last cut-over that this controller completed.", "link"
+)
+LINK_BYTES = _counter("automq_link_bytes_total", "Bytes that this broker copied from the source.", "link")
+LINK_FORWARDED_BYTES = _counter(
+    "automq_link_forwarded_bytes_total", "Bytes of producers that this broker forwarded to the source.", "link"
+)
+LINK_SKIPPED_OFFSETS = _counter(
+    "automq_link_skipped_offsets_total", "Offsets that the source deleted before this broker had copied them.", "link"
+)
+LINK_SOURCE_ERRORS = _counter(
+    "automq_link_source_errors_total", "Failed requests of this broker to the source.", "link", "reason"
+)
+LINK_GROUP_SYNC_AGE = _gauge(
+    "automq_link_group_sync_age_seconds", "Time since this broker last copied the offsets of its groups.", "link"
+)
+
 # --- client metrics (KIP-714)
 _OF_CLIENTS = ("client_id", "client_instance_id", "name", "attributes")
 CLIENT_GAUGE = _gauge("automq_client_gauge", "Latest value of a gauge that a client pushed.", *_OF_CLIENTS)

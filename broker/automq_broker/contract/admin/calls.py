@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from automq_broker.contract.admin import links
 from automq_broker.contract.admin.changes import (
     Balanced,
     BalanceRequest,
@@ -123,6 +124,43 @@ SCALING = _post("scaling", ScalingRequest, Decision, "Record a change in the num
 SWEEP = _post(
     "sweep", SweepRequest, Swept, "Find orphaned objects in the bucket, and delete them if the request confirms it."
 )
+LINKS = _get("links", links.Links, "List links with a summary of their topics and groups.")
+LINK_STATUS = _get(
+    "link-status",
+    links.LinkStatus,
+    "Get the state and progress of a link's topics, one page at a time.",
+    link={"type": "string", "pattern": links.LINK_NAME_PATTERN},
+    after={"type": "string", "pattern": "^[a-zA-Z0-9._-]{0,249}$"},
+    limit={"type": "integer", "minimum": 1, "maximum": PAGE_ROWS_MAX},
+)
+CHECK_LINK = _post("check-link", links.CheckLinkRequest, links.LinkChecked, "Report what a link would copy.")
+APPLY_LINKS = _post("apply-links", links.LinksRequest, links.LinksChanged, "Create, change and delete links.")
+VERIFY_LINK = _post(
+    "verify-link", links.VerifyLinkRequest, links.LinkVerified, "Compare linked topics' batches with the source's."
+)
+PROMOTE_LINK = _post("promote-link", links.PromoteRequest, links.LinkActed, "Start the cut-over of linked topics.")
+FAILOVER_LINK = _post(
+    "failover-link", links.FailoverRequest, links.LinkActed, "Make linked topics writable without the source."
+)
+REVERSE_LINK = _post(
+    "reverse-link", links.ReverseRequest, links.LinkActed, "Stop writes to topics and make them copies of the source."
+)
+CHANGE_LINK = _post(
+    "change-link", links.ChangeLinkRequest, links.LinkActed, "Pause, resume, abort, recopy, drop, or move groups."
+)
+
+LINK_CALLS: Final = (
+    LINKS,
+    LINK_STATUS,
+    CHECK_LINK,
+    APPLY_LINKS,
+    VERIFY_LINK,
+    PROMOTE_LINK,
+    FAILOVER_LINK,
+    REVERSE_LINK,
+    CHANGE_LINK,
+)
+"""The calls about links, whose models are in `links`."""
 
 CALLS: Final = (
     CLUSTER,
@@ -147,6 +185,7 @@ CALLS: Final = (
     SWEEP,
     USERS,
     SCALING,
+    *LINK_CALLS,
 )
 """All calls, in the order in which they are documented."""
 
@@ -154,26 +193,36 @@ CALLS: Final = (
 __all__ = [
     "ACCEPT_WAL_LOSS",
     "ADOPT_DONE",
+    "APPLY_LINKS",
     "APPLY_TOPICS",
     "BALANCE",
     "BROKERS",
     "CALLS",
+    "CHANGE_LINK",
+    "CHECK_LINK",
     "CLUSTER",
     "CONFIGS",
     "COST",
     "DECISIONS",
     "DRAIN",
+    "FAILOVER_LINK",
     "FEATURES",
     "FENCE",
     "FORGET",
+    "LINKS",
+    "LINK_CALLS",
+    "LINK_STATUS",
     "MOVES",
     "PARTITIONS",
+    "PROMOTE_LINK",
     "RECOVERIES",
     "RESCUE",
+    "REVERSE_LINK",
     "SCALING",
     "STOP_CLUSTER",
     "SWEEP",
     "TOPICS",
     "USERS",
+    "VERIFY_LINK",
     "Call",
 ]

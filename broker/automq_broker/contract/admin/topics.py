@@ -22,6 +22,7 @@ class Topic(Answer):
     partitions: int
     is_internal: bool
     configs: dict[str, str] = Field(description="Configs set on the topic. All others use the broker defaults.")
+    link: str = Field(default="", description="The link that copies this topic. Empty once the topic is promoted.")
 
 
 class Topics(Answer):
