@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.records import ConfigsChanged
-from automq_broker.metadata.rows import NodeStatus, ResourceType
+from automq_broker.metadata.rows import LINKS_RESOURCE, NodeStatus, ResourceType
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode
 
@@ -31,6 +31,9 @@ SHARE_VERSION: Final = "share.version"
 
 STREAMS_VERSION: Final = "streams.version"
 """Level 1 enables streams groups (KIP-1071)."""
+
+LINK_VERSION: Final = "link.version"
+"""Level 1 enables cluster links. It is raised when the first link is created, so other clusters can go back a release."""
 
 _RESOURCE_NAME: Final = "features"
 _EPOCH: Final = "epoch"
@@ -60,6 +63,7 @@ FEATURES: Final[Mapping[str, Feature]] = {
     GROUP_VERSION: Feature(lowest=0, highest=1, first=0),
     SHARE_VERSION: Feature(lowest=0, highest=1, first=0),
     STREAMS_VERSION: Feature(lowest=0, highest=1, first=0),
+    LINK_VERSION: Feature(lowest=0, highest=1, first=0),
 }
 """The features that this release supports. Levels of metadata.version are Kafka's: 7 is 3.3-IV3, 30 is 4.3-IV0."""
 
@@ -166,7 +170,8 @@ def change(
         *((f"Broker {each}", reported) for each, reported in others.items()),
     ]
     for update in updates:
-        if (reason := _refusal(update, present.get(update.name, 0), brokers)) is not None:
+        reason = _refusal(update, present.get(update.name, 0), brokers) or _still_used(state, update)
+        if reason is not None:
             text = "The update failed for all features since the following feature had an error: "
             raise ClientFault(ErrorCode.INVALID_UPDATE_VERSION, text + reason)
     changed = {each.name: str(each.level) for each in updates if each.level != present[each.name]}
@@ -185,9 +190,10 @@ def known() -> dict[str, Range]:
 
 
 def available(state: StateTables) -> dict[str, int]:
-    """Return the highest level of each feature that can still be raised."""
+    """Return the highest level of each feature that can still be raised, except the one that a link raises."""
     present = finalized(state)
-    return {name: feature.highest for name, feature in FEATURES.items() if present[name] < feature.highest}
+    lower = {name: feature.highest for name, feature in FEATURES.items() if present[name] < feature.highest}
+    return {name: level for name, level in lower.items() if name != LINK_VERSION}
 
 
 def of_others(
@@ -220,6 +226,14 @@ def _refusal(update: Update, present: int, brokers: Sequence[_BrokerLevels]) -> 
     elif level < present and name == METADATA_VERSION:
         return f"Unsupported metadata.version downgrade from {present} to {level}. {_LOSSES[Direction(direction)]}"
     return None if reason is None else f"Invalid update version {level} for feature {name}. {reason}"
+
+
+def _still_used(state: StateTables, update: Update) -> str | None:
+    """Return a message if the update turns off a feature that the cluster's links need."""
+    names = sorted(state.configs(ResourceType.BROKER, LINKS_RESOURCE))
+    if names and not update.level and update.name in (LINK_VERSION, TRANSACTION_VERSION):
+        return f"Invalid update version 0 for feature {update.name}. Delete these links first: {', '.join(names)}."
+    return None
 
 
 _LOSSES: Final = {

@@ -29,10 +29,16 @@ It is stored among the topic's configs because every release preserves those; cl
 REPLICA_LIST_PREFIX: Final = "automq.replicas."
 """Followed by a partition's index: the broker ids that a client assigned to it. Stored and hidden like REPLICATION_CONFIG."""
 
+LINK_CONFIG: Final = "automq.link"
+"""The hidden config with a linked topic's row (`links.LinkedTopic`)."""
+
+LINKS_RESOURCE: Final = "links"
+"""The nonexistent broker whose configs are the cluster's links."""
+
 
 def is_hidden_config(name: str) -> bool:
     """Whether brokers keep this key among a topic's configs for their own use."""
-    return name == REPLICATION_CONFIG or name.startswith(REPLICA_LIST_PREFIX)
+    return name in (REPLICATION_CONFIG, LINK_CONFIG) or name.startswith(REPLICA_LIST_PREFIX)
 
 
 def collision_key(name: str) -> str | None:

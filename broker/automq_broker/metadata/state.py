@@ -37,8 +37,16 @@ from automq_broker.metadata.commands import (
     TakeOverNode,
     UnfenceNode,
 )
-from automq_broker.metadata.control import nodes, objects, streams, topics
+from automq_broker.metadata.control import links, nodes, objects, streams, topics
 from automq_broker.metadata.decision import Decision
+from automq_broker.metadata.links import (
+    ChangeLinkedTopics,
+    DeleteLink,
+    LinkTopics,
+    MarkCaughtUp,
+    PutLink,
+    SealPartitions,
+)
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.state_tables import StateTables
 
@@ -70,6 +78,12 @@ _RULES: Final[dict[type, Callable[[Any, Any], Decision[Any]]]] = {
     ReplaceObjects: objects.replace,
     RetireBlock: objects.retire,
     ForgetObjects: objects.forget,
+    PutLink: links.put,
+    DeleteLink: links.delete,
+    LinkTopics: links.link_topics,
+    ChangeLinkedTopics: links.change,
+    SealPartitions: links.seal,
+    MarkCaughtUp: links.mark_caught_up,
 }
 
 

@@ -60,6 +60,7 @@ def test_levels_go_up_and_down_one_by_one_or_not_at_all() -> None:
         "group.version": 0,
         "share.version": 0,
         "streams.version": 0,
+        "link.version": 0,
         QUEUES: 0,
     }
     assert features.finalized(world.state) == levels

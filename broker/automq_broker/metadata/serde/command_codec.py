@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from automq_broker.kernel.errors import AutomqError, ClientFault, Corrupt, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata import commands
+from automq_broker.metadata import commands, json_rows, links
 from automq_broker.metadata.commands import Command, CommitRefused
 from automq_broker.metadata.records import RANGE_COLUMNS, flatten, join_endpoints, split_endpoints
 from automq_broker.metadata.rows import Endpoint, ObjectRow, PartitionRow, RangeRow, TopicRow
@@ -63,6 +63,12 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (24, commands.NodeStopped, "node_id:q broker_epoch:q clean:? keeps_partitions:?"),
     (25, commands.StopCluster, "until_ms:q"),
     (26, commands.ForgetNode, "node_id:q"),
+    (27, links.PutLink, "link:K"),
+    (28, links.DeleteLink, "name:s"),
+    (29, links.LinkTopics, "now_ms:q transactions_topic_partitions:q link:s topics:N"),
+    (30, links.ChangeLinkedTopics, "changes:C"),
+    (31, links.SealPartitions, "node_id:q broker_epoch:q seals:S"),
+    (32, links.MarkCaughtUp, "at_ms:q stream_ids:i"),
 )  # fmt: skip
 """(kind, class, fields in byte order).
 
@@ -314,6 +320,20 @@ def _pieces(flat: Any, columns: int) -> Any:
     return flat
 
 
+def _put_json(writer: Writer, value: object) -> None:
+    writer.text(json_rows.encode(value))
+
+
+def _json_taker(kind: Any) -> Callable[[Reader], Any]:
+    return lambda reader: json_rows.decode(kind, reader.text())
+
+
+_JSON_FIELDS: Final[dict[str, Any]] = {
+    "K": links.Link,
+    "N": tuple[links.NewLinkedTopic, ...],
+    "C": tuple[links.TopicChange, ...],
+    "S": tuple[links.Seal, ...],
+}
 _COUNT: Final = Struct("<I")
 _PUT: Final[dict[str, Callable[[Writer, Any], None]]] = {
     "u": Writer.uuid,
@@ -326,6 +346,7 @@ _PUT: Final[dict[str, Callable[[Writer, Any], None]]] = {
     "o": _put_object,
     "O": _put_objects,
     "t": _put_topic,
+    **dict.fromkeys(_JSON_FIELDS, _put_json),
 }
 _TAKE: Final[dict[str, Callable[[Reader], Any]]] = {
     "u": Reader.uuid,
@@ -338,4 +359,5 @@ _TAKE: Final[dict[str, Callable[[Reader], Any]]] = {
     "o": _take_object,
     "O": _take_objects,
     "t": _take_topic,
+    **{code: _json_taker(kind) for code, kind in _JSON_FIELDS.items()},
 }
