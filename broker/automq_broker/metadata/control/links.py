@@ -97,7 +97,10 @@ def link_topics(state: StateTables, command: LinkTopics) -> Decision[None]:
     if command.topics and TRANSACTIONS_TOPIC not in state.topic_ids:
         topic_id = uuid5(command.topics[0].topic_id, TRANSACTIONS_TOPIC)
         create = CreateTopic(
-            name=TRANSACTIONS_TOPIC, topic_id=topic_id, partitions=command.transactions_topic_partitions, created_ms=command.now_ms
+            name=TRANSACTIONS_TOPIC,
+            topic_id=topic_id,
+            partitions=command.transactions_topic_partitions,
+            created_ms=command.now_ms,
         )
         add(topics.create(draft, create).records)
     for new in command.topics:

@@ -1,0 +1,121 @@
+"""The controller's rules for links and linked topics. Every command passes through its codec."""
+
+from dataclasses import replace
+from uuid import UUID
+
+import pytest
+from automq_broker.kernel.errors import ClientFault, NotMine, Refused
+from automq_broker.metadata import features, links
+from automq_broker.metadata.features import Direction, Feature, Update
+from automq_broker.metadata.links import Link, TopicState
+from automq_broker.metadata.serde.command_codec import decode_command, encode_command
+from fakes.metadata.meta_world import MetaWorld
+
+OLD = Link(name="old", bootstrap="old:9092", version=1, topics=("o.*",), excluded_topics=("other",), groups=(".*",))
+
+
+class World(MetaWorld):
+    def __init__(self):
+        super().__init__(nodes=1)
+        self.state.replay(features.of_new_cluster())
+        self.do(features.change(self.state, [Update("link.version", 1, Direction.UPGRADE)], 0, {}))
+        self.do(links.PutLink(link=OLD))
+        self.link("orders")
+
+    def do(self, command):
+        assert decode_command(encode_command(command)) == command
+        return super().do(command)
+
+    def link(self, *names):
+        new = tuple(
+            links.NewLinkedTopic(
+                name=name, topic_id=UUID(int=self.unique()), partitions=2, configs={"retention.ms": "-1"}
+            )
+            for name in names
+        )
+        self.do(links.LinkTopics(link="old", topics=new, now_ms=5))
+
+    @property
+    def row(self):
+        return links.linked(self.state.topic("orders").configs)
+
+    def changing(self, state):
+        change = links.change_of(self.state.topic("orders"), self.row, replace(self.row, state=state))
+        return links.ChangeLinkedTopics(changes=(change,))
+
+    def seal(self, index, end, **changes):
+        stream = self.state.streams[self.state.topic("orders").partitions[index].stream_id]
+        seal = links.Seal(stream_id=stream.stream_id, stream_epoch=stream.epoch, attempt=self.row.attempt, end=end)
+        self.do(links.SealPartitions(node_id=0, broker_epoch=self.epochs[0], seals=(replace(seal, **changes),)))
+
+
+def test_a_link_needs_its_feature_which_then_stays_on_and_stops_an_older_release(monkeypatch):
+    with pytest.raises(Refused, match=r"link\.version"):
+        MetaWorld(nodes=1).do(links.PutLink(link=OLD))
+    state = World().state
+    for name in ("link.version", "transaction.version"):
+        with pytest.raises(ClientFault, match="Delete these links first: old"):
+            features.change(state, [Update(name, 0, Direction.SAFE_DOWNGRADE)], 0, {})
+    older: dict[str, Feature] = {name: each for name, each in features.FEATURES.items() if name != "link.version"}
+    monkeypatch.setattr(features, "FEATURES", older)
+    with pytest.raises(Refused, match=r"finalized link\.version at level 1"):
+        features.check_known(state)
+
+
+def test_a_link_changes_only_from_its_stored_version():
+    world = World()
+    world.do(links.PutLink(link=OLD))
+    with pytest.raises(NotMine):
+        world.do(links.PutLink(link=replace(OLD, is_paused=True)))
+    with pytest.raises(ClientFault, match="pattern"):
+        world.do(links.PutLink(link=replace(OLD, version=2, topics=("(",))))
+    world.do(links.PutLink(link=replace(OLD, version=2, is_paused=True)))
+    assert links.link_named(world.state, "old").is_paused
+    assert [OLD.covers_topic(name) for name in ("orders", "other", "no")] == [True, False, False]
+
+
+def test_topics_are_created_and_marked_together_or_not_at_all():
+    world = World()
+    world.topic("taken")
+    with pytest.raises(ClientFault, match="already exists"):
+        world.link("offers", "taken")
+    assert [topic.name for topic in world.state.topics()] == ["__transaction_state", "orders", "taken"]
+    assert [(topic.name, row.state) for topic, row in links.linked_topics(world.state)] == [("orders", "following")]
+
+
+def test_promotion_needs_a_seal_of_this_attempt_at_the_uploaded_end_of_every_partition():
+    world = World()
+    streams = [each.stream_id for each in world.state.topic("orders").partitions]
+    for stream_id in streams:
+        world.open(stream_id)
+    world.append(streams[0], 10)
+    stale = world.changing(TopicState.PAUSED)
+    world.do(world.changing(TopicState.DRAINING))
+    with pytest.raises(NotMine):
+        world.do(stale)
+    world.seal(0, 11)
+    world.seal(0, 10, attempt=0)
+    world.seal(0, 10, stream_epoch=7)
+    world.seal(1, 0)
+    assert world.row.cut_offsets == (-1, 0)
+    with pytest.raises(Refused, match="sealed"):
+        world.do(world.changing(TopicState.PROMOTED))
+    with pytest.raises(Refused, match="orders is draining"):
+        world.do(links.DeleteLink(name="old"))
+    world.do(world.changing(TopicState.DRAINING))
+    assert world.row.cut_offsets == ()
+    world.seal(0, 10)
+    world.seal(1, 0)
+    promote = world.changing(TopicState.PROMOTED)
+    world.do(promote)
+    world.do(promote)
+    assert (world.row.state, world.row.cut_offsets) == ("promoted", (10, 0))
+    with pytest.raises(Refused, match="cannot change"):
+        world.do(world.changing(TopicState.FOLLOWING))
+
+
+def test_a_group_is_followed_until_it_has_moved():
+    world = World()
+    assert links.link_following_group(world.state, "app") == OLD
+    world.do(links.moving_groups("old", ["app"], 7))
+    assert links.link_following_group(world.state, "app") is None
