@@ -10,6 +10,7 @@ from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.client_metrics import build_receiver
 from automq_broker.assembly.security import build_authorizer, build_logins
 from automq_broker.assembly.topic_metadata import TopicMetadataView
+from automq_broker.cluster.client_zones import ZoneResolver
 from automq_broker.controller.node import MetadataNode
 from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoordinators
 from automq_broker.engine.lifecycle.startup import RunningEngine
@@ -121,6 +122,8 @@ def build_services(
     rng: random.Random,
 ) -> Services:
     """Return the services that request handlers use."""
+    zones = ZoneResolver()
+    configs.follow(lambda current: zones.use(current.cluster.zone_map))
     return Services(
         engine=running.engine,
         metadata=running.engine.metadata,
@@ -136,6 +139,7 @@ def build_services(
         logins=build_logins(configs, control, login_workers, clock),
         quotas=quotas,
         client_metrics=build_receiver(settings, running.engine.metadata),
+        zones=zones,
         make_uuid=uuid.uuid4,
         ask_quorum=control.quorum,
     )

@@ -4,6 +4,7 @@
 - `placement` assigns new partitions to brokers.
 - `rates` turns the bytes and batches in heartbeats into rates. From those, `cluster.balancer_schedule` decides when the
   controller's balancer runs, and `balance` decides which partitions move and why.
+- `client_zones` finds a client's zone.
 - `utilisation` turns request waiting times into a utilisation figure.
 - `cluster.authentication` authenticates brokers with the shared secret.
 

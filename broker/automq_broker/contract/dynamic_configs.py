@@ -24,6 +24,7 @@ DYNAMIC_CONFIGS: Final = frozenset(
         "autobalancer.controller.network.out.trivial.change.ratio",
         "autobalancer.controller.network.out.usage.distribution.detect.threshold",
         "automq.log.level",
+        "automq.zone.cidr.blocks",
         "compression.type",
         "log.cleanup.policy",
         "log.message.timestamp.after.max.ms",

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
+from automq_broker.cluster.client_zones import ZoneResolver
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.controller.config import Quorum
 from automq_broker.engine.engine import Engine
@@ -139,6 +140,9 @@ class ClientConnection(Protocol):
 
     is_closed: bool
 
+    is_relayed: bool
+    """Whether the connection comes through a relay, so that its bytes travel through the bucket."""
+
     on_lost: Callable[[], None] | None
     """A callback that runs when the connection has closed."""
 
@@ -236,6 +240,7 @@ class Services:
     refused_batches: RefusedBatches = field(default_factory=RefusedBatches)
     fetch_pace: FetchPacer = field(default_factory=FetchPacer)
     client_metrics: ClientMetricsReceiver = field(default_factory=ClientMetricsReceiver)
+    zones: ZoneResolver = field(default_factory=ZoneResolver)
     creations: dict[str, TopicCreation] = field(default_factory=dict)
     """The automatic topic creations in progress, by topic name."""
 
@@ -282,6 +287,13 @@ class RequestContext:
 
     services: Services
     peer: ClientConnection
+
+    def zone(self, rack: str | None = None) -> str | None:
+        """Return the client's zone, or None if it is unknown. `rack` is the `client.rack` of a request that has one.
+
+        Without `rack`, all connections of a client get the same zone.
+        """
+        return self.services.zones.resolve(rack, self.client_id, self.client_host).name
 
     def allows(self, operation: Operation, resource: Resource) -> bool:
         """Whether the client may perform the operation. A denial is written to the audit log.

@@ -428,7 +428,7 @@ def _check_together(settings: Settings) -> None:
     _check_streams_groups(settings.streams_groups)
     check_share_groups(settings.share_groups)
     check_registry_url(settings.schema_registry.url)
-    _ = settings.compaction_memory_bytes, settings.cache.producer_state_bytes
+    _ = settings.compaction_memory_bytes, settings.cache.producer_state_bytes, settings.cluster.zone_map
     if settings.wal_bucket_uri is None:
         check_wal_bandwidth(settings.wal)
     capacity = settings.wal.capacity

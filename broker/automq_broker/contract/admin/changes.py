@@ -13,6 +13,7 @@ from automq_broker.contract.admin.values import (
     Question,
     SecondsField,
 )
+from automq_broker.contract.zones import ZONE_MAP_BYTES_MAX
 
 
 class DrainRequest(Question):
@@ -140,7 +141,7 @@ class Features(Answer):
 class ConfigsRequest(Question):
     """A request to change cluster-wide dynamic configs atomically."""
 
-    set: dict[ConfigName, ConfigValue] = Field(
+    set: dict[ConfigName, Annotated[str, Field(max_length=ZONE_MAP_BYTES_MAX)]] = Field(
         default={}, max_length=CONFIGS_MAX, json_schema_extra={"additionalProperties": False}
     )
     unset: tuple[ConfigName, ...] = Field(

@@ -27,6 +27,7 @@ class ConnectionContext:
         "has_failed_login",
         "is_closed",
         "is_delegated",
+        "is_relayed",
         "is_reserving",
         "is_same_host",
         "is_stalled",
@@ -90,6 +91,9 @@ class ConnectionContext:
         self.software_version = ""
         self.is_same_host = False
         """Whether the client has the broker's own address, so that no network lies between them."""
+
+        self.is_relayed = False
+        """Whether the connection comes through a relay, so that its bytes travel through the bucket."""
 
         self.is_closed = False
         self.transport: asyncio.Transport | None = None

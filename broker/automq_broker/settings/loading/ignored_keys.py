@@ -202,7 +202,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
         "this AutoMQ feature is not implemented here",
         "s3.ops.buckets s3.wal.thread s3.network.* s3.telemetry.* s3.controller.* s3.max.* s3.stream.allocator.* "
         "s3.metrics.* s3.failover.* "
-        "broker.quota.* cluster.quota.* automq.zone.* automq.zonerouter.* automq.table.* "
+        "broker.quota.* cluster.quota.* automq.zonerouter.* automq.table.* "
         "automq.backpressure.* automq.retry.* automq.kafka-go.*",
     ),
 )

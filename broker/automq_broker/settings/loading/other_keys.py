@@ -46,7 +46,7 @@ autobalancer.reporter.producer.batch.size autobalancer.reporter.producer.client.
 autobalancer.reporter.producer.create.retries autobalancer.reporter.producer.linger.ms
 autobalancer.topic.num.partitions autobalancer.topic.retention.ms automq.backpressure.cooldown.ms
 automq.backpressure.enabled automq.kafka-go.metadata.compatibility.enabled automq.retry.storm.backoff.enabled
-automq.retry.storm.backoff.max.delay.ms automq.table.topic.schema.registry.url automq.zone.cidr.blocks
+automq.retry.storm.backoff.max.delay.ms automq.table.topic.schema.registry.url
 automq.zonerouter.channels automq.zonerouter.local.write.mode broker.quota.enabled broker.quota.fetch.bytes
 broker.quota.produce.bytes broker.quota.request.percentage broker.quota.request.rate broker.quota.slow.fetch.bytes
 broker.quota.white.list.client.id broker.quota.white.list.listener broker.quota.white.list.user cluster.id

@@ -1,6 +1,8 @@
-"""Settings for running several brokers: the inter-broker listener, heartbeats and read replicas."""
+"""Settings for running several brokers: the inter-broker listener, heartbeats, zones and read replicas."""
 
-from automq_broker.settings.schema.fields import INT_MAX, Group, integer, long, text
+from automq_broker.contract.zones import ZONE_MAP_CONFIG, ZoneMap, parse_zone_map
+from automq_broker.kernel.errors import Refused
+from automq_broker.settings.schema.fields import INT_MAX, Group, Update, integer, long, text
 
 
 class ClusterSettings(Group):
@@ -55,6 +57,17 @@ class ClusterSettings(Group):
         ),
         why="The default is the same as in Kafka. This timeout affects only failure detection, never who may write.",
     )
+    zone_cidr_blocks: str | None = text(
+        ZONE_MAP_CONFIG,
+        None,
+        update=Update.CLUSTER_WIDE,
+        meaning=(
+            "The zones of client addresses, as `zone@range,range<>zone@range` with IPv4 or IPv6 CIDR ranges, in at most "
+            "32767 bytes. Zones have the names used in broker.rack, and ranges of different zones must not overlap. "
+            "A client's client.rack, and `automq_az=` in its client.id, take precedence."
+        ),
+        why="If unset, brokers know only the zones that clients name.",
+    )
     read_replica_min_lag_bytes: int | None = long(
         "automq.read.replica.min.lag.bytes",
         None,
@@ -66,3 +79,11 @@ class ClusterSettings(Group):
         ),
         why="If unset, all consumers read from the leader, and client-side assignors see only the leader's rack.",
     )
+
+    @property
+    def zone_map(self) -> ZoneMap:
+        """The parsed automq.zone.cidr.blocks. Raises Refused."""
+        try:
+            return parse_zone_map(self.zone_cidr_blocks or "")
+        except ValueError as error:
+            raise Refused(f"{ZONE_MAP_CONFIG}: {error}") from error
