@@ -438,6 +438,13 @@ LINK_GROUP_SYNC_AGE = _gauge(
     "automq_link_group_sync_age_seconds", "Time since this broker last copied the offsets of its groups.", "link"
 )
 
+# --- relays
+RELAY_UP = _gauge("automq_relay_up", "1 while this broker is connected to its own relay. Absent if relays are off.")
+RELAYS_HEALTHY = _gauge("automq_relays_healthy", "Relays that this broker offers to clients, by zone.", "zone")
+RELAY_RECONNECTS = _counter(
+    "automq_relay_reconnects_total", "Direct connections from other zones that were closed so that they use a relay."
+)
+
 # --- client metrics (KIP-714)
 _OF_CLIENTS = ("client_id", "client_instance_id", "name", "attributes")
 CLIENT_GAUGE = _gauge("automq_client_gauge", "Latest value of a gauge that a client pushed.", *_OF_CLIENTS)

@@ -49,6 +49,7 @@ from automq_broker.settings.sections.groups import GroupSettings
 from automq_broker.settings.sections.network import NetworkSettings
 from automq_broker.settings.sections.node import NodeSettings, RecoverySettings, TlsSettings
 from automq_broker.settings.sections.oauth import OAuthSettings
+from automq_broker.settings.sections.relay import RelaySettings, check_relay
 from automq_broker.settings.sections.sasl import PLAIN_JAAS, ListenerLogins, SaslSettings, logins_of
 from automq_broker.settings.sections.schema_registry import SchemaRegistrySettings, check_registry_url
 from automq_broker.settings.sections.share_groups import ShareGroupSettings, check_share_groups
@@ -96,6 +97,7 @@ class Settings:
     network: NetworkSettings
     cluster: ClusterSettings
     balancer: BalancerSettings
+    relay: RelaySettings
     tls: TlsSettings
     sasl: SaslSettings
     oauth: OAuthSettings
@@ -427,6 +429,8 @@ def _check_together(settings: Settings) -> None:
     _check_group_times("consumer", settings.consumer_groups)
     _check_streams_groups(settings.streams_groups)
     check_share_groups(settings.share_groups)
+    for_clients = [each.name for each in settings.listeners if each.name != settings.inter_broker_listener]
+    check_relay(settings.relay, for_clients, is_clustered=settings.inter_broker_listener is not None)
     check_registry_url(settings.schema_registry.url)
     _ = settings.compaction_memory_bytes, settings.cache.producer_state_bytes, settings.cluster.zone_map
     if settings.wal_bucket_uri is None:

@@ -27,6 +27,7 @@ from automq_broker.settings.sections.groups import GroupSettings
 from automq_broker.settings.sections.network import NetworkSettings
 from automq_broker.settings.sections.node import NodeSettings, RecoverySettings, TlsSettings
 from automq_broker.settings.sections.oauth import OAuthSettings
+from automq_broker.settings.sections.relay import RelaySettings
 from automq_broker.settings.sections.sasl import PLAIN_JAAS, SaslSettings
 from automq_broker.settings.sections.schema_registry import SchemaRegistrySettings
 from automq_broker.settings.sections.share_groups import ShareGroupSettings
@@ -41,6 +42,7 @@ GROUPS: dict[str, type[Group]] = {
     "network": NetworkSettings,
     "cluster": ClusterSettings,
     "balancer": BalancerSettings,
+    "relay": RelaySettings,
     "tls": TlsSettings,
     "sasl": SaslSettings,
     "oauth": OAuthSettings,

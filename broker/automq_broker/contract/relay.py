@@ -1,0 +1,64 @@
+"""The setting names, ports, key prefix and metrics of `automq relay`, which the operator and the charts rely on."""
+
+from typing import Final
+
+from automq_broker.contract.metrics import Kind, Metric
+
+LISTENERS_SETTING: Final = "automq.relay.listeners"
+PORT_SETTING: Final = "automq.relay.port"
+ADMIN_LISTENER_SETTING: Final = "automq.relay.admin.listener"
+BUCKET_SETTING: Final = "automq.relay.bucket"
+MEMORY_SETTING: Final = "automq.relay.memory.size"
+
+PORT: Final = 9646
+"""The default port on which a relay accepts other relays and the brokers."""
+
+ADMIN_PORT: Final = 9645
+"""The default port of a relay's /healthz, /readyz and /metrics."""
+
+PORTS_PER_LISTENER: Final = 1000
+"""The size of the port range in which a relay accepts the clients of one listener. Each remote broker has one port."""
+
+MEMORY_BYTES: Final = 256 << 20
+"""The default limit on the client bytes that a relay holds."""
+
+ENDPOINT_NAME: Final = "AUTOMQ_RELAY"
+"""The listener name under which a broker registers the address of its relay, after its own endpoints."""
+
+KEY_PREFIX: Final = "relay/"
+"""The prefix of the relays' objects, below the cluster's prefix. Deleting them at any time loses no data."""
+
+OPT_OUT: Final = "automq_relay=off"
+"""A client whose client.id contains this text is always given the brokers' own addresses."""
+
+BYTES: Final = Metric(
+    "automq_relay_bytes_total",
+    Kind.COUNTER,
+    "Client bytes that this relay sent to other relays. The path is bucket, direct (too few bytes to pay for an "
+    "object) or fallback (sent directly because the bucket failed or was slow).",
+    ("path",),
+)
+LINK_BYTES: Final = Metric(
+    "automq_relay_network_bytes_total",
+    Kind.COUNTER,
+    "Bytes that this relay wrote to its connections to other zones, including its own messages.",
+)
+REQUESTS: Final = Metric(
+    "automq_relay_bucket_requests_total", Kind.COUNTER, "Bucket requests, by operation and result.", ("op", "result")
+)
+CONNECTIONS: Final = Metric("automq_relay_connections", Kind.GAUGE, "Client connections that this relay carries.")
+EVICTIONS: Final = Metric(
+    "automq_relay_evictions_total", Kind.COUNTER, "Connections closed because their unread bytes filled the memory."
+)
+PEERS: Final = Metric(
+    "automq_relay_peers",
+    Kind.GAUGE,
+    "Relays of other zones, by state: up, fallback (connected, but the bucket is not used) or down.",
+    ("state",),
+)
+MEMORY: Final = Metric(
+    "automq_relay_memory_bytes", Kind.GAUGE, "Client bytes that this relay holds, by direction.", ("direction",)
+)
+
+METRICS: Final = (BYTES, LINK_BYTES, REQUESTS, CONNECTIONS, EVICTIONS, PEERS, MEMORY)
+"""The metrics on a relay's /metrics. Those of the brokers are in `contract.metrics`."""
