@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from automq_broker.commands.common.kafka_client import cluster_of
-from automq_broker.console.kafka.properties import target_of
+from automq_broker.kafka_client.properties import target_of
 from automq_broker.kernel.errors import Refused
 from commands.world import SETTINGS
 from fakes.processes.broker_process import BrokerProcess

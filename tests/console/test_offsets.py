@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from aiokafka.partitioner import DefaultPartitioner
 from automq_broker.console.calls import KAFKA_CALLS
-from automq_broker.console.kafka.client import Client, ClusterEndpoint
+from automq_broker.console.kafka.client import Client
+from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from automq_broker.wire.codes import ErrorCode
@@ -79,7 +80,7 @@ def test_a_search_keeps_its_position_in_a_partition_that_moves(world: World, top
 
 
 def test_a_record_too_large_to_fetch_is_named_and_skipped(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("automq_broker.console.kafka.connection._FRAME_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("automq_broker.console.kafka.client._FRAME_BYTES_MAX", 1 << 20)
     name = world.topic(partitions=2, configs={"retention.ms": "-1", "max.message.bytes": "4000000"})
     world.append(name, encode_batch([Record(timestamp=BASE_TIME_MS, key=None, value=bytes(2 << 20), headers=[])]), 0)
     for partition in (0, 1):

@@ -11,12 +11,11 @@ from automq_broker.assembly.console_access import console_access
 from automq_broker.console import assets, scan, sessions
 from automq_broker.console.activity import RateHistory
 from automq_broker.console.app import Console
-from automq_broker.console.kafka.client import ClusterEndpoint
-from automq_broker.console.kafka.properties import login_of, target_of
 from automq_broker.console.problems import ADVICE
 from automq_broker.console.scan import Filter, Scan
 from automq_broker.console.sending import murmur2
 from automq_broker.console.sessions import AccessPolicy, Credentials, Sessions
+from automq_broker.kafka_client.properties import ClusterEndpoint, login_of, target_of
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.metadata.rows import Endpoint
 from automq_broker.settings import load_settings

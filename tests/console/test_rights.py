@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from automq_broker.console.app import Console
 from automq_broker.console.calls import KAFKA_CALLS
-from automq_broker.console.kafka.client import ClusterEndpoint
-from automq_broker.console.kafka.connection import Connection
 from automq_broker.console.sessions import AccessPolicy
+from automq_broker.kafka_client.connection import Connection
+from automq_broker.kafka_client.properties import ClusterEndpoint
 from confluent_kafka.admin import ScramMechanism, UserScramCredentialDeletion
 from console.secured import PASSWORD, TOKEN, SecuredBroker
 from console.visiting import Visit, post

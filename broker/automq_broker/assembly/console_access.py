@@ -6,9 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from automq_broker.admin.token import Token
 from automq_broker.assembly.listeners import tls_files
 from automq_broker.console.guard import is_loopback
-from automq_broker.console.kafka.client import Client, ClusterEndpoint
-from automq_broker.console.kafka.sasl import MECHANISMS
+from automq_broker.console.kafka.client import Client
 from automq_broker.console.sessions import AccessPolicy
+from automq_broker.kafka_client.properties import ClusterEndpoint
+from automq_broker.kafka_client.sasl import MECHANISMS
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import ResourceType

@@ -3,9 +3,9 @@
 from typing import Final
 
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.kafka.connection import checked
 from automq_broker.console.values import EmptyRequest, Index, Json
 from automq_broker.contract.admin import Question
+from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource

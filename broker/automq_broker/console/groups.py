@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
-from automq_broker.console.kafka.connection import Address, checked
 from automq_broker.console.kafka.offsets import LATEST, Offsets, list_offsets
 from automq_broker.console.members import by_name, members
 from automq_broker.console.positions import Position, Positions, commit, positions, set_start_offsets
 from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicName, TopicRequest
 from automq_broker.contract.admin import Question
+from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.wire import codes
 from automq_broker.wire.apis.k10_find_coordinator import FindCoordinatorRequest

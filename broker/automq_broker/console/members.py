@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.kafka.connection import Address, checked
 from automq_broker.console.values import Json
+from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.wire import codec
 from automq_broker.wire.apis.data_consumer_protocol import ConsumerProtocolAssignment
 from automq_broker.wire.apis.k15_describe_groups import DescribeGroupsRequest

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from automq_broker.console.kafka.client import Client, TopicPartition
-from automq_broker.console.kafka.connection import Address, checked
+from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis import k08_offset_commit as k08
 from automq_broker.wire.apis import k09_offset_fetch as k09

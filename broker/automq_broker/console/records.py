@@ -10,11 +10,11 @@ from typing import Any, Final
 from pydantic import Field
 
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
-from automq_broker.console.kafka.connection import Address, TooLarge, checked
 from automq_broker.console.kafka.offsets import EARLIEST, list_offsets
 from automq_broker.console.scan import Filter, Scan
 from automq_broker.console.schemas.process import DecodingProcess
 from automq_broker.console.values import Index, Json, Offset, TopicRequest
+from automq_broker.kafka_client.connection import Address, TooLarge, checked
 from automq_broker.kernel.errors import Retry
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from automq_broker.wire.codes import ErrorCode

@@ -5,8 +5,8 @@ import time
 from typing import Final
 
 from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartition, leaders
-from automq_broker.console.kafka.connection import checked
 from automq_broker.console.values import Index, Json, TopicRequest
+from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from automq_broker.wire.codes import ErrorCode

@@ -17,9 +17,10 @@ from typing import Final
 from pydantic import Field
 
 from automq_broker.console.guard import is_loopback
-from automq_broker.console.kafka.client import Client, ClusterEndpoint
-from automq_broker.console.kafka.sasl import Login, unverified_claims
+from automq_broker.console.kafka.client import Client
 from automq_broker.contract.admin import Question
+from automq_broker.kafka_client.properties import ClusterEndpoint
+from automq_broker.kafka_client.sasl import Login, unverified_claims
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.rate_limited_log import RateLimitedLog
 from automq_broker.security.oauth import OAUTHBEARER

@@ -3,9 +3,9 @@
 from typing import Any, Final
 
 from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartition, leaders
-from automq_broker.console.kafka.connection import checked, checked_topic
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
 from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicRequest
+from automq_broker.kafka_client.connection import checked, checked_topic
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest

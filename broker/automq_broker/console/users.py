@@ -8,9 +8,9 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field
 
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.kafka.connection import checked
 from automq_broker.console.values import EmptyRequest, Json, Name
 from automq_broker.contract.admin import Question
+from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.security import scram
 from automq_broker.wire.apis import k29_describe_acls as k29

@@ -17,9 +17,9 @@ from automq_broker.network.limits.fair_scheduler import ProduceQueue
 from automq_broker.network.limits.quotas import ClientQuotas
 from automq_broker.network.metrics import NetworkMetrics, NoMetrics
 from automq_broker.network.sockets import listen
-from automq_broker.network.tls.distinguished_name import subject_of
 from automq_broker.network.tls.principal import Authenticator, NoAuthentication
 from automq_broker.ports import Clock
+from automq_broker.tls_formats.distinguished_name import subject_of
 
 log = logging.getLogger("automq.front")
 

@@ -7,10 +7,9 @@ from pathlib import Path
 
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
-from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.properties import check_pem_is_whole, parse_properties, text_of
 from automq_broker.settings.names import Names
-from automq_broker.settings.properties import Property, parse_properties
 
 CONFIG_FILE_VARIABLE = "AUTOMQ_CONFIG"
 
@@ -30,12 +29,7 @@ class ConfiguredValue:
 
 def read_text(path: Path) -> str:
     """Read a text file in UTF-8, UTF-16 or Latin-1. Raises OSError."""
-    data = utf8_of(path.read_bytes())
-    try:
-        # Java reads these files as Latin-1, but editors write UTF-8. ASCII is valid in both.
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
+    return text_of(path.read_bytes())
 
 
 def from_properties(path: Path) -> list[ConfiguredValue]:
@@ -43,25 +37,12 @@ def from_properties(path: Path) -> list[ConfiguredValue]:
     try:
         properties = parse_properties(read_text(path))
         for each in properties:
-            _check_pem_is_whole(each)
+            check_pem_is_whole(each)
     except OSError as error:
         raise Refused(f"cannot read the configuration file {path}: {error.strerror}") from error
     except Refused as error:
         raise Refused(f"{path}: {error}") from error
     return [ConfiguredValue(key=each.key, value=each.value, origin=f"{path}:{each.line}") for each in properties]
-
-
-def _check_pem_is_whole(found: Property) -> None:
-    """Raise Refused if a PEM value is cut off.
-
-    SAFETY: the remaining lines of a private key would be read as unknown keys and printed in the error.
-    """
-    text = f"{found.key} {found.value}"
-    if text.count("-----BEGIN") > text.count("-----END"):
-        raise Refused(
-            f"line {found.line}: the PEM text that begins here is cut off; end each of its lines but the last with a "
-            "backslash, and put no blank after it"
-        )
 
 
 def from_environment(environment: Mapping[str, str], names: Names) -> list[ConfiguredValue]:

@@ -2,9 +2,9 @@
 
 import pytest
 from automq_broker.kernel.errors import Refused
-from automq_broker.network.tls.distinguished_name import name_of
 from automq_broker.network.tls.principal import NoAuthentication, principal_mapping
 from automq_broker.security.acls import ANONYMOUS
+from automq_broker.tls_formats.distinguished_name import name_of
 
 # Names as java.security wrote them in bytes, and as X500Principal.getName shows them, which is Kafka's principal.
 _JAVAS = (

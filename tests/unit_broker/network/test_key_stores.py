@@ -22,8 +22,8 @@ from automq_broker.network.tls.context import (
     build_console_context,
     build_context,
 )
-from automq_broker.network.tls.keystores import key_and_chain
 from automq_broker.settings import load_settings
+from automq_broker.tls_formats.keystores import key_and_chain
 from cryptography import x509
 from fakes.security.certificates import Authority
 from fakes.security.key_stores import KEY_PASSWORD, STORE_PASSWORD, TRUST_PASSWORD, Stores

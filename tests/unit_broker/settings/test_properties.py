@@ -2,7 +2,7 @@
 
 import pytest
 from automq_broker.kernel.errors import Refused
-from automq_broker.settings.properties import parse_properties
+from automq_broker.kernel.properties import parse_properties
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -2,21 +2,22 @@
 
 import os
 import re
-import secrets
-from collections.abc import Iterator
-from contextlib import contextmanager
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 import click
 
+from automq_broker.kafka_client.java_properties import (
+    check_placeholders,
+    translate_key_store,
+    translate_trust_store,
+    trimmed,
+)
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.spelling import nearest, with_suggestions
-from automq_broker.network.tls import jks, pem
-from automq_broker.network.tls.cipher_suites import openssl_ciphers
 from automq_broker.settings import from_properties
 from automq_broker.settings.kafka_variables import jaas_file
+from automq_broker.tls_formats.cipher_suites import openssl_ciphers
 
 _JAVA_ONLY_KEYS: Final = """\
 bootstrap.controllers buffer.memory compression.gzip.level compression.lz4.level compression.zstd.level config.providers
@@ -63,35 +64,24 @@ _SECURITY_KEYS: Final = (
 )
 """Keys whose misspelling is an error, because the client would connect without TLS or trust the system's CAs."""
 _JAAS: Final = re.compile(r"""(username|password|tokenauth)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
-_PLACEHOLDER: Final = re.compile(r"\$\{[^}:]+:[^}]*\}")
-_VERBATIM: Final = ("password", "secret")
-"""Suffixes of keys whose values keep trailing blanks. Other values are trimmed, as in the Java clients."""
 
 
 def read_client_properties(path: Path) -> dict[str, str]:
     """Return the file as librdkafka properties. Warns on stderr about unknown keys. Raises Refused."""
-    given = {
-        _RENAMED.get(each.key, each.key): each.value.rstrip("" if each.key.endswith(_VERBATIM) else " \t")
-        for each in from_properties(path)
-    }
+    given = {_RENAMED.get(each.key, each.key): trimmed(each.key, each.value) for each in from_properties(path)}
     try:
-        _check_placeholders(given)
+        check_placeholders(given)
         _drop_unknown(given, path)
         _translate_values(given)
         protocol = given.get("security.protocol", "").upper()
         _translate_login(given, is_needed=protocol.startswith("SASL"))
         if protocol.endswith("SSL"):
             _warn_of_tls_versions(given, path)
-            _translate_trust_store(given)
-            _translate_key_store(given)
+            translate_trust_store(given)
+            translate_key_store(given)
     except Refused as refused:
         raise Refused(f"{path}: {refused}") from refused
     return {name: value for name, value in given.items() if name not in _JAVA_ONLY}
-
-
-def _check_placeholders(given: dict[str, str]) -> None:
-    if given.get("config.providers") and (keys := [key for key in given if _PLACEHOLDER.search(given[key])]):
-        raise Refused(f"config.providers are Java classes; replace ${{...}} with the value in {', '.join(keys)}")
 
 
 def _drop_unknown(given: dict[str, str], path: Path) -> None:
@@ -156,68 +146,3 @@ def _translate_login(given: dict[str, str], *, is_needed: bool) -> None:
 def _warn_of_tls_versions(given: dict[str, str], path: Path) -> None:
     if "TLSv1.2" not in (given.get("ssl.enabled.protocols") or "TLSv1.2"):
         click.echo(f"automq: {path}: ignoring ssl.enabled.protocols: the client offers TLS 1.2 and 1.3", err=True)
-
-
-def _translate_trust_store(given: dict[str, str]) -> None:
-    if text := given.get("ssl.truststore.certificates"):
-        with _reading("ssl.truststore.certificates"):
-            given["ssl.ca.pem"] = _required(text, "CERTIFICATE")
-    is_pem = given.get("ssl.truststore.type", "").upper() == "PEM"
-    location = given.get("ssl.truststore.location")
-    # A file shared by both kinds of client may name a Java trust store in addition to librdkafka's keys.
-    if not location or (not is_pem and given.keys() & {"ssl.ca.location", "ssl.ca.pem"}):
-        return
-    with _reading(f"ssl.truststore.location={location}"):
-        data = Path(location).read_bytes()
-        if pem.is_store(data):
-            from automq_broker.network.tls.keystores import trusted_certificates  # noqa: PLC0415 - needs cryptography
-
-            given["ssl.ca.pem"] = trusted_certificates(data, given.get("ssl.truststore.password"))
-        else:
-            given["ssl.ca.pem"] = _required(pem.text_of(data), "CERTIFICATE")
-    given.pop("ssl.ca.location", None)
-
-
-def _translate_key_store(given: dict[str, str]) -> None:
-    if key := given.get("ssl.keystore.key"):
-        given["ssl.key.pem"] = pem.normalised(key)
-    if chain := given.get("ssl.keystore.certificate.chain"):
-        given["ssl.certificate.pem"] = pem.normalised(chain)
-    location, password = given.pop("ssl.keystore.location", ""), given.pop("ssl.keystore.password", None)
-    if not location:
-        return
-    with _reading(f"ssl.keystore.location={location}"):
-        data = Path(location).read_bytes()
-        if not pem.is_store(data):
-            text = pem.normalised(pem.text_of(data))
-        elif find_spec("cryptography") is None and not data.startswith(jks.MAGIC):  # librdkafka reads most PKCS12 files
-            given.update({"ssl.keystore.location": location, "ssl.keystore.password": password or ""})
-            return
-        else:
-            from automq_broker.network.tls.keystores import key_and_chain  # noqa: PLC0415 - needs cryptography
-
-            key_password, given["ssl.key.password"] = given.get("ssl.key.password"), secrets.token_hex(32)
-            text = key_and_chain(data, password, key_password, encrypt_with=given["ssl.key.password"])
-        if "PRIVATE KEY-----" not in text:
-            raise ValueError("it holds no private key")
-        given["ssl.key.pem"], given["ssl.certificate.pem"] = text, _required(text, "CERTIFICATE")
-    for name in ("ssl.key.location", "ssl.certificate.location"):
-        given.pop(name, None)
-
-
-def _required(text: str, label: str) -> str:
-    if found := pem.blocks(text, label):
-        return found
-    raise ValueError(f"it holds no {label.lower()} in PEM (ASCII or UTF-8), PKCS12 or JKS")
-
-
-@contextmanager
-def _reading(what: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise Refused(f"cannot read {what}: {error.strerror}") from error
-    except ValueError as error:
-        raise Refused(f"{what} cannot be used for TLS: {error}") from error
-    except ModuleNotFoundError as missing:
-        raise Refused(f"{what} is a Java store, which needs a package: pip install cryptography") from missing

@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.console import groups
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.kafka.properties import login_of, target_of
 from automq_broker.console.values import EmptyRequest, Json
+from automq_broker.kafka_client.properties import login_of, target_of
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.wire.codes import ErrorCode
 

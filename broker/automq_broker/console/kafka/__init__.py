@@ -1,5 +1,4 @@
-"""A small asyncio Kafka client for the console, built on the broker's codec so that it needs no client library.
+"""The console's Kafka client, built on `kafka_client`.
 
-`client` pools the connections of one user, `connection` sends requests, `sasl` authenticates, `offsets` wraps
-ListOffsets, and `properties` reads client properties.
+`client` pools the connections of one user, and `offsets` wraps ListOffsets.
 """

@@ -1,13 +1,12 @@
 """The console's Kafka client for one user: it connects to brokers, authenticates, and briefly reuses connections."""
 
 import asyncio
-import ssl
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
-from automq_broker.console.kafka.connection import Address, Connection, checked_topic
-from automq_broker.console.kafka.sasl import Login, log_in
+from automq_broker.kafka_client.connection import Address, ClientProfile, Connection, checked_topic
+from automq_broker.kafka_client.properties import ClusterEndpoint
+from automq_broker.kafka_client.sasl import Login, log_in
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import Retry
 from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataRequestTopic
@@ -17,6 +16,21 @@ from automq_broker.wire.schema import Message
 TIMEOUT_MS: Final = 10_000
 """Value of the timeout field in requests that have one."""
 _TIMEOUT_S: Final = 12.0
+_VERSIONS: Final = {
+    "Produce": 9, "Fetch": 12, "ListOffsets": 6, "Metadata": 10, "OffsetCommit": 8, "OffsetFetch": 8, "FindCoordinator": 3,
+    "DescribeGroups": 5, "ListGroups": 5, "SaslHandshake": 1, "CreateTopics": 5, "DeleteTopics": 5, "DescribeConfigs": 4,
+    "SaslAuthenticate": 2, "CreatePartitions": 2, "IncrementalAlterConfigs": 1, "DescribeCluster": 0,
+    "ConsumerGroupDescribe": 0, "ShareGroupDescribe": 1, "StreamsGroupDescribe": 0, "DescribeShareGroupOffsets": 1,
+    "AlterShareGroupOffsets": 0, "DeleteGroups": 2, "DescribeAcls": 3, "CreateAcls": 3, "DeleteAcls": 3,
+    "DescribeClientQuotas": 1, "AlterClientQuotas": 1, "DescribeUserScramCredentials": 0, "AlterUserScramCredentials": 0,
+}  # fmt: skip
+"""The version used for each API.
+
+Brokers keep serving released versions, so the console does not negotiate. These versions identify topics by name, not
+by id.
+"""
+_RANGES: Final = {api: (version, version) for api, version in _VERSIONS.items()}
+_FRAME_BYTES_MAX: Final = 32 << 20
 _REUSE_S: Final = 60.0
 """How long a connection is reused.
 
@@ -30,18 +44,6 @@ class TopicPartition(NamedTuple):
 
     topic: str
     partition: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterEndpoint:
-    """The bootstrap servers and TLS settings with which the web console connects to a Kafka cluster.
-
-    `shortcuts` maps advertised addresses to the addresses that this process uses instead.
-    """
-
-    bootstrap: Sequence[Address]
-    tls: Callable[[], ssl.SSLContext] | None = None
-    shortcuts: Mapping[Address, Address] = field(default_factory=dict)
 
 
 class _Idle(NamedTuple):
@@ -124,7 +126,8 @@ class Client:
                 idle.closing.cancel()
                 return idle.connection, idle.until
         tls = await asyncio.to_thread(self._target.tls) if self._target.tls else None
-        connection = await Connection.open(self._target.shortcuts.get(address, address), tls, address[0])
+        profile = ClientProfile("automq-console", _RANGES, _FRAME_BYTES_MAX)
+        connection = await Connection.open(self._target.shortcuts.get(address, address), tls, address[0], profile)
         try:
             reuse_s = min(_REUSE_S, await log_in(connection, self._login) / 2) if self._login else _REUSE_S
         except BaseException:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from automq_broker.console.kafka.client import Client, TopicPartition
-from automq_broker.console.kafka.connection import Address
+from automq_broker.kafka_client.connection import Address
 from automq_broker.kernel.errors import Retry
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 

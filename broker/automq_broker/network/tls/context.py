@@ -14,9 +14,9 @@ from typing import Literal
 
 from automq_broker.contract.text import is_utf16
 from automq_broker.kernel.errors import Refused
-from automq_broker.network.tls import pem
-from automq_broker.network.tls.cipher_suites import openssl_ciphers
 from automq_broker.network.tls.expiry import expiry_of
+from automq_broker.tls_formats import pem
+from automq_broker.tls_formats.cipher_suites import openssl_ciphers
 
 log = logging.getLogger("automq.front.tls")
 
@@ -219,7 +219,7 @@ def _load_truststore(listener: str, context: ssl.SSLContext, files: TlsFiles) ->
 def _trust(context: ssl.SSLContext, files: TlsFiles) -> None:
     data = b"" if files.trust_file is None else Path(files.trust_file).read_bytes()
     if pem.is_store(data):
-        from automq_broker.network.tls.keystores import trusted_certificates  # noqa: PLC0415
+        from automq_broker.tls_formats.keystores import trusted_certificates  # noqa: PLC0415
 
         text = trusted_certificates(data, files.truststore_password)
     else:
@@ -253,7 +253,7 @@ def _key_as_pem(files: TlsFiles) -> Iterator[tuple[str, str]]:
     if files.key_file is None:
         text = f"{files.key_text}\n{files.chain_text}\n"
     elif pem.is_store(data := Path(files.key_file).read_bytes()):
-        from automq_broker.network.tls.keystores import key_and_chain  # noqa: PLC0415
+        from automq_broker.tls_formats.keystores import key_and_chain  # noqa: PLC0415
 
         password = secrets.token_hex(32)
         text = key_and_chain(data, files.keystore_password, files.key_password, encrypt_with=password)

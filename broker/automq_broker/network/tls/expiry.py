@@ -7,7 +7,7 @@ import base64
 import re
 from datetime import datetime
 
-from automq_broker.network.tls.distinguished_name import der_elements
+from automq_broker.tls_formats.distinguished_name import der_elements
 
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END")
 _SEQUENCE = 0x30

@@ -10,7 +10,7 @@ import io
 from dataclasses import dataclass
 from typing import Final
 
-from automq_broker.network.tls.distinguished_name import der_elements
+from automq_broker.tls_formats.distinguished_name import der_elements
 
 MAGIC: Final = b"\xfe\xed\xfe\xed"
 

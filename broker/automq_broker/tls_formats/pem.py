@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from automq_broker.network.tls import jks
+from automq_broker.tls_formats import jks
 
 _BLOCK: Final = re.compile(r"-----BEGIN\s*([A-Z0-9 ]+?)\s*-----((?:[A-Za-z0-9+/=\s]|\\[nr])*+)-----END\s*\1\s*-----")
 """A PEM block. A block with headers (a key in OpenSSL's legacy encryption) does not match, and so stays unchanged."""

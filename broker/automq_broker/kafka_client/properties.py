@@ -1,36 +1,61 @@
-"""Conversion of librdkafka-style client properties to the console's connection settings.
+"""Conversion of librdkafka-style client properties to addresses, a TLS context and a login.
 
 Unsupported values raise Refused.
 """
 
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 
-from automq_broker.console.kafka.client import ClusterEndpoint
-from automq_broker.console.kafka.connection import Address
-from automq_broker.console.kafka.sasl import MECHANISMS, Login
+from automq_broker.kafka_client.connection import Address
+from automq_broker.kafka_client.sasl import MECHANISMS, Login
 from automq_broker.kernel.errors import Refused
-from automq_broker.network.tls import pem
+from automq_broker.tls_formats import pem
 
 _PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _ADDRESS = re.compile(r"(?:\w+://)?(?:\[([0-9a-fA-F:]+)\]|((?:[\w-]{1,63}\.)*[\w-]{1,63}\.?))(?::([0-9]{1,5}))?")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterEndpoint:
+    """The bootstrap servers and TLS settings with which a client connects to a Kafka cluster.
+
+    `shortcuts` maps advertised addresses to the addresses that this process uses instead.
+    """
+
+    bootstrap: Sequence[Address]
+    tls: Callable[[], ssl.SSLContext] | None = None
+    shortcuts: Mapping[Address, Address] = field(default_factory=dict)
+
+
 def target_of(bootstrap: str, properties: Mapping[str, str]) -> ClusterEndpoint:
     """Return the bootstrap addresses and the TLS settings."""
-    addresses = [_address(each.strip()) for each in properties.get("bootstrap.servers", bootstrap).split(",")]
-    if not _protocol(properties).endswith("SSL"):
-        return ClusterEndpoint(bootstrap=addresses)
-    context = _tls(properties)
-    return ClusterEndpoint(bootstrap=addresses, tls=lambda: context)
+    addresses = addresses_of(properties.get("bootstrap.servers", bootstrap))
+    context = tls_of(properties)
+    return ClusterEndpoint(bootstrap=addresses, tls=None if context is None else lambda: context)
+
+
+def addresses_of(bootstrap: str) -> list[Address]:
+    """Parse a comma-separated list of broker addresses."""
+    return [_address(each.strip()) for each in bootstrap.split(",")]
+
+
+def tls_of(properties: Mapping[str, str]) -> ssl.SSLContext | None:
+    """Return the TLS context, or None if the security protocol does not use TLS."""
+    return _tls(properties) if protocol_of(properties).endswith("SSL") else None
+
+
+def mechanism_of(properties: Mapping[str, str]) -> str:
+    """Return the name of the SASL mechanism, which is empty if none is set."""
+    return properties.get("sasl.mechanism", properties.get("sasl.mechanisms", "")).strip().upper()
 
 
 def login_of(properties: Mapping[str, str]) -> Login | None:
     """Return the SASL credentials, or None if the security protocol does not use SASL."""
-    if not _protocol(properties).startswith("SASL"):
+    if not protocol_of(properties).startswith("SASL"):
         return None
-    mechanism = properties.get("sasl.mechanism", properties.get("sasl.mechanisms", "")).strip().upper()
+    mechanism = mechanism_of(properties)
     if mechanism not in MECHANISMS:
         raise Refused(f"sasl.mechanism: the console supports {', '.join(MECHANISMS)}, but not {mechanism!r}")
     if not {"sasl.username", "sasl.password"} <= properties.keys():
@@ -38,7 +63,8 @@ def login_of(properties: Mapping[str, str]) -> Login | None:
     return Login(mechanism, properties["sasl.username"], properties["sasl.password"])
 
 
-def _protocol(properties: Mapping[str, str]) -> str:
+def protocol_of(properties: Mapping[str, str]) -> str:
+    """Return the name of the security protocol."""
     protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
     if protocol not in _PROTOCOLS:
         raise Refused(f"security.protocol: {protocol!r} is not one of {', '.join(_PROTOCOLS)}")

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
 
 _BLANK = " \t\f"
@@ -27,6 +28,29 @@ class Property:
 def parse_properties(source: str) -> list[Property]:
     """Return all properties in file order, including duplicates. Raises Refused for an invalid escape."""
     return [_split(line, number) for number, line in _logical_lines(source)]
+
+
+def text_of(data: bytes) -> str:
+    """Decode a file in UTF-8, UTF-16 or Latin-1."""
+    data = utf8_of(data)
+    try:
+        # Java reads these files as Latin-1, but editors write UTF-8. ASCII is valid in both.
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("latin-1")
+
+
+def check_pem_is_whole(found: Property) -> None:
+    """Raise Refused if a PEM value is cut off.
+
+    SAFETY: the remaining lines of a private key would be read as unknown keys and printed in the error.
+    """
+    text = f"{found.key} {found.value}"
+    if text.count("-----BEGIN") > text.count("-----END"):
+        raise Refused(
+            f"line {found.line}: the PEM text that begins here is cut off; end each of its lines but the last with a "
+            "backslash, and put no blank after it"
+        )
 
 
 def _logical_lines(source: str) -> Iterator[tuple[int, str]]:

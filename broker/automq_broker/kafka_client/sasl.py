@@ -9,7 +9,7 @@ from base64 import b64decode, b64encode, urlsafe_b64decode
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from automq_broker.console.kafka.connection import Connection, checked
+from automq_broker.kafka_client.connection import Connection, checked
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.security import scram
 from automq_broker.security.oauth import OAUTHBEARER
@@ -25,14 +25,15 @@ MECHANISMS: Final = (*_SCRAM, "PLAIN")
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """The SASL mechanism, user name and password with which the web console authenticates to a broker.
+    """The SASL mechanism, user name and password with which a client authenticates to a broker.
 
-    For OAUTHBEARER, `password` is the access token.
+    For OAUTHBEARER, `password` is the access token, and `extensions` are the SASL extensions (KIP-342).
     """
 
     mechanism: str
     user: str
     password: str = field(repr=False)
+    extensions: tuple[tuple[str, str], ...] = ()
 
 
 async def log_in(connection: Connection, login: Login) -> float:
@@ -41,7 +42,7 @@ async def log_in(connection: Connection, login: Login) -> float:
     if login.mechanism in _SCRAM:
         response = await _scram(connection, _SCRAM[login.mechanism], login)
     elif login.mechanism == OAUTHBEARER:
-        response = await _bearer(connection, login.password)
+        response = await _bearer(connection, login.password, login.extensions)
     else:
         response = await _send(connection, f"\0{login.user}\0{login.password}".encode())
     return float(response.session_lifetime_ms / 1000 or "inf")
@@ -51,9 +52,10 @@ async def _send(connection: Connection, token: bytes) -> Any:
     return checked(await connection.ask(SaslAuthenticateRequest(auth_bytes=token)))
 
 
-async def _bearer(connection: Connection, token: str) -> Any:
+async def _bearer(connection: Connection, token: str, extensions: tuple[tuple[str, str], ...]) -> Any:
+    pairs = "".join(f"{name}={value}\x01" for name, value in (("auth", f"Bearer {token}"), *extensions))
     try:
-        response = await _send(connection, f"n,,\x01auth=Bearer {token}\x01\x01".encode())
+        response = await _send(connection, f"n,,\x01{pairs}\x01".encode())
     except (EOFError, ConnectionError):
         # The broker closes the connection so that clients reconnect with a new token. A console user has to sign in
         # again.

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, pkcs12
 
-from automq_broker.network.tls import jks
+from automq_broker.tls_formats import jks
 
 _KEYSTORE_PASSWORD, _TRUSTSTORE_PASSWORD = "ssl.keystore.password", "ssl.truststore.password"
 _KEY_BAG: Final = re.compile(re.escape(bytes.fromhex("060b2a864886f70d010c0a01")) + rb"[\x01\x02]")
