@@ -95,9 +95,18 @@ POD_REVISION: Final = "controller-revision-hash"
 
 INTERNAL_PORT: Final = 9091
 ADMIN_PORT: Final = 9644
+RELAY_ADMIN_PORT: Final = 9645
+RELAY_ADMIN_PORT_NAME: Final = "relay-admin"
+RELAY_PORT: Final = 9646
+"""The port on which a relay accepts other relays and the brokers."""
+RELAY_PORTS_PER_LISTENER: Final = 1000
+RELAY_CLIENT_PORTS: Final = range(20_000, 28_000)
+"""The ports on which a relay accepts clients. They are enough for the eight listeners that a cluster may have."""
 
 CONTAINER: Final = "broker"
 ADOPTER: Final = "adopter"
+RELAY: Final = "relay"
+DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 CLAIM: Final = "wal"
 USER_ID: Final = 65532
 

@@ -400,6 +400,8 @@ class World:
     """The dynamic configs in force for all brokers; None if the brokers do not report them."""
     configs_wanted: tuple[tuple[str, str], ...] = ()
     """The desired dynamic configs. Configs that another client set are left alone."""
+    config_problem: str = ""
+    """Why the relay or the zone map is not set up as the resource asks, as "Reason: message"."""
     may_retention_change: bool = False
     """Whether a restart on the desired revision may change a broker's static retention."""
     retention_at_start_ms: float = 0.0

@@ -132,6 +132,10 @@ WRONG = [
     ({"brokers": {"config": {"node.id": "1"}}}, "a setting that the operator manages"),
     ({"brokers": {"config": {"admin.listener.security.protocol": "SSL"}}}, "use plain HTTP"),
     ({"brokers": {"resources": {"limits": {"memory": "1GB"}}}}, "'1GB' does not match"),
+    ({"relay": {}, "zones": ["a"]}, "relay needs at least two zones"),
+    ({"relay": {}, "listeners": [{"name": "a", "type": "LoadBalancer"}]}, "relay needs a listener of type Internal"),
+    ({"relay": {}, "listeners": [{"name": "a", "port": 21000}]}, "reserved for the relay"),
+    ({"clientZones": {"subnets": [{"zone": "a", "cidrs": ["10.0.0.0"]}]}}, "'10.0.0.0' does not match"),
 ]
 
 

@@ -69,6 +69,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
         recoveries=statuses.count(NodeStatus.RESCUING),
         features_available=features.available(state),
         configs=dict(state.configs(ResourceType.BROKER, "")),
+        capabilities=(admin.RELAY, admin.ZONE_MAP),
     )
 
 

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Final
 
 import click
-from automq_broker.contract import stop_signals
+from automq_broker.contract import relay, stop_signals
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import UP_LOCK_FILE
+from automq_broker.contract.zones import ZONE_HINT_KEY
 from click.core import ParameterSource
 
 from automq_operator import loop
@@ -26,6 +27,7 @@ from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import (
     DEFAULT_PORT,
+    ZONE_NAMES,
     Layout,
     PortsUnknownError,
     PortTakenError,
@@ -35,8 +37,10 @@ from automq_operator.platforms.local.layout import (
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import AUTOMQ
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
+from automq_operator.platforms.local.relays import Relays
 from automq_operator.platforms.local.shutdown import ClusterShutdown
 from automq_operator.report.screen import PlainReport, ScreenReport, say
+from automq_operator.spec.base import ZONES_MAX
 from automq_operator.steps import ADOPTER_DEADLINE_S
 
 _INTERVAL_S: Final = 1.0
@@ -53,6 +57,7 @@ _POLICY: Final = Policy(failover=FailoverPolicy(restart_grace_s=0.0, adopter_run
 Examples:
   automq up                         three brokers on 127.0.0.1:9092 to 9094, data in ./data
   automq up --brokers 5 --port 19092 --data /var/tmp/q
+  automq up --zones 3               brokers in zones a, b and c, each with a relay
   automq up --bucket 's3://my-bucket?region=eu-west-1' --wal s3     no disk at all
   automq up --set num.partitions=12 --set 1:broker.rack=a --set 2:broker.rack=b --set 3:broker.rack=b
   kill -9 $(pgrep -f $PWD/data/brokers/2/)     in another terminal, to watch a failover
@@ -60,6 +65,17 @@ Examples:
 )
 @click.option(
     "--brokers", type=click.IntRange(1, _BROKERS_MAX), default=3, show_default=True, help="Number of brokers."
+)
+@click.option(
+    "--zones",
+    type=click.IntRange(2, ZONES_MAX),
+    help="Spread the brokers over this many zones, named a, b, c and so on. Each zone needs a broker.",
+)
+@click.option(
+    "--relay/--no-relay",
+    "wants_relays",
+    default=None,
+    help="Run a relay beside each broker, which carries connections between zones through the bucket. Default: with --zones.",
 )
 @click.option(
     "--data",
@@ -103,6 +119,8 @@ Examples:
 )
 def command(
     brokers: int,
+    zones: int | None,
+    wants_relays: bool | None,
     data: Path,
     bucket: str | None,
     wal: str,
@@ -119,6 +137,7 @@ def command(
 
     Exit codes: 0 every WAL is flushed; 1 failed, or a broker's WAL is not flushed and must be kept.
     """
+    _check_zones(zones, brokers, wants_relays)
     for setting in settings:
         _check_setting(setting, brokers)
     kind = ("s3.wal.path=s3",) if wal == "s3" else ()
@@ -138,6 +157,8 @@ def command(
                 internal_port=internal_port,
                 admin_port=admin_port,
                 named=named,
+                zones=zones or 0,
+                has_relays=zones is not None and wants_relays is not False,
             )
         except (PortTakenError, PortsUnknownError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
@@ -147,8 +168,28 @@ def command(
         _warn_of_other_buckets(layout)
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
             say(f"clients need --bootstrap-server 127.0.0.1:{first}: by default they connect to port {DEFAULT_PORT}")
+        _describe_zones(layout)
         code = asyncio.run(_run(layout))
     raise SystemExit(code)
+
+
+def _check_zones(zones: int | None, brokers: int, wants_relays: bool | None) -> None:
+    if zones is None and wants_relays:
+        raise click.UsageError("--relay needs --zones")
+    if zones is not None and zones > brokers:
+        raise click.UsageError(f"--zones {zones} needs a broker in each zone: add --brokers {zones}")
+
+
+def _describe_zones(layout: Layout) -> None:
+    """Print the zone of each broker, and how a client names its own."""
+    if not layout.zones:
+        return
+    for node_id, ports in layout.ports.items():
+        metrics = f", relay metrics at http://127.0.0.1:{ports.relay_admin}/metrics" if layout.has_relays else ""
+        say(f"broker {node_id}: zone {layout.zone_of(node_id)}{metrics}")
+    say(f"a client names its zone in its id: client.id=my-app&{ZONE_HINT_KEY}={ZONE_NAMES[0]}")
+    if layout.has_relays:
+        say(f"it then reaches other zones through a relay, unless the id also has &{relay.OPT_OUT}")
 
 
 def _named_places(bucket: str | None) -> frozenset[str]:
@@ -264,6 +305,7 @@ async def _run(layout: Layout) -> int:
     api = BrokerApi(layout.admin_pages, token="")  # the platform reads the token on each poll
     fleet = Fleet(layout, api, ended)
     platform = LocalPlatform(layout, fleet, api)
+    relays = Relays(layout)
     forced = _on_signals(stop)
     console = f"http://127.0.0.1:{layout.ports[1].admin}"
     heading = f"Console {console}   Kafka {layout.bootstrap}   data {layout.data}   Ctrl-C stops"
@@ -274,12 +316,15 @@ async def _run(layout: Layout) -> int:
             ),
             name="operator",
         )
+        relaying = asyncio.create_task(relays.run(reporter.say), name="relays")
         stopping = asyncio.create_task(stop.wait(), name="stop")
         await asyncio.wait({reconciling, stopping}, return_when=asyncio.FIRST_COMPLETED)
         stopping.cancel()
         reconciling.cancel()
-        await asyncio.gather(reconciling, return_exceptions=True)
-    unflushed = await ClusterShutdown(layout, fleet, await platform.look_last(), forced).run(api)
+        relaying.cancel()
+        await asyncio.gather(reconciling, relaying, return_exceptions=True)
+    shutdown = ClusterShutdown(layout, fleet, await platform.look_last(), forced)
+    _, unflushed = await asyncio.gather(relays.stop(), shutdown.run(api))
     _warn_of_unflushed(unflushed, layout.data)
     return 1 if unflushed else 0
 

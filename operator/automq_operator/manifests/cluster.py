@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from automq_operator import names
 from automq_operator.quantity import parse, size_bytes
-from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Bucket
+from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Bucket, Relay
 
 Manifest = dict[str, Any]
 
@@ -94,6 +94,21 @@ class Cluster:
     """The Kafka cluster id that starting brokers must find in the bucket; "" if it is not configured."""
     needed_millicores: int = 0
     """The CPU that a broker needs for `brokers.batchBytes`; 0 where that is not set."""
+    is_relay_withheld: bool = False
+    """True while the spec turns the relay on, but the brokers' release may not have it (observe.zone_traffic)."""
+    has_relay_pods: bool = False
+    """Whether a pod runs a relay, as pods do until their turn in the rollout that turns it off."""
+
+    @property
+    def relay(self) -> Relay | None:
+        """The relay that the pod template has; None if it has none."""
+        given = self.spec.relay
+        return given if given is not None and given.enabled and not self.is_relay_withheld else None
+
+    @property
+    def relay_bucket(self) -> str:
+        """The URI of the relays' own bucket; "" if they use the data bucket."""
+        return _uri(self.relay.s3) if self.relay is not None and self.relay.s3 is not None else ""
 
     @property
     def resources(self) -> dict[str, Any]:

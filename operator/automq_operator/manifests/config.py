@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from automq_operator import names
+from automq_operator.manifests import relay
 from automq_operator.manifests.cluster import Cluster, Manifest, filled
 from automq_operator.quantity import size_bytes
 from automq_operator.spec import REPLICAS_MAX, Listener
@@ -93,6 +94,7 @@ def _static(cluster: Cluster) -> str:
         **_tls(cluster),
         **_access(cluster),
         **_oauth(cluster),
+        **relay.settings(cluster),
     }
     own = {
         name: value

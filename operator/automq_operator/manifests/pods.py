@@ -9,7 +9,7 @@ import math
 from typing import Any, Final
 
 from automq_operator import names, shutdown_timeout
-from automq_operator.manifests import config
+from automq_operator.manifests import config, relay
 from automq_operator.manifests.cluster import Cluster, Manifest
 
 GRACE_S: Final = 60
@@ -70,6 +70,8 @@ def _template(cluster: Cluster) -> Manifest:
     noted = {names.RESTART: cluster.restart} if cluster.restart else {}
     noted |= {names.ACCOUNT: cluster.account} if cluster.account else {}
     noted |= {names.WAL_SIZE: cluster.spec.wal.size} if cluster.has_volumes else {}
+    noted |= {names.DEFAULT_CONTAINER: names.CONTAINER} if cluster.relay else {}
+    broker = _broker(cluster)
     return {
         "metadata": {
             "labels": given.labels | names.labels(cluster.name) | names.selector(cluster.name),
@@ -85,7 +87,7 @@ def _template(cluster: Cluster) -> Manifest:
                 else {}
             ),
             **({"priorityClassName": given.priority_class_name} if given.priority_class_name else {}),
-            "containers": [_broker(cluster)],
+            "containers": [broker, *relay.containers(cluster, broker)],
             "volumes": [*volumes(cluster), *_oauth_volumes(cluster), *given.volumes],
         },
     }

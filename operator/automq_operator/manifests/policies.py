@@ -34,7 +34,7 @@ def service_account(cluster: Cluster) -> Manifest:
 
 def network_policies(cluster: Cluster) -> list[Manifest]:
     """Return the NetworkPolicies: anyone may reach the listeners, brokers each other, and `security.adminNamespaces` the
-    admin port.
+    admin port. The ports of the relays are open to the same three groups.
     """
     own = [{"podSelector": {"matchLabels": names.selector(cluster.name)}}]
     own.append({"podSelector": {"matchLabels": names.adopter_selector(cluster.name)}})
@@ -43,10 +43,20 @@ def network_policies(cluster: Cluster) -> list[Manifest]:
         {"from": own, "ports": [_port(names.INTERNAL_PORT)]},
         {"from": _admin_peers(cluster, own), "ports": [_port(names.ADMIN_PORT)]},
     ]
+    if _has_relays(cluster):
+        brokers += [
+            {"ports": [_port(names.RELAY_CLIENT_PORTS[0]) | {"endPort": names.RELAY_CLIENT_PORTS[-1]}]},
+            {"from": own[:1], "ports": [_port(names.RELAY_PORT)]},
+            {"from": _admin_peers(cluster, own), "ports": [_port(names.RELAY_ADMIN_PORT)]},
+        ]
     return [
         _policy(cluster, names.CONTAINER, names.selector(cluster.name), brokers),
         _policy(cluster, names.ADOPTER, names.adopter_selector(cluster.name), []),
     ]
+
+
+def _has_relays(cluster: Cluster) -> bool:
+    return cluster.relay is not None or cluster.has_relay_pods
 
 
 def _admin_peers(cluster: Cluster, own: list[Manifest]) -> list[Manifest]:
@@ -86,6 +96,13 @@ def pod_monitor(cluster: Cluster) -> Manifest:
         "metadata": cluster.metadata(cluster.name, labels),
         "spec": {
             "selector": {"matchLabels": names.selector(cluster.name)},
-            "podMetricsEndpoints": [{"port": "admin", "path": "/metrics"}],
+            "podMetricsEndpoints": [{"port": "admin", "path": "/metrics"}, *_relay_endpoints(cluster)],
         },
     }
+
+
+def _relay_endpoints(cluster: Cluster) -> list[Manifest]:
+    """Return the relays' endpoint. It has its own job, or alerts and dashboards would count each relay as a broker."""
+    job = {"action": "replace", "targetLabel": "job", "replacement": f"{cluster.namespace}/{cluster.name}/relay"}
+    endpoint = {"port": names.RELAY_ADMIN_PORT_NAME, "path": "/metrics", "relabelings": [job]}
+    return [endpoint] if _has_relays(cluster) else []

@@ -12,7 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from automq_operator import names
 from automq_operator.decide.rollout.stateful_sets import keeps_strategy
 from automq_operator.kube import Object
-from automq_operator.manifests import brokers, config, zones
+from automq_operator.manifests import brokers, config, relay, zones
 from automq_operator.manifests.cluster import BOOTSTRAP, Cluster, Installation, Manifest, Zone
 from automq_operator.manifests.manifests import RetainedFields
 from automq_operator.manifests.pods import GRACE_S, account_digest, grace_s, revision
@@ -24,6 +24,7 @@ from automq_operator.observe.pods.cpu_request import millicores
 from automq_operator.observe.pods.scheduling import former_placement
 from automq_operator.observe.secrets.certificates import trusted_by_clients
 from automq_operator.observe.stateful_sets import broker_pods, stateful_set_of, zone_of
+from automq_operator.observe.zone_traffic import is_relay_withheld
 from automq_operator.persisted_state import Memory
 from automq_operator.spec import AutoMQClusterSpec
 from automq_operator.spec.patterns import IN_WORDS
@@ -164,8 +165,9 @@ def cluster_of(look: Snapshot, installation: Installation, memory: Memory) -> Cl
         route_api_version=look.route_kind.api_version if look.route_kind else "",
         authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
         needed_millicores=millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0,
+        has_relay_pods=any(relay.is_in(each["spec"]) for each in look.pods),
     )
-    cluster = _as_it_runs(cluster, look)
+    cluster = _as_it_runs(replace(cluster, is_relay_withheld=is_relay_withheld(look, cluster)), look)
     return replace(cluster, cluster_id=configured_id(look, cluster))
 
 

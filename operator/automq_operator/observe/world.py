@@ -37,6 +37,7 @@ from automq_operator.observe.secrets import rotation
 from automq_operator.observe.stateful_sets import broker_pods, stateful_set_of
 from automq_operator.observe.volumes.attachments import by_volume, volume_of
 from automq_operator.observe.volumes.volumes import volumes_of
+from automq_operator.observe.zone_traffic import config_problem, zone_map_config
 from automq_operator.persisted_state import Memory
 from automq_operator.world import Broker, Host, Instance, Load, Slot, StaleObject, Volume, World
 
@@ -97,7 +98,8 @@ def world_of(
         loads=loads,
         features_due=_features_due(metadata, cluster),
         configs=_in_force(metadata),
-        configs_wanted=tuple(dynamic(cluster).items()),
+        configs_wanted=tuple((zone_map_config(look, metadata, memory.configs) | dynamic(cluster)).items()),
+        config_problem=config_problem(look, cluster, metadata),
         may_retention_change=may_change_at_start(look, cluster),
         retention_at_start_ms=shortest_at_start_ms(look),
         partitions=metadata.cluster.partitions if metadata else 0,

@@ -183,6 +183,7 @@ def _optional_conditions(world: World, planned: Plan, failures: Mapping[Step, st
         if each.subject == "rollout" and each.gate in _HALTS:
             found["RolloutHalted"] = ConditionValue("RolloutHalted", True, _HALTS[each.gate], each.reason)
     wanted = {slot.node_id for slot in world.slots}
+    found = _from_text("ConfigNotApplied", world.config_problem, world) | found
     found = _losing_volumes(world) | found | _about_nodes(world, planned)
     kept = [
         each.node_id

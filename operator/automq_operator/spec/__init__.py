@@ -15,6 +15,7 @@ from automq_operator.spec.cluster import AutoMQClusterSpec
 from automq_operator.spec.disruption import Disruption, MaintenanceWindow
 from automq_operator.spec.failover import Failover, FailoverProof, FailoverRelease
 from automq_operator.spec.listeners import Advertised, Listener
+from automq_operator.spec.relay import ClientZones, Relay
 from automq_operator.spec.security import GeneratedAuthority, IssuerRef, Security, TlsCertificate
 from automq_operator.spec.storage import S3, Bucket, Storage
 from automq_operator.spec.topic import AutoMQTopicSpec
@@ -45,6 +46,7 @@ __all__ = [
     "Autoscaling",
     "Brokers",
     "Bucket",
+    "ClientZones",
     "Disruption",
     "Failover",
     "FailoverProof",
@@ -54,6 +56,7 @@ __all__ = [
     "IssuerRef",
     "Listener",
     "MaintenanceWindow",
+    "Relay",
     "Security",
     "Storage",
     "Template",

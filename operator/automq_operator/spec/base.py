@@ -69,6 +69,7 @@ _NAME: Final = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"
 BUCKET: Final = r"^[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]$"
 PREFIX: Final = r"^([A-Za-z0-9!_.*'()-]+(/[A-Za-z0-9!_.*'()-]+)*)?$"
 ENDPOINT: Final = r"^https?://[^\s?#]+$"
+CIDR: Final = r"^[0-9A-Fa-f:.]+/[0-9]{1,3}$"
 NAME_PREFIX: Final = r"^[A-Za-z0-9][A-Za-z0-9._@:-]*$"
 """SAFETY: such a prefix cannot match the wildcard *, an internal topic (__) or a certificate's subject (CN=)."""
 

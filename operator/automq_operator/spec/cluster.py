@@ -12,6 +12,7 @@ from automq_operator.spec.disruption import Disruption, MaintenanceWindow
 from automq_operator.spec.failover import Failover
 from automq_operator.spec.listeners import Listener
 from automq_operator.spec.monitoring import Monitoring
+from automq_operator.spec.relay import ClientZones, Relay
 from automq_operator.spec.security import Security
 from automq_operator.spec.storage import Storage
 from automq_operator.spec.wal import Wal
@@ -44,6 +45,13 @@ class AutoMQClusterSpec(Part):
 
     Run at least two brokers per zone, so that one can recover the other's WAL. If empty, the scheduler chooses the
     zones.
+    """
+    client_zones: ClientZones | None = None
+    """The address ranges from which brokers learn each client's zone. If unset, the nodes' pod ranges are used."""
+    relay: Relay | None = None
+    """Relays that carry client connections between zones through a bucket, which saves transfer cost and adds latency.
+
+    They serve the listeners of type Internal. If unset, no relay runs.
     """
     wal: Wal = Wal()
     """The brokers' write-ahead logs (WALs)."""
@@ -128,6 +136,19 @@ class AutoMQClusterSpec(Part):
         (
             "self.listeners.all(a, self.listeners.all(b, a.name == b.name || a.port != b.port))",
             "two listeners have the same port",
+        ),
+        (
+            "!has(self.relay) || !self.relay.enabled || size(self.zones) >= 2",
+            "relay needs at least two zones",
+        ),
+        (
+            "!has(self.relay) || !self.relay.enabled || self.listeners.exists(l, l.type == 'Internal')",
+            "relay needs a listener of type Internal: external clients cannot reach a relay",
+        ),
+        (
+            "!has(self.relay) || !self.relay.enabled || "
+            "self.listeners.all(l, !(l.port in [9645, 9646]) && (l.port < 20000 || l.port > 27999))",
+            "ports 9645, 9646 and 20000 to 27999 are reserved for the relay; give the listener another port",
         ),
         (
             "self.wal.type != 'S3' || self.deletionPolicy == 'Retain'",

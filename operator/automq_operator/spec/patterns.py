@@ -2,10 +2,11 @@
 
 from typing import Final
 
-from automq_operator.spec.base import BUCKET, ENDPOINT, KEY, NAME_PREFIX, PREFIX
+from automq_operator.spec.base import BUCKET, CIDR, ENDPOINT, KEY, NAME_PREFIX, PREFIX
 
 IN_WORDS: Final = {
     BUCKET: "a bucket's name without s3://, such as my-bucket",
+    CIDR: "a CIDR range, such as 10.0.32.0/19",
     ENDPOINT: "a URL that begins with http:// or https:// and has no query",
     KEY: "a key of letters, digits, '.', '_' and '-'",
     NAME_PREFIX: "the beginning of a name, without *, such as shop-",

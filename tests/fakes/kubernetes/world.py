@@ -446,6 +446,7 @@ class Brokers:
             recoveries=0,
             configs=self.world.configs,
             features_available=self.world.features_available,
+            capabilities=() if self.world.is_old(self.world.pod(node_id)) else (admin.RELAY, admin.ZONE_MAP),
         )
         tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(node_id))
         return Metadata(cluster, tuple(_as_answer(each, broker, tells) for each, broker in sorted(brokers.items())))

@@ -30,6 +30,8 @@ class UpProcess:
         self._ports = [f"--{name}={free_port_range(3)}" for name in ("port", "admin-port", "internal-port")]
         self.brokers = 3
         """How many the next start asks for."""
+        self.options: list[str] = []
+        """Further options of the next start."""
         self.process: ChildProcess | None = None
 
     def start(self) -> None:
@@ -45,7 +47,7 @@ class UpProcess:
     def command(self) -> list[str]:
         """What the next start runs."""
         command = [sys.executable, "-P", "-m", "automq_broker", "up", "--data", str(self.data), *self._ports]
-        command += ["--wal", self.wal, "--brokers", str(self.brokers)]
+        command += ["--wal", self.wal, "--brokers", str(self.brokers), *self.options]
         if self._bucket is not None:
             command += ["--bucket", self._bucket]
         for setting in self._settings:
@@ -111,10 +113,10 @@ class UpProcess:
         self.process.kill()
 
     def end_leftovers(self) -> None:
-        """SIGKILL every broker that still holds its lock: a test that failed must not leave a cluster behind."""
+        """SIGKILL every broker and relay that still holds its lock: a test that failed must not leave a cluster behind."""
         if self.process is not None:
             self.process.kill()  # it would start them again
-        for lock in self.data.glob("brokers/*/process.lock"):
+        for lock in self.data.glob("brokers/*/*.lock"):
             process = find(lock, lock)
             if process is not None:
                 process.signal(signal.SIGKILL)

@@ -114,6 +114,8 @@ from automq_broker.contract.admin.values import (
     Question,
 )
 from automq_broker.contract.admin.views import (
+    RELAY,
+    ZONE_MAP,
     Broker,
     Brokers,
     BrokerStatus,
@@ -167,6 +169,7 @@ __all__ = [
     "PROBLEM_TYPE",
     "PROMOTE_LINK",
     "RECOVERIES",
+    "RELAY",
     "RESCUE",
     "REVERSE_LINK",
     "SCALING",
@@ -177,6 +180,7 @@ __all__ = [
     "TOPICS_MAX",
     "USERS",
     "VERIFY_LINK",
+    "ZONE_MAP",
     "AcceptWalLossRequest",
     "AdoptDoneRequest",
     "Answer",

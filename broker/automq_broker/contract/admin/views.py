@@ -1,11 +1,17 @@
 """Admin API models that show brokers, partitions, partition moves, WAL recoveries and the log of automatic decisions."""
 
 from enum import StrEnum
+from typing import Final
 from uuid import UUID
 
 from pydantic import Field
 
 from automq_broker.contract.admin.values import PAGE_ROWS_MAX, Answer
+
+RELAY: Final = "relay"
+"""In `Cluster.capabilities`: the release has `automq relay` and accepts its settings."""
+ZONE_MAP: Final = "zone-map"
+"""In `Cluster.capabilities`: the release uses automq.zone.cidr.blocks."""
 
 
 class BrokerStatus(StrEnum):
@@ -65,6 +71,9 @@ class Cluster(Answer):
     )
     configs: dict[str, str] | None = Field(
         default=None, description="Cluster-wide dynamic configs. Null from older brokers."
+    )
+    capabilities: tuple[str, ...] = Field(
+        default=(), description="What the responding broker's release has and earlier ones lack: relay, zone-map."
     )
 
 
@@ -206,6 +215,8 @@ class Decisions(Answer):
 
 
 __all__ = [
+    "RELAY",
+    "ZONE_MAP",
     "Broker",
     "BrokerStatus",
     "Brokers",

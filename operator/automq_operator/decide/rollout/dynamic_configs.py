@@ -11,6 +11,7 @@ from automq_operator.world import World
 _SUBJECT = "settings"
 _RETENTION = "log.retention.ms"
 _POLICY = "log.cleanup.policy"
+_SHOWN_MAX = 200
 
 
 def plan_configs(world: World, memory: Memory) -> Plan:
@@ -32,7 +33,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
         waits = (Deferral(subject=_SUBJECT, gate="old form", reason=reason),)
     if not upserts and not deletes:
         return Plan(deferrals=waits, memory=memory)
-    changes = [f"{name} is to be {value}" for name, value in upserts.items()]
+    changes = [f"{name} is to be {_shortened(value)}" for name, value in upserts.items()]
     changes += [f"{name} is no longer given" for name in deletes]
     step = SetConfigs(upserts=tuple(upserts.items()), deletes=tuple(deletes), reason="; ".join(changes))
     return Plan(steps=(step,), deferrals=waits, memory=memory)
@@ -74,6 +75,11 @@ def _is_rolled_out(world: World) -> bool:
     """Whether every broker exists and has the desired revision. A missing pod may come back with its old revision."""
     are_there = all(world.instance(place.node_id) is not None for place in world.places)
     return are_there and all(each.revision == world.revision for each in world.instances)
+
+
+def _shortened(value: str) -> str:
+    """Shorten a value for logs and Events. A zone map can have 32 kB."""
+    return value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}... ({len(value)} characters)"
 
 
 def _with_values(kept: dict[str, str]) -> str:

@@ -14,6 +14,7 @@ from automq_operator.observe.api.bucket_location import Location, buckets_of, us
 from automq_operator.observe.api.events import WarningEvents, explained, may_explain, newest
 from automq_operator.observe.api.internal_secret import unusable_keys
 from automq_operator.observe.api.ownership import is_foreign, mark
+from automq_operator.observe.nodes.client_zones import WantedZoneMap
 from automq_operator.world import Proof
 
 K = TypeVar("K")
@@ -63,6 +64,9 @@ class Snapshot:
     """By node id, the cluster id of each broker that was found serving the wrong cluster."""
     unflushed: Mapping[int, str] = field(default_factory=dict)
     """By node id, the racks of brokers that must run again because their WAL holds records (observe.brokers.unflushed)."""
+    capabilities: frozenset[str] = frozenset()
+    """What the release of the responding broker supports (observe.zone_traffic)."""
+    zone_map: WantedZoneMap = field(default_factory=WantedZoneMap)
     authority: Object | None = None
     """The Secret of the cluster's own CA. `certificate` is the Secret of the certificate that this CA signed."""
     certificate: Object | None = None

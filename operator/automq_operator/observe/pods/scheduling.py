@@ -8,6 +8,7 @@ from typing import Final
 
 from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.manifests import relay
 from automq_operator.manifests.config import digest
 from automq_operator.observe.pods.brokers import revision_of
 
@@ -60,6 +61,7 @@ def is_placed_otherwise(template: Object, pod: Object) -> bool:
         or any(each not in (present.get("tolerations") or ()) for each in wanted.get("tolerations") or ())
         or wanted.get("priorityClassName") not in (None, present.get("priorityClassName"))
         or not _requests(wanted).items() <= _requests(present).items()
+        or (relay.is_in(present) and not relay.is_in(wanted))
     )
 
 
@@ -77,11 +79,12 @@ def _unmerged(value: object) -> object:
 
 
 def _requests(spec: Object) -> Object:
-    """Return the broker container's requests, with limits as defaults.
+    """Return the requests of the broker's container, and those of the relay's under keys that start with "relay/"."""
+    of_relay = _requests_of(spec, names.RELAY) if relay.is_in(spec) else {}
+    return _requests_of(spec, names.CONTAINER) | {f"{names.RELAY}/{key}": each for key, each in of_relay.items()}
 
-    The API server does that for pods, but not for templates.
-    """
-    given: Object = next(
-        (each.get("resources") or {} for each in spec["containers"] if each["name"] == names.CONTAINER), {}
-    )
+
+def _requests_of(spec: Object, container: str) -> Object:
+    """Return a container's requests, with limits as defaults. The API server does that for pods, but not for templates."""
+    given: Object = next((each.get("resources") or {} for each in spec["containers"] if each["name"] == container), {})
     return {**(given.get("limits") or {}), **(given.get("requests") or {})}

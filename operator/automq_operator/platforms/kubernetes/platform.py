@@ -33,6 +33,7 @@ from automq_operator.observe.drift import stale_objects, wanted_objects
 from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.listeners.retained_sans import with_names_in_use
 from automq_operator.observe.listeners.routes import with_route_hosts_in_use
+from automq_operator.observe.nodes.client_zones import ZoneMapBuilder
 from automq_operator.observe.nodes.cloud_instances import InstanceDeathProofs, Provider
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.observe.pods.evictable import with_evictable
@@ -40,6 +41,7 @@ from automq_operator.observe.pods.pending_timer import PendingTimer
 from automq_operator.observe.relevance import UsedObjects
 from automq_operator.observe.secrets import rotation
 from automq_operator.observe.world import lacking, replacements, suspects, world_of
+from automq_operator.observe.zone_traffic import capabilities
 from automq_operator.persisted_state import Memory, Utilisation
 from automq_operator.platforms.kubernetes.policy import policy_of
 from automq_operator.platforms.kubernetes.status_fallback import UnsavedState, needs_record
@@ -125,6 +127,7 @@ class KubernetesPlatform:
         self._samples: tuple[tuple[float, Utilisation], ...] = ()
         self._waiting = PendingTimer()
         self._stranded = StaleBucketTimer()
+        self._zone_map = ZoneMapBuilder()
         self.used = UsedObjects(namespace)
         self._written_at = shared.clock()
         self._measured_at = shared.clock() - _MINUTE_S
@@ -184,7 +187,8 @@ class KubernetesPlatform:
         snapshot = replace(
             snapshot, astray={each: answers[each].cluster.cluster_id for each in astray(snapshot, cluster, answers)}
         )
-        if left_out := unflushed(snapshot, cluster, self._metadata):
+        snapshot = self._with_zone_map(replace(snapshot, capabilities=capabilities(self._metadata)), cluster)
+        if (left_out := unflushed(snapshot, cluster, self._metadata)) or cluster.is_relay_withheld:
             snapshot = replace(snapshot, unflushed=left_out)
             cluster = desired_state.cluster_of(snapshot, installation, memory)
         if self._metadata is None:
@@ -237,6 +241,13 @@ class KubernetesPlatform:
         if self._ending_since is None:
             self._ending_since = self._shared.clock()
         return replace(seen, is_end_overdue=self._shared.clock() - self._ending_since >= _END_OVERDUE_S)
+
+    def _with_zone_map(self, seen: Snapshot, cluster: Cluster) -> Snapshot:
+        """Add the zone map. It waits for a responding broker, because it depends on the brokers' addresses."""
+        if self._metadata is None:
+            return seen
+        wanted = self._zone_map.wanted(cluster.spec, seen.nodes or (), seen.pods, self._shared.clock())
+        return replace(seen, zone_map=wanted)
 
     def _with_admitted(self, seen: Snapshot, wanted: Sequence[Object]) -> Snapshot:
         """Add the apply results to the snapshot, and forget those of objects that are no longer wanted."""

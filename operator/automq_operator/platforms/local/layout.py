@@ -2,7 +2,7 @@
 
 cluster.json  admin.token        for `automq cluster` and other commands
 up/           up.lock  ports.json  memory.json  clusters.json  inter-broker.secret  adopters/
-brokers/N/    server.properties  process.lock  broker.log  wal/
+brokers/N/    server.properties  process.lock  broker.log  wal/  relay.lock  relay.log
 bucket/       unless another bucket is named
 """
 
@@ -12,11 +12,13 @@ import os
 import random
 import secrets
 import socket
+import string
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from automq_broker.contract import relay
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 from automq_broker.contract.text import utf8_of
@@ -27,6 +29,7 @@ from automq_operator.platforms.local import properties
 from automq_operator.platforms.local.processes import LockedProcess, find
 
 DEFAULT_PORT: Final = 9092
+ZONE_NAMES: Final = string.ascii_lowercase
 _ADMIN_PORT: Final = 9644
 _INTERNAL_PORT: Final = 19092
 _PORTS_ELSEWHERE: Final = (12_000, 32_000)
@@ -58,6 +61,9 @@ class Ports:
     kafka: int
     internal: int
     admin: int
+    relay: int = 0
+    relay_admin: int = 0
+    """The ports of the broker's relay, for other relays and for metrics; 0 without a relay."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +81,13 @@ class Layout:
     """The brokers of an earlier run that this run does not include. They may still be running."""
     named: frozenset[str] = frozenset()
     """The keys that were set by an option other than --set."""
+    zones: int = 0
+    """The number of zones over which the brokers are spread in turn; 0 if they have no zones."""
+    has_relays: bool = False
+
+    def zone_of(self, node_id: int) -> str:
+        """Return a broker's zone, or "" if it has none."""
+        return ZONE_NAMES[(node_id - 1) % self.zones] if self.zones else ""
 
     def settings_of(self, node_id: int) -> list[str]:
         """Return all settings of this broker. Its own settings come last and take precedence."""
@@ -149,7 +162,8 @@ class Layout:
 
     def settings_digest(self, node_id: int) -> str:
         """Return a digest of this broker's settings."""
-        return hashlib.sha256(json.dumps(sorted(self.settings_of(node_id))).encode()).hexdigest()[:16]
+        placement = [f"zone {self.zone_of(node_id)}, relay {self.has_relays}"] if self.zones else []
+        return hashlib.sha256(json.dumps(sorted(self.settings_of(node_id) + placement)).encode()).hexdigest()[:16]
 
     def log(self, node_id: int) -> Path:
         """Return the path of a broker's WAL.
@@ -174,6 +188,8 @@ def lay_out(
     internal_port: int | None = None,
     admin_port: int | None = None,
     named: frozenset[str] = frozenset(),
+    zones: int = 0,
+    has_relays: bool = False,
 ) -> Layout:
     """Choose ports, create secrets and write every broker's properties file.
 
@@ -184,7 +200,7 @@ def lay_out(
     """
     data = data.absolute()
     (data / "up" / "adopters").mkdir(parents=True, exist_ok=True)
-    known = _choose_ports(data, brokers, _First(port, internal_port, admin_port))
+    known = _choose_ports(data, brokers, _First(port, internal_port, admin_port), has_relays=has_relays)
     ports = {node_id: known[node_id] for node_id in range(1, brokers + 1)}
     layout = Layout(
         data=data,
@@ -192,6 +208,8 @@ def lay_out(
         ports=ports,
         settings=settings,
         named=named,
+        zones=zones,
+        has_relays=has_relays,
         left_out={node_id: each for node_id, each in known.items() if node_id not in ports},
     )
     if not any(_running(data, node_id) for node_id in known):
@@ -264,6 +282,12 @@ def _properties(layout: Layout, node_id: int, common: list[str], own: list[str])
         properties.BUCKET: layout.bucket,
         properties.LOG: layout.log(node_id),
     }
+    if layout.zones:
+        given["broker.rack"] = layout.zone_of(node_id)
+    if layout.has_relays and node_id in layout.ports:
+        given[relay.LISTENERS_SETTING] = "PLAINTEXT:0"
+        given[relay.PORT_SETTING] = ports.relay
+        given[relay.ADMIN_LISTENER_SETTING] = f"127.0.0.1:{ports.relay_admin}"
     return properties.text_of(given, common, own)
 
 
@@ -275,7 +299,7 @@ class _First(NamedTuple):
     admin: int | None
 
 
-def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
+def _choose_ports(data: Path, brokers: int, asked: _First, *, has_relays: bool) -> dict[int, Ports]:
     """Choose and store the ports of all brokers of this run and of earlier runs."""
     path = data / "up" / "ports.json"
     known = _read_ports(path)
@@ -298,8 +322,20 @@ def _choose_ports(data: Path, brokers: int, asked: _First) -> dict[int, Ports]:
             )
         elif node_id not in running:
             known[node_id] = _choose_again(node_id, asked, known[node_id], taken)
+    if has_relays:
+        taken |= {number for each in known.values() for number in asdict(each).values()}
+        for node_id in range(1, brokers + 1):
+            known[node_id] = _with_relay_ports(known[node_id], taken)
     write_whole(path, json.dumps({node: _as_dict(each) for node, each in known.items()}, indent=2))
     return known
+
+
+def _with_relay_ports(ports: Ports, taken: set[int]) -> Ports:
+    """Add ports for the broker's relay. Only a running broker has some already, and it has registered them."""
+    if ports.relay:
+        return ports
+    own, admin = (_free_port(ports.internal + offset, taken) for offset in (100, 200))
+    return replace(ports, relay=own, relay_admin=admin)
 
 
 def _step_aside(before: Ports, wanted: int | None) -> Ports:
@@ -356,7 +392,7 @@ def _same_port(before: int, taken: set[int]) -> int:
 
 
 def _as_dict(ports: Ports) -> dict[str, int]:
-    return {"kafka": ports.kafka, "internal": ports.internal, "admin": ports.admin}
+    return {name: port for name, port in asdict(ports).items() if port}
 
 
 def _free_port(preferred: int, taken: set[int]) -> int:

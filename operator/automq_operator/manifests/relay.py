@@ -1,0 +1,77 @@
+"""The settings and the container of the relay that runs beside each broker.
+
+Clients reach a relay under its broker's host name, so relays need no Service and no name in the certificate.
+"""
+
+from typing import Final
+
+from automq_operator import names
+from automq_operator.manifests.cluster import Cluster, Manifest
+from automq_operator.quantity import size_bytes
+
+_MIB: Final = 1 << 20
+_MEMORY_MIN: Final = 16 * _MIB
+"""The lowest value of automq.relay.memory.size."""
+
+_RESTART_LOOP: Final = """\
+trap 'kill $!; wait; exit 0' TERM
+while true; do
+  automq "$@" &
+  wait $!
+  echo "The relay exited with status $?. It restarts in 5 s." >&2
+  sleep 5 &
+  wait $!
+done
+"""
+"""A pod is unready while any of its containers is not running, so the container must outlive a relay that exits."""
+
+
+def settings(cluster: Cluster) -> dict[str, object]:
+    """Return the relay's settings, which the broker reads too; none if the relay is off."""
+    relay = cluster.relay
+    if relay is None:
+        return {}
+    # A relay cannot serve external clients: they reach one port of each broker, through its Service.
+    internal = [each.name.upper() for each in cluster.spec.listeners if each.type == "Internal"]
+    ranges = zip(internal, names.RELAY_CLIENT_PORTS[:: names.RELAY_PORTS_PER_LISTENER], strict=False)
+    given: dict[str, object] = {
+        "automq.relay.listeners": ",".join(f"{name}:{first}" for name, first in ranges),
+        "automq.relay.port": names.RELAY_PORT,
+        "automq.relay.admin.listener": f":{names.RELAY_ADMIN_PORT}",
+    }
+    if cluster.relay_bucket:
+        given["automq.relay.bucket"] = cluster.relay_bucket
+    if (limit := (relay.resources.get("limits") or {}).get("memory")) is not None:
+        given["automq.relay.memory.size"] = max(_MEMORY_MIN, size_bytes(limit) // 3 // _MIB * _MIB)
+    return given
+
+
+def containers(cluster: Cluster, broker: Manifest) -> list[Manifest]:
+    """Return the relay's container, or nothing if the relay is off.
+
+    It has the image, variables and files of the `broker` container, but not the WAL or the TLS key. It has no probes,
+    because a failed probe would make the pod unready. Brokers watch the relays, and send clients only to working ones.
+    """
+    if cluster.relay is None:
+        return []
+    unneeded = (names.CLAIM, names.TLS_VOLUME, "automq-data", "automq-oauth")
+    return [
+        {
+            "name": names.RELAY,
+            **{key: broker[key] for key in ("image", "imagePullPolicy", "securityContext", "env")},
+            "command": ["/bin/sh", "-c", _RESTART_LOOP, "sh"],
+            "args": ["relay", *broker["args"][1:]],
+            "ports": [
+                {"name": "relay-peers", "containerPort": names.RELAY_PORT},
+                {"name": names.RELAY_ADMIN_PORT_NAME, "containerPort": names.RELAY_ADMIN_PORT},
+            ],
+            "resources": cluster.relay.resources,
+            "volumeMounts": [each for each in broker["volumeMounts"] if each.get("name") not in unneeded],
+        }
+    ]
+
+
+def is_in(pod: Manifest) -> bool:
+    """Whether a pod with this spec runs a relay. A webhook may have added another container of that name."""
+    ports = (port for each in pod["containers"] if each["name"] == names.RELAY for port in each.get("ports") or ())
+    return any(each.get("name") == names.RELAY_ADMIN_PORT_NAME for each in ports)
