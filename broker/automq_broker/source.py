@@ -172,7 +172,7 @@ class SourceGroup(NamedTuple):
     error: int
     members: int
     topics: frozenset[str] = frozenset()
-    """The topics that its members subscribe to or are assigned."""
+    """The topics that its members subscribe to or are assigned. A classic group shows none while it rebalances."""
 
 
 class Committed(NamedTuple):
@@ -264,8 +264,13 @@ class Source(Protocol):
     async def describe_groups(self, groups: Collection[str]) -> dict[str, SourceGroup]:
         """Return the members of each group, whichever protocol it uses."""
 
-    async def group_offsets(self, groups: Collection[str]) -> dict[str, GroupOffsets]:
-        """Return all stable committed offsets of each group."""
+    async def group_offsets(
+        self, groups: Collection[str], partitions: Collection[TopicPartition] | None = None
+    ) -> dict[str, GroupOffsets]:
+        """Return the stable committed offsets of each group, in these partitions or in all.
+
+        A pending first commit of a partition shows only if the partition is named. Kafka 2.4 shows no pending commits.
+        """
 
     async def commit_offsets(self, group: str, offsets: Mapping[TopicPartition, Committed]) -> int:
         """Commit offsets for a group without members, and return the first error code, or 0."""

@@ -491,13 +491,14 @@ class FakeSource:
             found[name] = SourceGroup(group.error, group.members, frozenset(group.topics if group.members else ()))
         return await self._answer(cluster, found)
 
-    async def group_offsets(self, groups):
+    async def group_offsets(self, groups, partitions=None):
         cluster = await self._arrive("group_offsets")
         found = {}
         for name in groups:
             group = cluster.groups.get(name, FakeGroup())
-            stable = {key: value for key, value in group.offsets.items() if key not in group.pending}
-            found[name] = GroupOffsets(group.error, {} if group.error else stable, frozenset(group.pending))
+            asked = set(group.offsets if partitions is None else partitions)
+            stable = {key: value for key, value in group.offsets.items() if key in asked - group.pending}
+            found[name] = GroupOffsets(group.error, {} if group.error else stable, frozenset(group.pending & asked))
         return await self._answer(cluster, found)
 
     async def commit_offsets(self, group, offsets):

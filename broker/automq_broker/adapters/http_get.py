@@ -1,4 +1,4 @@
-"""A blocking GET for services outside the cluster: the OAuth issuer and the schema registry.
+"""A blocking GET, or POST of a form, for services outside the cluster: OAuth issuers and the schema registry.
 
 SAFETY: redirects are not followed. A proxy carries only https, through CONNECT, so it sees neither credentials nor keys.
 """
@@ -16,13 +16,13 @@ _USER_AGENT: Final = "automq"
 
 
 def http_get(
-    url: str, *, ca_file: str | None, timeout_s: float, headers: Mapping[str, str]
+    url: str, *, ca_file: str | None, timeout_s: float, headers: Mapping[str, str], form: bytes | None = None
 ) -> http.client.HTTPResponse:
     """Return the response, whatever its status. The caller closes it. Honours HTTPS_PROXY and NO_PROXY.
 
     Raises OSError and HTTPException.
     """
-    request = urllib.request.Request(url, headers={"User-Agent": _USER_AGENT, **headers})
+    request = urllib.request.Request(url, form, headers={"User-Agent": _USER_AGENT, **headers})
     host, opener = request.host, urllib.request.OpenerDirector()
     if request.type == "https":
         opener.add_handler(urllib.request.HTTPSHandler(context=client_context(ca_file)))

@@ -68,6 +68,15 @@ class NodeSettings(Group):
         ),
         why="If unset, /v1 is read-only and open to any client that can reach the admin listener.",
     )
+    link_login_dir: str | None = text(
+        "automq.link.login.dir",
+        None,
+        meaning=(
+            "Directory with the logins to the source clusters of links. The login NAME is the file NAME.properties or "
+            "NAME/client.properties. Changed files take effect without a restart."
+        ),
+        why="If unset, the directory of automq.admin.token.file is used.",
+    )
     cost_prices_file: str | None = text(
         "automq.cost.prices.file",
         None,

@@ -1,0 +1,9 @@
+"""The network client of a link's source cluster, which implements `automq_broker.source`.
+
+`client` has the operations, with `fetching`, `producing` and `groups` for the larger ones. `pool` keeps the
+authenticated connections. `logins` reads the login files, and `oauth` gets access tokens.
+"""
+
+from automq_broker.adapters.source.client import KafkaSources
+
+__all__ = ["KafkaSources"]
