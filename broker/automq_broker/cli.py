@@ -29,7 +29,7 @@ OK, REFUSED, USAGE, BUG, INTERRUPTED, PIPE_CLOSED = 0, 1, 2, 70, 130, 141
 ENTRY_POINTS = "automq.commands"
 _FILESYSTEM_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
 """Filesystem errors that are reported as ordinary failures, never as bugs."""
-_SERVING = ("serve", "up")
+_SERVING = ("serve", "up", "relay")
 """Commands whose output is a log, so a stalled reader must not block them. The output of other commands is their result."""
 
 

@@ -26,7 +26,8 @@ class Metrics:
     The sources include prometheus-client's process collectors.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, known: Sequence[Metric] = METRICS) -> None:
+        self._known = known
         self._sources: list[Source] = []
         self._process = CollectorRegistry()
         ProcessCollector(registry=self._process)
@@ -43,7 +44,7 @@ class Metrics:
 
     def text(self, samples: Sequence[Sample]) -> bytes:
         """Render the samples. This takes about 10 us per value, and may run in a thread."""
-        return generate_latest(_CollectedRegistry([*families(samples), *self._process.collect()]))
+        return generate_latest(_CollectedRegistry([*families(samples, self._known), *self._process.collect()]))
 
 
 class _CollectedRegistry(CollectorRegistry):
@@ -57,12 +58,12 @@ class _CollectedRegistry(CollectorRegistry):
         return iter(self._collected)
 
 
-def families(samples: Iterable[Sample]) -> list[Family]:
+def families(samples: Iterable[Sample], known: Sequence[Metric] = METRICS) -> list[Family]:
     """Group samples by metric, in the contract's order. Raises Bug for a metric that is not in the contract."""
     grouped: dict[str, list[Sample]] = {}
     for sample in samples:
         grouped.setdefault(sample.metric.name, []).append(sample)
-    found = [_family(metric, grouped.pop(metric.name)) for metric in METRICS if metric.name in grouped]
+    found = [_family(metric, grouped.pop(metric.name)) for metric in known if metric.name in grouped]
     if grouped:
         raise Bug(f"metrics outside the contract: {', '.join(grouped)}")
     return found

@@ -24,7 +24,7 @@ from automq_broker.admin import broker_samples
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.exposition import Metrics
+from automq_broker.admin.exposition import Metrics, Source
 from automq_broker.admin.http import AdminServer, Request, Response, problem
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.pages import build_routes
@@ -116,6 +116,10 @@ class AdminPages:
     def watch_secrets(self, secrets: SecretFiles) -> None:
         """Add the number of accepted inter-broker secrets to /metrics."""
         self._metrics.add_source(secrets.samples)
+
+    def watch_relays(self, samples: Source) -> None:
+        """Add the broker's view of the relays to /metrics."""
+        self._metrics.add_source(samples)
 
     def watch_bucket(self, bucket: MeteredBucket) -> None:
         """Add the bucket's statistics and errors to the pages."""

@@ -36,6 +36,7 @@ from automq_broker.assembly.inter_broker import InterBroker, cluster_config
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.missing_bucket import refuse_missing_cluster_directory
+from automq_broker.assembly.relayed_clients import RelayedClients, relay_endpoints
 from automq_broker.assembly.security import follow_quotas, login_workers
 from automq_broker.assembly.shares import build_shares
 from automq_broker.assembly.transactions import Transactions
@@ -125,6 +126,7 @@ class Broker:
         self._pages.serve_console(cost, self._inter_broker, self._supervisor)
         freeze_gc()
         await self.server.start()
+        self._join_relays()
         log.info(
             "serving",
             extra={
@@ -182,6 +184,13 @@ class Broker:
         self._pages.watch_secrets(self._inter_broker.secrets)
         self._inter_broker.send_heartbeats(running, self.server, self._bucket, self._supervisor)
         return self._inter_broker.balance(self._pages.decisions, self._workers, self._balancer_config, self._supervisor)
+
+    def _join_relays(self) -> None:
+        """Advertise the relays and accept relayed clients, if this broker has a relay."""
+        if self._inter_broker is not None and self._settings.relay.listeners:
+            relayed = RelayedClients(self._settings, self._services, self.server, self._inter_broker.secrets)
+            self._pages.watch_relays(relayed.samples)
+            self._supervisor.start("relays", relayed.run())
 
     def _open_handlers(self, running: RunningEngine) -> None:
         self._groups = build_coordinators(self._configs, running, self._clock, self._supervisor)
@@ -320,7 +329,7 @@ class Broker:
             incarnation=uuid.uuid4(),
             volume_uuid=uuid.uuid4() if superblock is None else superblock.volume_uuid,
             rack=self._settings.node.broker_rack or "",
-            endpoints=self.endpoints,
+            endpoints=self.endpoints + relay_endpoints(self._settings, self.endpoints),
             accept_wal_loss=self._settings.recovery.accept_wal_loss,
         )
 

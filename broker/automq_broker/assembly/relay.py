@@ -59,11 +59,15 @@ async def _run(settings: Settings) -> None:
 
     async with contextlib.AsyncExitStack() as stack:
         shared = SecretFiles(settings.cluster.inter_broker_secret_file or "")
-        own = Listener(name=contract.PORT_SETTING, host=hosts[settings.inter_broker_listener or ""], port=settings.relay.port)
+        own = Listener(
+            name=contract.PORT_SETTING, host=hosts[settings.inter_broker_listener or ""], port=settings.relay.port
+        )
         listening = stack.enter_context(listen(own, _BACKLOG))
         bucket = _open_bucket(settings)
         stack.push_async_callback(supervisor.stop)
-        stack.push_async_callback(bucket.close)  # ORDER: first, so that cancelled PUTs do not wait for a store that hangs
+        stack.push_async_callback(
+            bucket.close
+        )  # ORDER: first, so that cancelled PUTs do not wait for a store that hangs
         relay = Relay(_identity(settings), _config(settings), bucket, shared, bind, partial(supervisor.start, "relay"))
         await _serve_pages(settings, relay, stack)
         relay.start(listening)

@@ -77,5 +77,5 @@ class RelayedClients:
         services, client_id = self._services, view.client_id or ""
         if view.is_relayed or not services.relays:
             return False
-        zone = services.zones.zone_of(client_id, view.client_host)
+        zone = services.zones.resolve(None, client_id, view.client_host).name
         return services.relays.address(zone, client_id, view.listener, services.settings.node_id) is not None

@@ -54,9 +54,13 @@ class Secret:
         """Return the proof of the broker that accepted the connection."""
         return self._proof(b"called", greeting)
 
+    def sign(self, role: bytes, *parts: bytes) -> bytes:
+        """Return an HMAC of `parts` that is valid only for `role`."""
+        message = b"".join(len(part).to_bytes(4, "big") + part for part in (_CONTEXT, role, *parts))
+        return hmac.new(self._key, message, hashlib.sha256).digest()
+
     def _proof(self, role: bytes, greeting: Handshake) -> bytes:
-        parts = (
-            _CONTEXT,
+        return self.sign(
             role,
             greeting.cluster_id.encode(),
             str(greeting.caller_id).encode(),
@@ -64,8 +68,6 @@ class Secret:
             greeting.caller_nonce,
             greeting.called_nonce,
         )
-        message = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
-        return hmac.new(self._key, message, hashlib.sha256).digest()
 
 
 def is_same(shown: bytes, expected: bytes) -> bool:

@@ -5,13 +5,14 @@ import logging
 import random
 import uuid
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from automq_broker.cluster.client_zones import ZoneResolver
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.controller.config import Quorum
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.engine.txn_verification import TransactionalAppends
 from automq_broker.handlers.audit_log import DenialLog
 from automq_broker.handlers.fetch_pacing import FetchPacer
@@ -22,6 +23,7 @@ from automq_broker.metadata import features
 from automq_broker.metadata.commands import CATCH_UP, Command
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.ports import Clock, Metadata, Workers
+from automq_broker.relay.routes import RelayRoutes
 from automq_broker.security.acls import Kind, Operation, Resource
 from automq_broker.telemetry.receiver import ClientMetricsReceiver
 from automq_broker.wire.codes import ErrorCode
@@ -241,6 +243,7 @@ class Services:
     fetch_pace: FetchPacer = field(default_factory=FetchPacer)
     client_metrics: ClientMetricsReceiver = field(default_factory=ClientMetricsReceiver)
     zones: ZoneResolver = field(default_factory=ZoneResolver)
+    relays: RelayRoutes = field(default_factory=RelayRoutes)
     creations: dict[str, TopicCreation] = field(default_factory=dict)
     """The automatic topic creations in progress, by topic name."""
 
@@ -294,6 +297,18 @@ class RequestContext:
         Without `rack`, all connections of a client get the same zone.
         """
         return self.services.zones.resolve(rack, self.client_id, self.client_host).name
+
+    def relay_address(self, node_id: int) -> tuple[str, int] | None:
+        """Return the relay address at which the client should reach a broker, or None if it should connect directly."""
+        relays = self.services.relays
+        return relays.address(self.zone(), self.client_id, self.listener, node_id) if relays else None
+
+    def leader(self, topic: str, topic_id: uuid.UUID, index: int) -> Leader | None:
+        """Return a partition's leader with the address that this client should use, or None if it has none."""
+        leader = self.services.engine.leader(topic, topic_id, index, self.listener)
+        if leader is not None and (address := self.relay_address(leader.node_id)) is not None:
+            return replace(leader, host=address[0], port=address[1])
+        return leader
 
     def allows(self, operation: Operation, resource: Resource) -> bool:
         """Whether the client may perform the operation. A denial is written to the audit log.

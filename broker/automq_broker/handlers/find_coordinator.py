@@ -134,7 +134,7 @@ def _coordinator(key: str, kind: _KeyType, topic: TopicRow | None, context: "Req
     leader = None
     if topic is not None:
         index = kind.partition_of(key, context.services)
-        leader = context.services.engine.leader(kind.topic, topic.topic_id, index, context.listener)
+        leader = context.leader(kind.topic, topic.topic_id, index)
     if leader is None:
         return _none(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
     return Coordinator(key=key, node_id=leader.node_id, host=leader.host, port=leader.port)

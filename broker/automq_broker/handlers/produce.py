@@ -323,7 +323,7 @@ def _point_to_leader(
     """Add the new leader and its endpoint to a NOT_LEADER_OR_FOLLOWER response, from v10 on (KIP-951)."""
     if row.error_code != ErrorCode.NOT_LEADER_OR_FOLLOWER or context.api_version < 10:
         return
-    leader = context.services.engine.leader(topic.name, topic.topic_id, row.index, context.listener)
+    leader = context.leader(topic.name, topic.topic_id, row.index)
     if leader is None:
         return
     row.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.leader_epoch)

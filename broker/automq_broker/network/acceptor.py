@@ -89,7 +89,7 @@ class Acceptor:
                     await asyncio.sleep(0.1)
                 continue
             for peer, address in itertools.chain([first], _waiting(sock, _ACCEPTED_AT_ONCE - 1)):
-                self._admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
+                self.admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
             if listener.tls is not None:
                 # Leave a burst of clients in the backlog. If all handshakes began at once, they would all time out
                 # together.
@@ -123,7 +123,7 @@ class Acceptor:
         limits = self._shared.limits
         return len(self._ids_by_host.get(host, ())) >= share * limits.ip_overrides.get(host, limits.connections_per_ip)
 
-    def _admit(self, listener: Listener, peer: socket.socket, host: str, port: int) -> None:
+    def admit(self, listener: Listener, peer: socket.socket, host: str, port: int, *, is_relayed: bool = False) -> None:
         """Reject a socket or start its handshake.
 
         The per-address limits are checked first, so that no connection is evicted for a socket that is then rejected.
@@ -136,7 +136,7 @@ class Acceptor:
         elif len(self._admitted) >= limits.connections and not self._evict_unauthenticated():
             self._refuse(listener, peer, "max.connections")
         else:
-            self._begin_handshake(listener, peer, host, port)
+            self._begin_handshake(listener, peer, host, port, is_relayed)
 
     def _refuse(self, listener: Listener, peer: socket.socket, reason: str, wait_s: float = 0.0) -> None:
         """Close a rejected socket after `wait_s`.
@@ -173,7 +173,7 @@ class Acceptor:
                 return True
         return False
 
-    def _begin_handshake(self, listener: Listener, peer: socket.socket, host: str, port: int) -> None:
+    def _begin_handshake(self, listener: Listener, peer: socket.socket, host: str, port: int, is_relayed: bool) -> None:
         view = ConnectionContext(
             connection_id=next(self._ids),
             listener=listener.name,
@@ -182,6 +182,7 @@ class Acceptor:
             is_tls=listener.tls is not None,
             opened_at=self._shared.monotonic(),
         )
+        view.is_relayed = is_relayed
         self._admitted.add(view.connection_id)
         self._ids_by_host.setdefault(host, set()).add(view.connection_id)
         task = asyncio.create_task(self._open(listener, peer, view), name="handshake")
@@ -196,8 +197,9 @@ class Acceptor:
         limits, login_scheduler = self._shared.limits, self._shared.login_scheduler
         if listener.tls is not None:
             await login_scheduler.wait()
-        view.is_same_host = peer.getpeername()[0] == peer.getsockname()[0]
-        set_options(peer, limits, view.is_same_host)
+        is_local = peer.getpeername()[0] == peer.getsockname()[0]
+        view.is_same_host = is_local and not view.is_relayed
+        set_options(peer, limits, is_local)
         loop, connection = asyncio.get_running_loop(), partial(Connection, self._shared, view, self._registry)
         if listener.tls is None:
             await loop.connect_accepted_socket(connection, peer)

@@ -12,6 +12,7 @@ from automq_broker.kernel.rate_limited_log import RateLimitedLog
 from automq_broker.network.acceptor import Acceptor
 from automq_broker.network.config import BoundListener, ConnectionRow, Limits, Listener
 from automq_broker.network.connection.connection import Connection
+from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.connection.server_state import Serve, ServerState
 from automq_broker.network.limits.fair_scheduler import ProduceQueue
 from automq_broker.network.limits.quotas import ClientQuotas
@@ -76,6 +77,7 @@ class Server:
         self._acceptor = Acceptor(self._shared, self._connections, registry=self)
         self._closes = RateLimitedLog(log, "connection closed")
         self._certificates_due = 0.0
+        self._is_stopping = False
         self._empty: asyncio.Event = asyncio.Event()
         self._empty.set()
 
@@ -91,6 +93,23 @@ class Server:
     def send_responses(self) -> None:
         """Send the responses whose `Deferred` was resolved in this loop iteration now, instead of in the next iteration."""
         self._shared.send_responses()
+
+    def admit_relayed(self, listener: str, peer: socket.socket, host: str, port: int) -> None:
+        """Serve a socket from the broker's relay as a connection to `listener` from the client at `host` and `port`."""
+        found = next((each for each, _ in self._sockets if each.name == listener), None)
+        if found is None or self._is_stopping:
+            peer.close()
+        else:
+            self._acceptor.admit(found, peer, host, port, is_relayed=True)
+
+    def traffic(self) -> list[tuple[ConnectionContext, int]]:
+        """Return each open connection with the bytes that it has carried in both directions."""
+        return [(each.view, each.bytes_in + each.bytes_out) for each in self._connections.values()]
+
+    def drain(self, connection_id: int) -> None:
+        """Close a connection after the responses to its requests in flight."""
+        if (connection := self._connections.get(connection_id)) is not None:
+            connection.drain()
 
     # --- starting and stopping ----------------------------------------------------------------------------------
 
@@ -114,6 +133,7 @@ class Server:
         Idle connections, and connections with only long polls, close at once. This method returns shortly after
         `grace_s` whatever clients and the loop do, because the later shutdown steps must run.
         """
+        self._is_stopping = True
         tasks = (*self._tasks, *self._acceptor.tasks)
         for task in tasks:
             task.cancel()

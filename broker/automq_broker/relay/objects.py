@@ -40,7 +40,9 @@ class BucketObjects:
         self._unneeded: list[str] = []
         self._may_have_garbage = asyncio.Event()
         self._failures = RateLimitedLog(log, "a bucket request failed")
-        self.requests = Counter({(op, result): 0 for op in ("put", "get", "delete", "list") for result in ("ok", "error")})
+        self.requests = Counter(
+            {(op, result): 0 for op in ("put", "get", "delete", "list") for result in ("ok", "error")}
+        )
 
     def put(self, key: str, segments: Sequence[Buffer], done: Callable[[bool], None]) -> None:
         """See Objects.put."""

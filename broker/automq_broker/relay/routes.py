@@ -37,7 +37,9 @@ class RelayRoutes:
             hosts = {endpoint.listener: endpoint.host for endpoint in node.endpoints}
             for listener, target, port in offers.get(node.node_id, Offers(())).ports:
                 if listener in hosts:
-                    candidates.setdefault((node.rack, listener), {}).setdefault(target, []).append((hosts[listener], port))
+                    candidates.setdefault((node.rack, listener), {}).setdefault(target, []).append(
+                        (hosts[listener], port)
+                    )
         self._addresses = {
             (zone, listener, target): addresses[turn % len(addresses)]
             for (zone, listener), by_target in candidates.items()

@@ -32,7 +32,6 @@ from automq_broker.relay.sockets import StreamSocket
 log = logging.getLogger("automq.relay")
 
 
-
 _RECONCILE_S: Final = 5.0
 """The interval at which ports that could not be opened are tried again."""
 

@@ -60,7 +60,8 @@ def live_brokers(context: RequestContext, *, include_fenced: bool = False) -> li
 def _broker(node: NodeRow, context: RequestContext) -> LiveBroker | None:
     for endpoint in node.endpoints:
         if endpoint.listener == context.listener:
-            return LiveBroker(node.node_id, endpoint.host, endpoint.port, node.rack or None)
+            host, port = context.relay_address(node.node_id) or (endpoint.host, endpoint.port)
+            return LiveBroker(node.node_id, host, port, node.rack or None)
     return None
 
 

@@ -231,7 +231,7 @@ def point_to_leader(entry: PartitionFetch, response: FetchResponse, context: Req
     if entry.row.error_code not in (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH):
         return
     topic = entry.topic
-    leader = context.services.engine.leader(topic.topic, topic.topic_id, entry.requested.partition, context.listener)
+    leader = context.leader(topic.topic, topic.topic_id, entry.requested.partition)
     if leader is None:
         return
     entry.row.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.leader_epoch)

@@ -135,7 +135,7 @@ def current_leader(api: ModuleType, key: TopicIdPartition, endpoints: list[Any],
     """Return a partition's current leader as a struct of the module `api`, and add the leader to the response's
     `endpoints`.
     """
-    leader = context.services.engine.leader("", key.topic_id, key.partition, context.listener)
+    leader = context.leader("", key.topic_id, key.partition)
     if leader is None:
         return api.LeaderIdAndEpoch(leader_id=-1, leader_epoch=-1)
     if all(known.node_id != leader.node_id for known in endpoints):

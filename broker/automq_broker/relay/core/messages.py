@@ -99,7 +99,9 @@ class Heartbeat(NamedTuple):
     """Shows that the sender is alive."""
 
 
-Message: TypeAlias = Data | Open | Close | Consumed | Stored | Fetched | Window | Serving | Directory | Offers | Heartbeat
+Message: TypeAlias = (
+    Data | Open | Close | Consumed | Stored | Fetched | Window | Serving | Directory | Offers | Heartbeat
+)
 
 _TYPES: Final = (Data, Open, Close, Consumed, Stored, Fetched, Window, Serving, Directory, Offers, Heartbeat)
 """The index is the type byte. Append only."""
