@@ -165,7 +165,7 @@ def _check_spelling(given: Mapping[str, str]) -> None:
     missing = set(_SECURITY_KEYS) - given.keys()
     for key in given.keys() - {*_SECURITY_KEYS, "sasl.mechanisms"}:
         if meant := nearest(key, missing, cutoff=0.92):
-            raise Refused(f"no client has the property {key}; did you mean {meant[0]}?")
+            raise Refused(f"no client has the property {key}; did you mean {meant}?")
 
 
 def _sasl(given: Mapping[str, str], files: _Files) -> Login | ClientCredentials | TokenFile | None:
