@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from automq_broker.engine.shares.sessions import ShareSessions
     from automq_broker.handlers.listener_auth import SaslLogins
     from automq_broker.handlers.share_rpc import ShareCalls
+    from automq_broker.linking.forwarder import Forward
 
 
 R = TypeVar("R")
@@ -238,6 +239,8 @@ class Services:
     """Returns the active controller and each broker's metadata progress. Raises Retry if no controller responds."""
     transactions: TransactionServices | None = None
     shares: ShareServices | None = None
+    forward: "Forward | None" = None
+    """Takes the batches that clients send to linked topics."""
     denials: DenialLog = field(default_factory=DenialLog)
     refused_batches: RefusedBatches = field(default_factory=RefusedBatches)
     fetch_pace: FetchPacer = field(default_factory=FetchPacer)

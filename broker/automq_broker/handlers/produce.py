@@ -4,7 +4,8 @@ Versions 0-2 are advertised but rejected, as Kafka does for the compression chec
 
 After each topic is authorized, `engine.produce.fast_path` appends the usual batches in one loop: those that are valid,
 next in their producer's sequence, and fit into the WAL. Every other batch takes the general path, `Engine.append`, in
-request order. Transactional batches go through `engine.txn_verification`.
+request order. Transactional batches go through `engine.txn_verification`, and batches for a linked topic through
+`linking.forwarder`.
 
 Checks: `acks`, one v2 batch per partition, the CRC, the size, timestamps, sequence numbers, zstd only from v7, topic
 ids from v13, and writes to internal topics. While transactions are not enabled in the cluster, transactional batches
@@ -264,7 +265,9 @@ def _produce(
 
 def _append(partition: Partition, batch: Buffer, done: Done, request: ProduceRequest, context: RequestContext) -> None:
     timeout_s = write_timeout_s(request.timeout_ms / 1000)
-    if request.transactional_id is not None and _is_transactional(batch):
+    if partition.log.link and context.services.forward is not None:
+        context.services.forward(partition, batch, done, timeout_s, context.peer if request.acks else None)
+    elif request.transactional_id is not None and _is_transactional(batch):
         _enter_transaction(partition, batch, done, request.transactional_id, timeout_s, context)
     else:
         sender = context.peer if request.acks else None

@@ -35,13 +35,3 @@ class PartitionProgress:
     def lag_offsets(self) -> int:
         """The offsets that remain to be copied, or 0 if that is not known."""
         return max(0, self.source_end - max(self.copied_end, self.source_start))
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LinkCounters:
-    """One broker's totals for a link since the broker started."""
-
-    copied_bytes: int = 0
-    forwarded_batches: int = 0
-    source_errors: tuple[tuple[str, int], ...] = ()
-    """Failed requests and partitions by reason: "unreachable", "denied", or the name of a Kafka error."""

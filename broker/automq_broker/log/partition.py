@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-from automq_broker.kernel.errors import Bug, Corrupt
+from automq_broker.kernel.errors import Bug, ClientFault, Corrupt
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.log.batch_validation import (
     BATCH_LENGTH_MIN,
@@ -22,6 +22,7 @@ from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.log.producers import ProducerStates
 from automq_broker.log.transactions import ALL_STABLE
 from automq_broker.wire.batches import LOG_OVERHEAD_BYTES, MAGIC, TRANSACTIONAL, BatchHeader
+from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
 NOT_USUAL: Final = Offset(-1)
@@ -98,6 +99,7 @@ class PartitionLog:
         "high_watermark",
         "is_compacted",
         "leader_epoch",
+        "link",
         "needs_validation",
         "producers",
         "start_offset",
@@ -140,6 +142,8 @@ class PartitionLog:
         )
         self._transactions = self.producers.transactions
         self.has_transactions = has_transactions
+        self.link = ""
+        """The name of the link that alone may append to this log, or "" for an ordinary log."""
         self.configure(settings)
 
     @property
@@ -173,11 +177,20 @@ class PartitionLog:
         self.is_compacted = settings.is_compacted
         self.needs_validation = settings.needs_validation
         self._is_log_append_time = settings.is_log_append_time
-        self._batch_length_max = settings.max_message_bytes - LOG_OVERHEAD_BYTES
+        # COST: no batch of a linked log is usual, without a further test in `prepare_usual`.
+        self._batch_length_max = -1 if self.link else settings.max_message_bytes - LOG_OVERHEAD_BYTES
         self._before_max_ms = settings.timestamp_before_max_ms
         self._after_max_ms = settings.timestamp_after_max_ms
         self.producers.expiration_ms = settings.producer_id_expiration_ms
         self.producers.producers_max = settings.producers_max
+
+    def set_link(self, link: str, local_ids_from: int = 0) -> None:
+        """Refuse clients' batches while `link` is not empty. See `ProducerStates.local_ids_from`."""
+        if not local_ids_from and self.producers.local_ids_from:
+            self.producers.forget_copied()
+        self.link = link
+        self.producers.local_ids_from = local_ids_from
+        self.configure(self._settings)
 
     def prepare(self, header: BatchHeader, now_ms: int) -> Accepted | Duplicate:
         """Validate a client's batch and assign it the next offsets. A retry gets its original offsets.
@@ -186,6 +199,9 @@ class PartitionLog:
         Raises ClientFault with Kafka's code, and then nothing has changed. The caller checks the CRC.
         """
         check_batch(header, self._settings, now_ms)
+        if self.link:
+            self.producers.resends.skip(header, now_ms)
+            raise ClientFault(ErrorCode.NOT_ENOUGH_REPLICAS, f"The topic is read-only: it belongs to link {self.link}.")
         is_log_append_time = self._is_log_append_time
         base_offset = self.end_offset
         last_offset = Offset(base_offset + header.last_offset_delta)
@@ -227,16 +243,41 @@ class PartitionLog:
         self.end_offset = base_offset + count  # type: ignore[assignment]  # COST: Offset() is a call
         return base_offset
 
-    def prepare_marker(self, header: BatchHeader, marker: Marker, now_ms: int) -> Accepted:
+    def prepare_marker(self, header: BatchHeader, marker: Marker, now_ms: int) -> Accepted | Duplicate:
         """As `prepare`, for the batch with which a coordinator ends a transaction. A repeated one takes an offset, too.
 
+        In a linked log, a marker that ends no local transaction is not stored, because its offset belongs to the source.
         Raises ClientFault INVALID_PRODUCER_EPOCH or TRANSACTION_COORDINATOR_FENCED.
         """
+        if self.link and not self._has_local_transaction(header.producer_id):
+            self.producers.entering.void(header.producer_id, header.producer_epoch, has_own_epoch=marker.has_own_epoch)
+            return Duplicate(Offset(-1), Offset(-1), -1)
         self.producers.check_marker(header, marker)
         offset = self.end_offset
         self.producers.end(header, marker, offset, now_ms)
         self.end_offset = Offset(offset + 1)
         return Accepted(offset, offset, now_ms if self._is_log_append_time else -1)
+
+    def _has_local_transaction(self, producer_id: int) -> bool:
+        producer = self.producers.find(producer_id)
+        return producer is not None and producer.is_open and producer_id >= self.producers.local_ids_from
+
+    def prepare_copy(self, header: BatchHeader, now_ms: int, marker: Marker | None) -> None:
+        """Take a batch of a link's source at its own offsets, with the effects of `replay` except on the high watermark.
+
+        The source has already validated the batch. `marker` is a control batch's decoded marker. The producer state must
+        be complete.
+        """
+        if header.base_offset != self.end_offset:
+            raise Bug(f"stream {self.stream_id}: a copied batch at {header.base_offset} follows {self.end_offset}")
+        last_offset, producers = header.base_offset + header.last_offset_delta, self.producers
+        if marker is not None:
+            producers.end(header, marker, last_offset, now_ms)
+        elif (header.is_transactional or header.producer_id >= producers.local_ids_from) and (
+            header.producer_id >= 0 and not header.is_control
+        ):
+            producers.update(header, last_offset, header.max_timestamp, now_ms)
+        self.end_offset = Offset(last_offset + 1)
 
     def replay(self, header: BatchHeader, now_ms: int, marker: Marker | None = None) -> None:
         """Apply a durable batch of this log, in offset order, with the effects of `prepare` and `durable_to`.

@@ -50,6 +50,7 @@ class ProducerStates:
         "evicted",
         "expiration_ms",
         "is_complete",
+        "local_ids_from",
         "producers_max",
         "resends",
         "transactions",
@@ -77,6 +78,11 @@ class ProducerStates:
         """Incremented by every change. An unchanged value means that an earlier snapshot is still valid."""
         self.evicted = 0
         """The total number of producers evicted by a limit."""
+        self.local_ids_from = 0
+        """Lower producer ids were issued by a link's source, so a local producer may get the same id.
+
+        Checkpoints include such a producer only while its transaction is open, and `forget_copied` drops the others.
+        """
         self._budget = budget
         if budget is not None:
             budget.join(self)
@@ -247,7 +253,19 @@ class ProducerStates:
         ended = self.transactions.next_ended(offset)
         producers = {**self._table, **{each: self._before(marker) for each, marker in ended.items()}}
         aborted = () if start is None else self.transactions.aborted_at(start, offset)
+        if self.local_ids_from:
+            kept = {
+                key: each
+                for key, each in producers.items()
+                if key >= self.local_ids_from or NO_TRANSACTION != each.transaction_start < offset
+            }
+            return checkpoint.encode(offset, kept, aborted)
         return checkpoint.encode(offset, producers if ended else self._table, aborted)
+
+    def forget_copied(self) -> None:
+        """Drop the producers of a link's source, before local producers write to the partition."""
+        self._forget([key for key, each in self._table.items() if key < self.local_ids_from and not each.is_open])
+        self.local_ids_from = 0
 
     def _before(self, marker: AppendedMarker) -> Producer:
         """The producer as it was when this marker came."""

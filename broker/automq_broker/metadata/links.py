@@ -29,6 +29,11 @@ NOT_SEALED: Final = -1
 EARLIEST: Final = -1
 """The value of `Link.from_ms` that copies every record that the source still has."""
 
+_OWN_IDS_FROM: Final = 1 << 50
+"""Kafka counts producer ids from 0. This broker starts at the time in microseconds, which is above this value."""
+
+_NO_IDS: Final = 1 << 63
+
 
 class TopicState(StrEnum):
     """The state of a linked topic. Only a PROMOTED topic stores writes of local clients."""
@@ -149,9 +154,9 @@ class LinkedTopic:
     cut_offsets: tuple[int, ...] = ()
     """By partition index: the sealed end, or NOT_SEALED. Only `SealPartitions` sets them."""
     caught_up_ms: tuple[int, ...] = ()
-    """By partition index: a time at which the copy had reached the source's end, or had not begun; 0 if unknown.
+    """By partition index: a time at which the copy had reached the source's end, or 0 if it never has.
 
-    Only `MarkCaughtUp` sets them, and only for compacted topics.
+    `MarkCaughtUp` sets each once, and renews it only for compacted topics.
     """
 
     def cut_offset(self, index: int) -> int:
@@ -318,6 +323,17 @@ def unpromoted(configs: Mapping[str, str]) -> LinkedTopic | None:
     """Return the row in a topic's configs if the topic refuses local writes."""
     row = linked(configs)
     return None if row is None or row.state is TopicState.PROMOTED else row
+
+
+def local_ids_from(state: StateTables, row: LinkedTopic) -> int:
+    """Return the lowest producer id that belongs to a local producer in the log of an unpromoted topic.
+
+    A local producer's batch reaches a following topic only if it was forwarded, so only such ids are forwarded.
+    """
+    if row.state is TopicState.DEMOTING:
+        return 0
+    link = link_named(state, row.link)
+    return _OWN_IDS_FROM if link is not None and link.forwards else _NO_IDS
 
 
 def linked_topics(state: StateTables, link_name: str | None = None) -> list[tuple[TopicRow, LinkedTopic]]:

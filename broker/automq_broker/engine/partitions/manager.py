@@ -20,6 +20,7 @@ from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamEpoch, S
 from automq_broker.log.batch_validation import LogSettings
 from automq_broker.log.partition import PartitionLog
 from automq_broker.log.producer_budget import ProducerBudget
+from automq_broker.metadata import links
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, PartitionRow, ResourceType, StreamRow, TopicRow
@@ -157,6 +158,7 @@ class OpenPartitions:
                     row = self._metadata.state.topic(record.resource_name)
                     if row is not None:
                         self._dirty[row.topic_id] = None
+                        self._apply_link(row)
                 case meta_records.ConfigsChanged(resource_type=ResourceType.BROKER, resource_name=name):
                     if not name or name.isdecimal():  # other names are users or feature levels
                         self._all_dirty = True
@@ -177,6 +179,20 @@ class OpenPartitions:
             for partition in self._deleted():
                 self.stop_serving(partition)
 
+    def _apply_link(self, topic: TopicRow) -> None:
+        """Open or close a topic's partitions to clients' writes. SAFETY: in the loop step in which the metadata changes."""
+        for row in topic.partitions:
+            if (partition := self.by_stream.get(row.stream_id)) is not None:
+                self._set_link(partition)
+
+    def _set_link(self, partition: Partition) -> None:
+        state = self._metadata.state
+        row = links.unpromoted(state.configs(ResourceType.TOPIC, partition.topic))
+        if row is not None:
+            partition.log.set_link(row.link, links.local_ids_from(state, row))
+        elif partition.log.link:
+            partition.log.set_link("")
+
     def reloaded(self, _: object) -> None:
         """Handle a reload of the metadata: reconcile all topics, and apply log start offsets that moved meanwhile."""
         for stream_id in list(self.by_stream):
@@ -185,6 +201,7 @@ class OpenPartitions:
                 self.stop_serving(self.by_stream[stream_id])
             else:
                 self._advance_start(stream_id, stream.start_offset)
+                self._set_link(self.by_stream[stream_id])
         self._all_dirty = self._has_deleted = True
         self._wake.set()
 
@@ -358,6 +375,7 @@ class OpenPartitions:
             log=log,
             replay_from=opened.committed_end,
         )
+        self._set_link(partition)
         self.by_stream[stream.stream_id] = partition
         self.by_name[topic.name, index] = partition
         return partition

@@ -27,7 +27,7 @@ from automq_broker.wal.format import BLOCK_ALIGNMENT
 from automq_broker.wal.writer import WalWriter, Write
 from automq_broker.wire import records
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.markers import Marker
+from automq_broker.wire.markers import Marker, read_marker
 
 Done = Callable[[Appended | BaseException], None]
 """Called once on the event loop: with the result when the batch is durable, or with the ClientFault that refused it."""
@@ -184,6 +184,18 @@ class Appender:
         if not self._kick_scheduled:  # at the end of this iteration, so that one burst of requests becomes one group
             self._kick_scheduled = True
             self._loop.call_soon(self._flush_group)
+
+    def write_copy(self, partition: Partition, batch: Buffer, header: records.BatchHeader, now_ms: int) -> None:
+        """Append a checked batch of a link's source, which must begin at the log's end. The WAL must have space for it."""
+        partition.log.prepare_copy(header, now_ms, read_marker(batch))
+        partition.bytes_in += len(batch)
+        # The WAL's count is the span of offsets, which exceeds the number of records in a compacted batch.
+        span = header.last_offset_delta + 1
+        self.write(partition, batch, Offset(header.base_offset), span, header.max_timestamp)
+        if header.records_count != span:
+            assert self._forming is not None
+            rows = self._forming.batches[partition]
+            rows[-1] = (*rows[-1][:5], header.records_count)
 
     def when_durable(self, ack: Callable[[], None]) -> None:
         """Call `ack` when everything written so far is durable; at once if it already is."""

@@ -174,9 +174,9 @@ class Retention:
         return _Due(partition, stream.start_offset, start, limits, inside)
 
     def _limits(self, partition: Partition) -> Limits | None:
-        """Return the partition's retention limits, or None if nothing expires."""
+        """Return the partition's retention limits, or None if nothing expires. A linked log follows its source's start."""
         config = self._open_partitions.effective_config
-        if "delete" not in config(partition, "cleanup.policy").split(","):
+        if partition.log.link or "delete" not in config(partition, "cleanup.policy").split(","):
             return None
         limits = Limits(
             retention_ms=int(config(partition, "retention.ms")),

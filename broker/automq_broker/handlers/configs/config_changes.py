@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, check_broker_name, check_rights
 from automq_broker.handlers.context import RequestContext
@@ -65,6 +66,7 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
     deletes = tuple(key for key in change.deletes if key in current)
     after = {key: value for key, value in {**current, **change.upserts}.items() if key not in deletes}
     if change.resource_type == ResourceType.TOPIC:
+        refuse_if_linked(change.resource_name, context)
         topic_configs.validate(after, only=change.upserts.keys())
     elif change.resource_type == ResourceType.GROUP:
         group_configs.validate(after, change.upserts.keys(), context.services.broker_configs.row)

@@ -7,6 +7,7 @@ task of its own, and clients get a retriable error after a short wait. Kafka doe
 
 import asyncio
 
+from automq_broker.handlers.common.linked_topics import is_covered
 from automq_broker.handlers.context import RequestContext, TopicCreation
 from automq_broker.handlers.topics.create_topics import command_for
 from automq_broker.kernel.errors import ClientFault
@@ -29,6 +30,8 @@ async def create_automatically(name: str, context: RequestContext, wanted: Creat
     Raises ClientFault. If the creation takes long, the error is LEADER_NOT_AVAILABLE, which clients read as "the topic
     is being created".
     """
+    if is_covered(name, context):
+        raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)  # the link creates it once the source has it
     loop = asyncio.get_running_loop()
     creations = context.services.creations
     creation = creations.get(name)

@@ -8,6 +8,7 @@ topic gets a result.
 import asyncio
 from collections import Counter
 
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.common import replica_lists
 from automq_broker.handlers.common.metadata_view import check_replicas, first_live
@@ -48,6 +49,7 @@ async def _grow(
         if is_duplicate:
             raise ClientFault(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
         check_topic(Operation.ALTER, want.name, context)
+        refuse_if_linked(want.name, context)
         command = _command(want, context)
         if growth := _growth(command, context):
             context.charge_mutations(growth, strict_since=_STRICT_SINCE)

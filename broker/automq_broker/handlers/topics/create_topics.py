@@ -20,6 +20,7 @@ Differences from Kafka:
 import asyncio
 from collections import Counter
 
+from automq_broker.handlers.common.linked_topics import refuse_if_covered
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, topic_named
 from automq_broker.handlers.common import replica_lists
@@ -148,6 +149,7 @@ def command_for(topic: CreatableTopic, context: RequestContext) -> CreateTopic:
     nulls = [config.name for config in topic.configs if config.value is None]
     if nulls:
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {','.join(nulls)}")
+    refuse_if_covered(topic.name, context)
     return CreateTopic(
         name=topic.name,
         topic_id=context.services.make_uuid(),

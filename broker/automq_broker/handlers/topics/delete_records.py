@@ -14,6 +14,7 @@ applies to `__share_group_state` and `__transaction_state`.
 import asyncio
 from itertools import islice
 
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.context import RequestContext, Services
@@ -60,6 +61,7 @@ async def _delete(
     try:
         check_topic(Operation.DELETE, topic, context)
         partition = engine.partition(topic, want.partition_index)
+        refuse_if_linked(topic, context)
         start = end = partition.log.start_offset
         if partition.is_internal:
             async with asyncio.timeout(timeout_s):

@@ -14,6 +14,7 @@ import asyncio
 from collections import Counter
 from uuid import UUID
 
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic
 from automq_broker.handlers.context import RequestContext, has_group_type
 from automq_broker.kernel.errors import ClientFault
@@ -62,6 +63,7 @@ async def _delete(
         _check(Operation.DELETE, topic.name, context)
         if not context.services.settings.delete_topic_enable:
             raise ClientFault(ErrorCode.TOPIC_DELETION_DISABLED)
+        refuse_if_linked(topic.name, context)
         if topic.name == TRANSACTIONS_TOPIC and has_had_transactions(context.services.metadata.state):
             text = "without it, partitions would forget which transactions are open or aborted"
             raise ClientFault(ErrorCode.TOPIC_DELETION_DISABLED, text)

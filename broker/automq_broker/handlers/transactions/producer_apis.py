@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from automq_broker.metadata import links
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import Operation, group_named, topic_named, transactional_id_named
 from automq_broker.handlers.context import has_transactions
@@ -155,5 +156,6 @@ def _partition_fault(topic: str, index: int, context: "RequestContext") -> Error
     if not context.allows(Operation.WRITE, topic_named(topic)):
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED
     row = context.services.metadata.state.topic(topic)
-    is_known = row is not None and 0 <= index < len(row.partitions)
-    return ErrorCode.NONE if is_known else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    if row is None or not 0 <= index < len(row.partitions):
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return ErrorCode.NONE if links.unpromoted(row.configs) is None else ErrorCode.NOT_ENOUGH_REPLICAS

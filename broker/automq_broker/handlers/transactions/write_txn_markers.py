@@ -9,6 +9,7 @@ This cluster's own coordinators use a private API instead (`handlers.transaction
 import asyncio
 from typing import TYPE_CHECKING
 
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.transactions.config import EPOCH_PER_TRANSACTION
@@ -74,6 +75,8 @@ async def _write(marker: WritableTxnMarker, topic: str, index: int, context: "Re
     how = Marker(marker.coordinator_epoch, marker.transaction_result, has_own_epoch)
     try:
         partition = engine.partition(topic, index)
+        if partition.log.producers.local_ids_from:  # a topic that is being demoted still has local transactions
+            refuse_if_linked(topic, context)
     except ClientFault as fault:
         return fault.code
     engine.marker_writer.write(partition, marker.producer_id, marker.producer_epoch, how, done)
