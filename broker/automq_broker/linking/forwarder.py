@@ -222,7 +222,7 @@ class Forwarder:
         for follower, queue in list(self._queues.items()):
             if not (queue.waiting or queue.sent):
                 del self._queues[follower]
-            elif follower.is_confirmed and follower.row.state is TopicState.FOLLOWING:
+            elif follower.is_confirmed and follower.has_caught_up and follower.row.state is TopicState.FOLLOWING:
                 target = follower.link.name, follower.broker
                 for place in range(_REQUESTS_IN_FLIGHT_MAX - self._in_flight[target]):
                     if (held := self._next(queue)) is None:
@@ -348,7 +348,8 @@ class Forwarder:
     def _finish(self, held: _Batch) -> Done:
         """Release a batch that has left its queue, and return the callback for its response."""
         done, held.done = held.done, None
-        assert done is not None and held.timer is not None  # noqa: PT018
+        assert done is not None
+        assert held.timer is not None
         held.timer.cancel()
         if not held.is_at_source:
             self.held_bytes -= len(held.data) + _BATCH_OVERHEAD_BYTES

@@ -70,6 +70,7 @@ class Linking:
         engine.metadata.subscribe(self._applied, lambda _: self._refresh_all())
         engine.open_partitions.on_opened(self._refresh)
         engine.open_partitions.on_closed(self._refresh)
+        self._refresh_all()
 
     def add_loop(self, name: str, run: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run `run()` until the broker stops. An error in it ends the process."""
