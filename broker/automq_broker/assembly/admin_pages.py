@@ -121,6 +121,10 @@ class AdminPages:
         """Add the broker's view of the relays to /metrics."""
         self._metrics.add_source(samples)
 
+    def watch_links(self, samples: Source) -> None:
+        """Add metrics of cluster links to /metrics."""
+        self._metrics.add_source(samples)
+
     def watch_bucket(self, bucket: MeteredBucket) -> None:
         """Add the bucket's statistics and errors to the pages."""
         self._bucket = bucket

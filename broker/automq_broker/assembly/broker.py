@@ -33,6 +33,7 @@ from automq_broker.assembly.bucket import checked_bucket
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.handlers import build_coordinators, build_services, serve_with
 from automq_broker.assembly.inter_broker import InterBroker, cluster_config
+from automq_broker.assembly.linking import build_linking
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.missing_bucket import refuse_missing_cluster_directory
@@ -227,6 +228,8 @@ class Broker:
             self._settings.share_groups.max_share_sessions,
         )
         self._pages.serve_shares(self._services.shares)
+        self.linking = build_linking(self._settings, self._services, others)
+        self._pages.watch_links(self.linking.samples)
         self._serve_request = serve_with(self._services)
         self._pages.watch_clients(self._services.client_metrics)
         follow_quotas(self.control, self.server.quotas)
@@ -268,6 +271,7 @@ class Broker:
             are_given = await hand_over(self.control, partitions, node_id, timeout_s * _HAND_OVER_SHARE, now_ms)
         left_s = max(0.0, ends_at - self._clock.monotonic())
         await self.server.stop(min(self._settings.network.shutdown_grace_ms / 1000, left_s * _CLIENTS_SHARE))
+        await self.linking.stop()
         self._groups.close()
         self._transactions.coordinators.close()
         if self._running is not None:

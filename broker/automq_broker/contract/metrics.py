@@ -428,9 +428,6 @@ LINK_BYTES = _counter("automq_link_bytes_total", "Bytes that this broker copied 
 LINK_FORWARDED_BYTES = _counter(
     "automq_link_forwarded_bytes_total", "Bytes of producers that this broker forwarded to the source.", "link"
 )
-LINK_SKIPPED_OFFSETS = _counter(
-    "automq_link_skipped_offsets_total", "Offsets that the source deleted before this broker had copied them.", "link"
-)
 LINK_SOURCE_ERRORS = _counter(
     "automq_link_source_errors_total", "Failed requests of this broker to the source.", "link", "reason"
 )

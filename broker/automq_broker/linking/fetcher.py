@@ -12,14 +12,23 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from automq_broker.source import Listed, TopicPartition
-from automq_broker.wire.batches import BatchHeader
 from automq_broker.engine.engine import Engine
 from automq_broker.linking.copier import Copier
 from automq_broker.linking.follower import NO_BROKER, Follower
 from automq_broker.links.batches import CopyFailed
 from automq_broker.metadata.links import EARLIEST, Link, Reason, TopicState
-from automq_broker.source import NO_TOPIC_ID, Fetched, FetchFrom, Position, Source, SourceError, SourceTopic
+from automq_broker.source import (
+    NO_TOPIC_ID,
+    Fetched,
+    FetchFrom,
+    Listed,
+    Position,
+    Source,
+    SourceError,
+    SourceTopic,
+    TopicPartition,
+)
+from automq_broker.wire.batches import BatchHeader
 from automq_broker.wire.codes import ErrorCode
 
 _WAIT_MS: Final = 500

@@ -64,6 +64,8 @@ class Follower:
     frozen_attempt: int = -1
     """The attempt in which the leader has decided on the end to seal."""
     error: str = ""
+    seal_waits_for: str = ""
+    """Why the last attempt to seal has failed. Fetches that succeed do not clear it."""
     retry_at: float = 0.0
     backoff: Backoff = field(default_factory=lambda: Backoff(0.05, 2.0))
     copied_bytes: int = 0
@@ -152,5 +154,5 @@ class Follower:
             offsets_per_second=max(0, self.position - earlier_position) * per_s,
             open_transactions=log.producers.transactions.open_count,
             is_verified=self.is_verified,
-            error=self.error,
+            error=self.error or self.seal_waits_for,
         )

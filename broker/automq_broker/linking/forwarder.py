@@ -148,8 +148,9 @@ class Forwarder:
             return None
         if state is not TopicState.FOLLOWING or link.is_paused or follower.failure is not None:
             return f"forwards nothing while the topic is {'paused' if link.is_paused else state}"
-        if not link.forwards:
-            return "copies it and forwards no writes"
+        return self._forwarding_refusal(follower, header) if link.forwards else "copies it and forwards no writes"
+
+    def _forwarding_refusal(self, follower: Follower, header: BatchHeader) -> str | None:
         if 0 <= header.producer_id < follower.partition.log.producers.local_ids_from:
             return "cannot forward a producer id that the source may have issued too; restart the producer"
         if follower.lag_s(self._clock.monotonic()) > _LAG_S_MAX:
@@ -283,7 +284,9 @@ class Forwarder:
         results: Mapping[TopicPartition, Produced] = {}
         problem = ""
         try:
-            results = await self._source_of(link).produce(broker, {key: held.data for key, (_, held) in request.items()})
+            results = await self._source_of(link).produce(
+                broker, {key: held.data for key, (_, held) in request.items()}
+            )
         except SourceError as error:
             self._counters[link.name].source_errors[error.reason] += 1
             problem = f"got no answer from its source: {error}"
@@ -313,7 +316,9 @@ class Forwarder:
             self._counters[follower.link.name].source_errors[error_name(code)] += 1
             problem = f"got {error_name(code)} from its source"
             self._refuse(
-                queue, held, _read_only(follower, problem) if code in _NOT_STORED else _unknown_outcome(follower, problem)
+                queue,
+                held,
+                _read_only(follower, problem) if code in _NOT_STORED else _unknown_outcome(follower, problem),
             )
 
     # --- responses
@@ -323,7 +328,9 @@ class Forwarder:
         if held in queue.sent:
             self._refuse(queue, held, _unknown_outcome(follower, "did not copy the batch back in time"))
         else:
-            self._refuse(queue, held, _read_only(follower, f"held the batch too long; the topic is {follower.row.state}"))
+            self._refuse(
+                queue, held, _read_only(follower, f"held the batch too long; the topic is {follower.row.state}")
+            )
         self._schedule_flush()
 
     def _refuse(self, queue: _Queue, first: _Batch, fault: ClientFault) -> None:

@@ -196,6 +196,8 @@ class Linking:
             return
         if follower is None:
             follower = self._add(partition, link, row)
+        if row.attempt != follower.row.attempt:
+            follower.seal_waits_for = ""
         follower.link, follower.row = link, row
         self._fetchers[link.name].link = link
         self._update(follower)

@@ -89,7 +89,7 @@ class Sealer:
                 ends = await source.list_offsets([each.key for each in followers], Position.LOG_END)
         except (SourceError, TimeoutError) as error:
             for follower in followers:
-                follower.error = str(error) or "the source does not report its log end"
+                follower.seal_waits_for = str(error) or "the source does not report its log end"
             return
         for follower, attempt, generation in asked:
             is_current = (follower.row.attempt, follower.generation) == (attempt, generation)
@@ -98,9 +98,9 @@ class Sealer:
 
     def _freeze_if_stable(self, follower: Follower) -> None:
         if open_transactions := follower.open_transactions():
-            follower.error = f"the transaction of producer {min(open_transactions)} is still open"
+            follower.seal_waits_for = f"the transaction of producer {min(open_transactions)} is still open"
         else:
-            follower.frozen_attempt, follower.error = follower.row.attempt, ""
+            follower.frozen_attempt, follower.seal_waits_for = follower.row.attempt, ""
             self._on_frozen(follower)
 
     def _abort_transactions(self, follower: Follower) -> None:
@@ -140,7 +140,7 @@ class Sealer:
             )
         except Retry as late:
             for follower in frozen:
-                follower.error = f"the seal is not committed yet: {late}"
+                follower.seal_waits_for = f"the seal is not committed yet: {late}"
 
 
 def _has_copied_all(follower: Follower) -> bool:

@@ -100,10 +100,18 @@ class Upkeep:
         changes = {}
         for follower in self._followers:
             partition, row, failure = follower.partition, follower.row, follower.failure
-            if failure is None or row.state is TopicState.FAILED or TopicState.FAILED not in links.NEXT_STATES[row.state]:
+            if (
+                failure is None
+                or row.state is TopicState.FAILED
+                or TopicState.FAILED not in links.NEXT_STATES[row.state]
+            ):
                 continue
             head, topic = metadata.state.stream_head(partition.stream_id), metadata.state.topic(partition.topic)
-            if head is None or topic is None or (head.owner, head.epoch) != (self._engine.node_id, partition.stream_epoch):
+            if (
+                head is None
+                or topic is None
+                or (head.owner, head.epoch) != (self._engine.node_id, partition.stream_epoch)
+            ):
                 continue
             wanted = replace(
                 row,
@@ -117,4 +125,6 @@ class Upkeep:
             await metadata.submit(ChangeLinkedTopics(changes=tuple(changes.values())))
         for name, change in changes.items():
             row = change.row
-            log.error("linked topic failed", extra={"link": row.link, "topic": name, "reason": f"{row.reason}: {row.detail}"})
+            log.error(
+                "linked topic failed", extra={"link": row.link, "topic": name, "reason": f"{row.reason}: {row.detail}"}
+            )

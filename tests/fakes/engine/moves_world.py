@@ -250,6 +250,7 @@ class Node:
         self.node_id = NodeId(node_id)
         self.number = number
         self.rack = ""
+        self.topics = TOPICS
         self.device: Any = device
         self.bucket = bucket
         self.fate = fate
@@ -308,7 +309,7 @@ class Node:
             supervisor=self.supervisor,
             config=self.config,
             budgets=BUDGETS,
-            topics=TOPICS,
+            topics=self.topics,
         )
         self.groups = GroupCoordinators(
             LoopClock(),
@@ -338,7 +339,7 @@ class Node:
             supervisor=self.supervisor,
             config=self.config,
             budgets=BUDGETS,
-            topics=TOPICS,
+            topics=self.topics,
         )
         return await adopt(adopter)
 

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import Operation
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, check_broker_name, check_rights
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault, Refused

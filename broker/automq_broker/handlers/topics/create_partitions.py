@@ -8,9 +8,9 @@ topic gets a result.
 import asyncio
 from collections import Counter
 
-from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.common import replica_lists
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.common.metadata_view import check_replicas, first_live
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of

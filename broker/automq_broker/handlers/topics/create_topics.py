@@ -20,11 +20,11 @@ Differences from Kafka:
 import asyncio
 from collections import Counter
 
-from automq_broker.handlers.common.linked_topics import refuse_if_covered
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, topic_named
 from automq_broker.handlers.common import replica_lists
 from automq_broker.handlers.common.config_entries import topic_rows
+from automq_broker.handlers.common.linked_topics import refuse_if_covered
 from automq_broker.handlers.common.metadata_view import check_replicas, first_live, is_served
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of

@@ -14,9 +14,9 @@ applies to `__share_group_state` and `__transaction_state`.
 import asyncio
 from itertools import islice
 
-from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.authorization import Operation, check_topic
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, Services
 from automq_broker.handlers.timeouts import write_timeout_s
 from automq_broker.kernel.errors import ClientFault, NotMine

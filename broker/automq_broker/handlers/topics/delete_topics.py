@@ -14,8 +14,8 @@ import asyncio
 from collections import Counter
 from uuid import UUID
 
-from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, has_group_type
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.commands import DeleteTopic

@@ -14,13 +14,13 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from automq_broker.metadata import links
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import Operation, group_named, topic_named, transactional_id_named
 from automq_broker.handlers.context import has_transactions
 from automq_broker.handlers.find_coordinator import create_coordinators_topic
 from automq_broker.handlers.transactions import librdkafka_workaround
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.metadata import links
 from automq_broker.transactions.config import EPOCH_PER_TRANSACTION
 from automq_broker.transactions.messages import AddRequest, Answer, EndRequest
 from automq_broker.transactions.transaction import NO_PRODUCER, Identity, TopicPartition

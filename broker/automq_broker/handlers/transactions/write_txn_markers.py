@@ -9,8 +9,8 @@ This cluster's own coordinators use a private API instead (`handlers.transaction
 import asyncio
 from typing import TYPE_CHECKING
 
-from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.transactions.config import EPOCH_PER_TRANSACTION
 from automq_broker.wire.apis.k27_write_txn_markers import (

@@ -1,0 +1,25 @@
+"""Sets up a broker's cluster links: the clients of their sources, the data path, and the loops that use them."""
+
+from pathlib import Path
+
+from automq_broker.adapters.source import KafkaSources
+from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.handlers.context import Services
+from automq_broker.handlers.controller_rpc import DESCRIBE_LINK_PROGRESS
+from automq_broker.linking.linking import Linking
+from automq_broker.settings import Settings
+
+
+def build_linking(settings: Settings, services: Services, others: InterBroker | None) -> Linking:
+    """Start the link component, and give it the produce requests for linked topics. `others` is None for a single broker."""
+    linking = Linking(services.engine, KafkaSources(_login_directory(settings)), others.request if others else None)
+    services.forward = linking.forwarder.append
+    if others is not None:
+        others.register_handler(linking.describe, DESCRIBE_LINK_PROGRESS)
+    return linking
+
+
+def _login_directory(settings: Settings) -> Path | None:
+    if settings.node.link_login_dir:
+        return Path(settings.node.link_login_dir)
+    return Path(settings.admin_token_file).parent if settings.admin_token_file else None

@@ -1,0 +1,180 @@
+"""A source that no longer joins the copy stops its topic with a named reason, and the copy keeps its records."""
+
+import asyncio
+
+import pytest
+from automq_broker.metadata.links import TopicState
+from automq_broker.wire.batches import HEADER, read_batch_header, stamp_crc
+from fakes.engine.link_world import run
+
+COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "300000"}
+
+
+async def copy_three(world, configs=None):
+    for key in (b"a", b"b", b"c"):
+        world.log.write([(key, key)])
+    await world.link(configs)
+    await world.caught_up()
+    await asyncio.sleep(1)
+
+
+def lose_last(log, *later):
+    log.truncate(2)
+    for value in later:
+        log.write([(b"x", value)])
+
+
+def restore_without_new_epoch(world):
+    lose_last(world.log, b"x", b"y")
+    world.log.leader_epoch -= 1
+
+
+def overrun(world):
+    world.log.write([b"never copied"])
+    world.log.write([b"later"])
+    world.log.delete_before(4)
+
+
+def damage(world):
+    world.log.write([b"value"])
+    world.log.batches[-1] = world.log.batches[-1][:-2] + b"??"
+
+
+def impossible_offset(world):
+    world.log.skip(1 << 60)
+    world.log.write([b"far"])
+
+
+FAULTS = {
+    "shorter log": ("Diverged", lambda world: lose_last(world.log)),
+    "emptied log": ("Diverged", lambda world: world.log.truncate(0)),
+    "other last batch": ("Diverged", lambda world: lose_last(world.log, b"x")),
+    "log grown past the copy": ("Diverged", lambda world: lose_last(world.log, b"x", b"y", b"z")),
+    "recreated topic": ("SourceReplaced", lambda world: world.source.create_topic("t")),
+    "retention": ("Overrun", overrun),
+    "format v1": ("OldFormat", lambda world: world.log.write_old_format()),
+    "format v0": ("OldFormat", lambda world: world.log.write_old_format(0)),
+    "wrong checksum": ("CorruptBatch", damage),
+    "impossible gap": ("CorruptBatch", impossible_offset),
+    "batch above the WAL": ("BatchTooLarge", lambda world: world.log.write([bytes(2 << 20)])),
+}
+
+
+@pytest.mark.parametrize("is_down", [False, True], ids=["while following", "while down"])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_fault_at_the_source_stops_the_topic_and_truncates_nothing(fault, is_down):
+    reason, happen = FAULTS[fault]
+
+    async def scenario(world):
+        await copy_three(world)
+        if is_down:
+            await world.node.die()
+        happen(world)
+        if is_down:
+            await world.start()
+        assert await world.failure() == reason
+        assert world.row.detail.startswith("partition 0: ")
+        await asyncio.sleep(3)
+        assert await world.values() == [b"a", b"b", b"c"]
+
+    run(scenario)
+
+
+def test_a_restored_source_is_detected_without_a_new_leader_epoch():
+    async def scenario(world):
+        await copy_three(world)
+        world.source.down = {1, 2}
+        await asyncio.sleep(1)
+        restore_without_new_epoch(world)
+        world.source.down = set()
+        assert await world.failure() == "Diverged"
+
+    run(scenario)
+
+
+def test_a_new_leader_whose_high_watermark_lags_is_no_divergence():
+    async def scenario(world):
+        await copy_three(world)
+        world.log.replicated = 1
+        world.log.elect(2)
+        await asyncio.sleep(10)
+        world.log.replicated = None
+        world.log.write([b"d"])
+        await world.assert_equal()
+
+    run(scenario)
+
+
+def test_another_cluster_at_the_address_is_not_copied():
+    async def scenario(world):
+        await copy_three(world)
+        world.source.cluster_id = "another"
+        world.log.write([b"foreign"])
+        await asyncio.sleep(5)
+        assert "cluster id another" in world.progress.error
+        assert await world.values() == [b"a", b"b", b"c"]
+
+    run(scenario)
+
+
+def test_retention_that_overtakes_a_copy_without_records_is_detected_after_a_restart():
+    async def scenario(world):
+        await world.link()
+        await asyncio.sleep(2)
+        await world.node.die()
+        overrun(world)
+        await world.start()
+        assert await world.failure() == "Overrun"
+
+    run(scenario)
+
+
+def test_a_source_that_deleted_only_copied_records_is_followed_but_unverified():
+    async def scenario(world):
+        await copy_three(world)
+        await world.node.die()
+        world.log.delete_before(3)
+        world.log.write([b"d"])
+        await world.start()
+        await world.assert_equal()
+        assert not world.progress.is_verified
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("paused_s", "state"), [(100, TopicState.FOLLOWING), (400, TopicState.FAILED)])
+def test_a_compacted_topic_fails_if_it_may_have_missed_a_tombstone(paused_s, state):
+    async def scenario(world):
+        await copy_three(world, COMPACTED)
+        await asyncio.sleep(320)
+        await world.change(TopicState.PAUSED)
+        for record in ((b"a", None), (b"c", b"2"), (b"d", b"1")):
+            world.log.write([record])
+        world.log.compact(drop_tombstones=True)
+        await asyncio.sleep(paused_s)
+        await world.restart()
+        await world.change(TopicState.FOLLOWING)
+        await asyncio.sleep(2)
+        assert world.row.state is state
+        assert (world.row.reason, world.copy.high_watermark) == (("TooLate", 3) if paused_s > 300 else ("", 6))
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_emptied", [False, True], ids=["removed", "emptied"])
+def test_a_marker_that_the_source_has_cleaned_away_is_too_late(is_emptied):
+    async def scenario(world):
+        log = world.log
+        log.write([(b"a", b"1")], producer_id=1, is_transactional=True)
+        await world.link(COMPACTED)
+        await world.caught_up()
+        log.end_transaction(1, commit=False)
+        header = read_batch_header(log.batches.pop())
+        if is_emptied:
+            empty = bytearray(HEADER.pack(*header._replace(batch_length=49, records_count=0)))
+            stamp_crc(empty)
+            log.batches.append(bytes(empty))
+        log.write([(b"b", b"1")])
+        assert await world.failure() == "TooLate"
+
+    run(scenario)
