@@ -111,6 +111,47 @@ AutoMQConsumerLagGrows:
     at: 45m
     series: {'automq_partition_end_offset{pod="b0",topic="t",partition="0"}': "50000+100x60", 'automq_group_committed_offset{pod="b1",group="g",topic="t",partition="0"}': "0+100x60", 'automq_group_committed_offset{pod="b1",group="small",topic="t",partition="0"}': "50000x60"}
 
+AutoMQLinkTopicFailed:
+  fires: {at: 3m, series: {'automq_link_failed_topics{pod="b0",link="old",reason="Diverged"}': "0 1x10"}, with: {link: old, reason: Diverged}}
+  silent: {at: 3m, series: {'automq_link_failed_topics{pod="b0",link="old",reason="Diverged"}': "1 1 0x10"}}
+AutoMQLinkSourceUnreachable:
+  fires:
+    at: 7m
+    series: {'automq_link_source_reachable{pod="b0",link="old"}': "1 0x10", 'automq_link_paused{pod="b0",link="old"}': "0x10"}
+    with: {link: old}
+  silent:  # a paused link, and a short outage
+    at: 7m
+    series:
+      'automq_link_source_reachable{pod="b0",link="old"}': "0x10"
+      'automq_link_paused{pod="b0",link="old"}': "1x10"
+      'automq_link_source_reachable{pod="b0",link="dr"}': "1x3 0x10"
+AutoMQLinkLagging:
+  fires:
+    at: 22m
+    series:
+      'automq_link_lag_seconds{pod="b0",link="old"}': "0+60x30"
+      'automq_link_lag_offsets{pod="b0",link="old"}': "0+1000x30"
+      'automq_link_paused{pod="b0",link="old"}': "0x30"
+      'automq_link_source_reachable{pod="b0",link="old"}': "1x30"
+    with: {link: old}
+  silent:  # a first copy, a paused link, and a source that has its own alert
+    at: 22m
+    series:
+      'automq_link_lag_seconds{pod="b0",link="new"}': "0+60x30"
+      'automq_link_lag_offsets{pod="b0",link="new"}': "90000-1000x30"
+      'automq_link_lag_seconds{pod="b0",link="paused"}': "0+60x30"
+      'automq_link_paused{pod="b0",link="paused"}': "1x30"
+      'automq_link_lag_seconds{pod="b0",link="away"}': "0+60x30"
+      'automq_link_source_reachable{pod="b0",link="away"}': "0x30"
+AutoMQLinkNearRetention:
+  fires:  # also while paused
+    at: 7m
+    series: {'automq_link_lag_retention_ratio{pod="b0",link="old"}': "0.4 0.6x10", 'automq_link_paused{pod="b0",link="old"}': "1x10"}
+    with: {link: old}
+  silent: {at: 7m, series: {'automq_link_lag_retention_ratio{pod="b0",link="old"}': "0.4x10"}}
+AutoMQLinkStrayWrites:
+  fires: {at: 2m, series: {'automq_link_stray_offsets{pod="b0",link="old"}': "0 0 3x10"}, with: {link: old}}
+  silent: {at: 5m, series: {'automq_link_stray_offsets{pod="b0",link="old"}': "0x10"}}
 AutoMQOperatorDown:
   fires: {at: 5m, series: {'automq_operator_leader{pod="o0"}': "1 0x10", 'automq_operator_leader{pod="o1"}': "0x10"}}
   silent: {at: 5m, series: {'automq_operator_leader{pod="o0"}': "1 0x10", 'automq_operator_leader{pod="o1"}': "0 1x10"}}

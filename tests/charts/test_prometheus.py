@@ -123,6 +123,7 @@ def test_every_panel_shows_something(page: Path, prometheus: PrometheusServer) -
 
 
 RARE = {
+    "automq_link_": "the broker has no link",
     "automq_balancer_moves_total": "a broker alone has nobody to balance with",
     "automq_request_errors_total": "nobody breaks the protocol",
     "automq_operator_events_lost_total": "the API server takes every Event",

@@ -1,4 +1,4 @@
-"""Grafana dashboard for broker health, client traffic, consumer lag and partition balancing."""
+"""Grafana dashboard for broker health, client traffic, consumer lag, partition balancing and links."""
 
 from typing import Final
 
@@ -101,6 +101,25 @@ BROKERS_PAGE = Dashboard(
                     "Metadata lag (commits)",
                     "none",
                     'scalar(max(automq_metadata_seq{job="$cluster"})) - automq_metadata_seq{$selector}',
+                ),
+            ),
+        ),
+        (
+            "Links",
+            (
+                Panel("Link lag", "s", (('max by (link) (automq_link_lag_seconds{job="$cluster"})', "{{link}}"),)),
+                Panel(
+                    "Link traffic",
+                    "Bps",
+                    (
+                        (rate("automq_link_bytes_total", "link"), "{{link}} copied"),
+                        (rate("automq_link_forwarded_bytes_total", "link"), "{{link}} forwarded"),
+                    ),
+                ),
+                Panel(
+                    "Linked topics",
+                    "none",
+                    (('max by (link, state) (automq_link_topics{job="$cluster"}) > 0', "{{link}} {{state}}"),),
                 ),
             ),
         ),

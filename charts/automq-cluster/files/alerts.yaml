@@ -244,3 +244,52 @@ groups:
           summary: Group {{ $labels.group }} is falling behind on {{ $labels.topic }}
           description: The lag is {{ $value | humanize }} records and has grown over the last 15 minutes.
           runbook_url: RUNBOOKS/AutoMQConsumerLagGrows.md
+  - name: automq-links
+    rules:
+      - alert: AutoMQLinkTopicFailed
+        expr: max by (link, reason) (automq_link_failed_topics{job="NAMESPACE/NAME"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Link {{ $labels.link }} has stopped copying topics: {{ $labels.reason }}"
+          description: "Failed topics: {{ $value }}. They stay readable and refuse writes. Other topics are still copied."
+          runbook_url: RUNBOOKS/AutoMQLinkTopicFailed.md
+      - alert: AutoMQLinkSourceUnreachable
+        expr: >-
+          max by (link) (automq_link_source_reachable{job="NAMESPACE/NAME"}) == 0
+          unless max by (link) (automq_link_paused{job="NAMESPACE/NAME"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Link {{ $labels.link }} cannot use its source
+          description: The source does not respond, rejects the login, or is another cluster. Nothing is copied or forwarded.
+          runbook_url: RUNBOOKS/AutoMQLinkSourceUnreachable.md
+      - alert: AutoMQLinkLagging
+        # A first copy is far behind for hours, so the alert is silent while the lag shrinks.
+        expr: >-
+          max by (link) (automq_link_lag_seconds{job="NAMESPACE/NAME"}) > 300
+          unless max by (link) (automq_link_lag_offsets{job="NAMESPACE/NAME"})
+          < max by (link) (automq_link_lag_offsets{job="NAMESPACE/NAME"} offset 10m)
+          unless max by (link) (automq_link_paused{job="NAMESPACE/NAME"}) == 1
+          unless max by (link) (automq_link_source_reachable{job="NAMESPACE/NAME"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Link {{ $labels.link }} is not catching up
+          description: The copy is {{ $value | humanizeDuration }} behind the source. A failover would lose these records.
+          runbook_url: RUNBOOKS/AutoMQLinkLagging.md
+      - alert: AutoMQLinkNearRetention
+        expr: max by (link) (automq_link_lag_retention_ratio{job="NAMESPACE/NAME"}) > 0.5
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The source of link {{ $labels.link }} may soon delete records that were not copied
+          description: The lag of a topic is {{ $value | humanizePercentage }} of its retention at the source.
+          runbook_url: RUNBOOKS/AutoMQLinkNearRetention.md
+      - alert: AutoMQLinkStrayWrites
+        expr: max by (link) (automq_link_stray_offsets{job="NAMESPACE/NAME"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The source of link {{ $labels.link }} has records beyond the cut-over
+          description: "Offsets that only the source has: {{ $value }}. Consumers of this cluster will never read them."
+          runbook_url: RUNBOOKS/AutoMQLinkStrayWrites.md
