@@ -31,6 +31,11 @@ annotations:
       name: automqusers.automq.io
       displayName: AutoMQ user
       description: A Kafka user with its ACLs, quotas and a Secret for clients
+    - kind: AutoMQLink
+      version: v1alpha2
+      name: automqlinks.automq.io
+      displayName: AutoMQ link
+      description: A copy of another cluster's topics with the same offsets, for migration and disaster recovery
   artifacthub.io/crdsExamples: |
     - apiVersion: automq.io/v1alpha2
       kind: AutoMQCluster

@@ -1,4 +1,4 @@
-# Health checks for AutoMQCluster, AutoMQTopic and AutoMQUser (docs/deploy/integrations.md). Merge them into argocd-cm:
+# Health checks for AutoMQCluster, AutoMQTopic, AutoMQUser and AutoMQLink (docs/deploy/integrations.md). Merge them into argocd-cm:
 #
 #   kubectl -n argocd patch configmap argocd-cm --patch-file examples/argocd/argocd-cm.yaml
 #
@@ -72,6 +72,19 @@ data:
 
   resource.customizations.health.automq.io_AutoMQUser: |
     local waiting = {NoCluster = "Progressing", NoBrokerAnswers = "Progressing", SecretMissing = "Progressing", Paused = "Suspended"}
+    for _, each in ipairs((obj.status or {}).conditions or {}) do
+      if each.type == "Ready" and each.observedGeneration == obj.metadata.generation then
+        local status = each.status == "True" and "Healthy" or waiting[each.reason] or "Degraded"
+        return {status = status, message = each.reason .. ": " .. (each.message or "")}
+      end
+    end
+    return {status = "Progressing", message = "Waiting for the operator"}
+
+  resource.customizations.health.automq.io_AutoMQLink: |
+    local waiting = {
+      NoCluster = "Progressing", NoBrokerAnswers = "Progressing", SecretMissing = "Progressing", LoginPending = "Progressing",
+      Making = "Progressing", Paused = "Suspended",
+    }
     for _, each in ipairs((obj.status or {}).conditions or {}) do
       if each.type == "Ready" and each.observedGeneration == obj.metadata.generation then
         local status = each.status == "True" and "Healthy" or waiting[each.reason] or "Degraded"

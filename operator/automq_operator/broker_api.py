@@ -69,6 +69,10 @@ class NotUnderstoodError(RefusedError):
     """
 
 
+class NotServedError(RefusedError):
+    """Raised when a broker has no such route, because its release is older, or does not know the requested object."""
+
+
 @dataclass(frozen=True, slots=True)
 class BrokerMetrics:
     """The counters and gauges that the operator reads from one broker's /metrics. Sizes are in bytes."""
@@ -291,6 +295,8 @@ def _read(node_id: int, status: int, content: bytes, model: type[A]) -> A:
         raise NoAnswerError(problem.detail)
     if status == 400:
         raise NotUnderstoodError(problem.detail)
+    if status == 404:
+        raise NotServedError(problem.detail)
     raise RefusedError(problem.detail)
 
 

@@ -195,7 +195,7 @@ def _title(resource: kube.Object) -> str:
 
 
 async def _all(settings: Settings, api: kube.KubeApi, kind: kube.Kind) -> list[kube.Object]:
-    namespaces = settings.entity_namespaces if kind in kube.ENTITY_KINDS else settings.namespaces
+    namespaces = settings.entity_namespaces if kind in kube.APPLICATION_KINDS else settings.namespaces
     try:
         return [each for namespace in namespaces or ("",) for each in await _all_in(api, kind, namespace)]
     except kube.NotFoundError:

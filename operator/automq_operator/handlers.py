@@ -1,4 +1,4 @@
-"""Watches AutoMQClusters, AutoMQTopics and AutoMQUsers through the kopf framework, and defines its event handlers.
+"""Watches the custom resources through the kopf framework, and defines its event handlers.
 
 Each kind has its own kopf instance, because the kinds have different namespaces and their CRDs may be installed at
 different times. The event handler passes each change to an informer (observe.api.informers), which wakes the

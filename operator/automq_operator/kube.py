@@ -51,9 +51,12 @@ AUTOSCALER: Final = Kind("autoscaling/v2", "HorizontalPodAutoscaler", "horizonta
 CLUSTER: Final = Kind("automq.io/v1alpha1", "AutoMQCluster", "automqclusters")
 TOPIC: Final = Kind("automq.io/v1alpha1", "AutoMQTopic", "automqtopics")
 USER: Final = Kind("automq.io/v1alpha1", "AutoMQUser", "automqusers")
+LINK: Final = Kind("automq.io/v1alpha1", "AutoMQLink", "automqlinks")
 
-ENTITY_KINDS: Final = (TOPIC, USER)
-"""The entity kinds: custom resources that describe a topic or a user, and name their cluster in a label."""
+ENTITY_KINDS: Final = (TOPIC, USER, LINK)
+"""The entity kinds: custom resources that describe something inside a cluster, and name that cluster in a label."""
+APPLICATION_KINDS: Final = (TOPIC, USER)
+"""The entity kinds that application namespaces may have."""
 
 MANIFEST_KINDS: Final = (
     SERVICE_ACCOUNT,
@@ -84,6 +87,7 @@ KINDS: Final = {
         CLUSTER,
         TOPIC,
         USER,
+        LINK,
         NAMESPACE,
     )
 }

@@ -127,6 +127,9 @@ ROTATION_KEY: Final = "rotation"
 TOKEN_KEY: Final = "admin.token"
 PREVIOUS_TOKEN_KEY: Final = f"{TOKEN_KEY}.previous"
 TOKEN_ROTATION_KEY: Final = f"{TOKEN_KEY}.{ROTATION_KEY}"
+LOGIN_PREFIX: Final = "link-"
+"""Prefix of an AutoMQLink's login name. The internal Secret holds each file of the login as the key LOGIN.FILE."""
+LOGIN_KEY: Final = "client.properties"
 COMMON_KEY: Final = "common"
 """ConfigMap key of the settings that all brokers share. Each other key is the file of one broker."""
 TLS_KEY: Final = "tls-combined.pem"
@@ -264,8 +267,13 @@ def config_map(cluster: str, digest: str, part: int = 0) -> str:
 
 
 def internal_secret(cluster: str) -> str:
-    """Return the name of the Secret with the inter-broker secret and the admin token."""
+    """Return the name of the Secret with the inter-broker secret, the admin token and the logins of links."""
     return f"{cluster}-internal"
+
+
+def login(link: str) -> str:
+    """Return the name by which brokers know the login of an AutoMQLink."""
+    return f"{LOGIN_PREFIX}{link}"
 
 
 def tls_secret(cluster: str) -> str:

@@ -26,6 +26,7 @@ from automq_operator.observe.api.informers import Informers
 from automq_operator.observe.api.snapshot import SharedCaches
 from automq_operator.platforms.kubernetes.api.client import connect
 from automq_operator.platforms.kubernetes.api.ec2 import Ec2
+from automq_operator.platforms.kubernetes.entities.links import LinkReconciler
 from automq_operator.platforms.kubernetes.entities.reconciler import EntityReconciler
 from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
 from automq_operator.platforms.kubernetes.entities.users import UserReconciler
@@ -105,7 +106,7 @@ async def run(settings: Settings) -> int:
     reconcilers = Reconcilers(make)
     entity_reconcilers = [
         EntityReconcilers(each.kind, partial(make_entity_reconciler, each))
-        for each in (TopicReconciler, UserReconciler)
+        for each in (TopicReconciler, UserReconciler, LinkReconciler)
     ]
     workers: tuple[Workers[Any], ...] = (reconcilers, *entity_reconcilers)
     metrics.QUEUE.set_function(reconcilers.queue)
@@ -160,7 +161,7 @@ class LeaderWork:
     views: Informers
 
     async def follow(self, api: KubeApi) -> None:
-        """Start watching AutoMQTopics and AutoMQUsers once their CRDs exist. An older installation may lack them."""
+        """Start watching each entity kind once its CRD exists. An older installation may lack some of them."""
         unknown = set(ENTITY_KINDS)
         while unknown:
             for each in [kind for kind in unknown if await _knows(api, kind)]:

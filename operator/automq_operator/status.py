@@ -1,4 +1,4 @@
-"""Data types for the `status` that the operator writes to AutoMQCluster, AutoMQTopic and AutoMQUser resources.
+"""Data types for the `status` that the operator writes to its custom resources.
 
 Their docstrings become the field descriptions in the CRDs.
 
@@ -231,3 +231,73 @@ class AutoMQUserStatus(_Part):
         Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
     ] = []
     """The Ready condition says whether the user can authenticate and has the ACLs in the spec, and why if not."""
+
+
+class LinkProblemStatus(_Part):
+    """A topic that has failed, or that matches the link's patterns and cannot be copied."""
+
+    topic: str
+    """Name of the topic."""
+    reason: str
+    """Machine-readable reason, such as Diverged."""
+    message: str
+    """Human-readable explanation."""
+
+
+class LinkTopicCounts(_Part):
+    """The number of the link's topics in each state."""
+
+    following: int = 0
+    """Topics that are being copied."""
+    paused: int = 0
+    """Topics whose copy is paused."""
+    draining: int = 0
+    """Topics in a cut-over."""
+    failing_over: int = 0
+    """Topics in a failover."""
+    promoted: int = 0
+    """Topics that have been cut over, and are now ordinary topics."""
+    failed: int = 0
+    """Topics whose copy has stopped with an error. They stay readable."""
+
+
+class LinkGroupCounts(_Part):
+    """The number of the link's consumer groups in each state."""
+
+    followed: int = 0
+    """Groups that run at the source, and whose offsets are copied."""
+    moved: int = 0
+    """Groups that run in this cluster."""
+
+
+class AutoMQLinkStatus(_Part):
+    """The observed state of an AutoMQLink. The operator refreshes it about every ten seconds."""
+
+    observed_generation: int | None = None
+    """Generation of the spec that was last reconciled."""
+    applied_generation: int | None = None
+    """Generation of the spec that the brokers last accepted."""
+    source_cluster_id: str | None = None
+    """The source's cluster id, recorded when the link was created."""
+    topics: LinkTopicCounts | None = None
+    groups: LinkGroupCounts | None = None
+    copied_percent: int | None = None
+    """Percentage of the source's offsets that the copy has, over the topics that are being copied."""
+    lag_offsets: int | None = None
+    """Offsets that the source has and the copy lacks."""
+    lag_seconds: float | None = None
+    """Age of the newest source end offsets that the copy has reached. It grows while the source is unreachable."""
+    remaining_seconds: int | None = None
+    """Estimated time to catch up. Absent if it is unknown, or if the lag is not shrinking."""
+    failed: list[LinkProblemStatus] = []
+    """Topics that have failed or cannot be copied, up to 100."""
+    promoted: list[str] = []
+    """The topics of spec.promote that have been promoted. The operator promotes each topic only once."""
+    conditions: Annotated[
+        list[Condition],
+        Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
+    ] = []
+    """Ready is always present. An existing link also has SourceReachable and CaughtUp.
+
+    Promoted is present if spec.promote names a topic, and StrayWrites only while it is true.
+    """

@@ -50,6 +50,6 @@ def test_no_resource_in_the_pages_escapes_validation() -> None:
             f"{page}: put each resource in a yaml block or a kubectl here-document"
         )
     kinds = {each["kind"] for page in PAGES for each in resources(page)}
-    assert kinds == {"AutoMQCluster", "AutoMQTopic", "AutoMQUser"}
+    assert kinds == {"AutoMQCluster", "AutoMQTopic", "AutoMQUser", "AutoMQLink"}
     assert len(cases(partial_specs)) >= 15
     assert len(cases(merge_patches)) >= 5

@@ -85,7 +85,7 @@ def test_namespace_deletion_finishes_and_keeps_its_topics(when: str) -> None:
     async def go() -> None:
         async with installed.operator():
             await installed.live(4)
-            assert all(installed.api.of(each.kind)[0]["metadata"]["finalizers"] for each in kube.ENTITY_KINDS)
+            assert all(installed.api.of(each.kind)[0]["metadata"]["finalizers"] for each in kube.APPLICATION_KINDS)
             if when == "watches end first":
                 del installed.api.roles["shop"]
                 await installed.end_watches()

@@ -222,6 +222,8 @@ IN_NAMESPACES = {
     "automq.io/automqtopics/status": "patch",
     "automq.io/automqusers": "list patch watch",
     "automq.io/automqusers/status": "patch",
+    "automq.io/automqlinks": "list watch",
+    "automq.io/automqlinks/status": "patch",
     "/pods": "create delete get list watch",
     "apps/statefulsets": "create list patch watch",
     "/configmaps": SHAPED,

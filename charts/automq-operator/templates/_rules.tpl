@@ -12,7 +12,10 @@
   resources: [automqtopics, automqusers]
   verbs: [list, watch, patch]
 - apiGroups: [automq.io]
-  resources: [automqtopics/status, automqusers/status]
+  resources: [automqlinks]
+  verbs: [list, watch]
+- apiGroups: [automq.io]
+  resources: [automqtopics/status, automqusers/status, automqlinks/status]
   verbs: [patch]
 - apiGroups: [automq.io]  # owner references that block a deletion
   resources: [automqclusters/finalizers]
@@ -47,7 +50,7 @@
 - apiGroups: [""]  # to expand WAL volumes, restore their labels, and delete those that are known to be empty
   resources: [persistentvolumeclaims]
   verbs: [list, watch, patch, delete]
-- apiGroups: [""]  # the Secrets of clusters and users, accessed by name, for certificates and passwords
+- apiGroups: [""]  # the Secrets of clusters, users and links, accessed by name, for certificates and passwords
   resources: [secrets]
   verbs: [get, create, patch]
 - apiGroups: [events.k8s.io]  # to post Events, and to read why pods do not start

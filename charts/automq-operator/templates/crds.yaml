@@ -4,4 +4,6 @@
 {{ .Files.Get "files/automqtopics.yaml" }}
 ---
 {{ .Files.Get "files/automqusers.yaml" }}
+---
+{{ .Files.Get "files/automqlinks.yaml" }}
 {{- end }}

@@ -40,7 +40,11 @@ async def _topics_of(brokers: Brokers, node_id: int) -> tuple[dict[str, Topic], 
         for each in page.topics:
             if not each.is_internal:
                 found[each.name] = Topic(
-                    name=each.name, topic_id=each.topic_id, partitions=each.partitions, configs=each.configs
+                    name=each.name,
+                    topic_id=each.topic_id,
+                    partitions=each.partitions,
+                    configs=each.configs,
+                    link=each.link,
                 )
         # The first page is the oldest one.
         created = page.created if created is None else created

@@ -1,4 +1,4 @@
-"""The specs of the custom resources: AutoMQCluster (`cluster`), AutoMQTopic (`topic`) and AutoMQUser (`user`).
+"""The specs of AutoMQCluster (`cluster`), AutoMQTopic (`topic`), AutoMQUser (`user`) and AutoMQLink (`link`).
 
 The CRDs and the reference pages are generated from these models, and their docstrings become the field descriptions.
 Rules that span several fields are CEL expressions, which the API server checks before it stores a resource. A rule with
@@ -14,6 +14,7 @@ from automq_operator.spec.brokers import Brokers, Template
 from automq_operator.spec.cluster import AutoMQClusterSpec
 from automq_operator.spec.disruption import Disruption, MaintenanceWindow
 from automq_operator.spec.failover import Failover, FailoverProof, FailoverRelease
+from automq_operator.spec.link import AutoMQLinkSpec
 from automq_operator.spec.listeners import Advertised, Listener
 from automq_operator.spec.relay import ClientZones, Relay
 from automq_operator.spec.security import GeneratedAuthority, IssuerRef, Security, TlsCertificate
@@ -41,6 +42,7 @@ __all__ = [
     "VERSION",
     "Advertised",
     "AutoMQClusterSpec",
+    "AutoMQLinkSpec",
     "AutoMQTopicSpec",
     "AutoMQUserSpec",
     "Autoscaling",

@@ -16,6 +16,8 @@ CONFLICT: Final = "Conflict"
 """The condition reason of a resource whose topic is managed by an older resource."""
 LOST: Final = "TopicLost"
 """The condition reason of a resource whose topic was deleted by somebody else."""
+LINKED: Final = "Linked"
+"""The condition reason of a resource whose topic belongs to a link, which alone may create and change it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +28,8 @@ class Topic:
     topic_id: UUID
     partitions: int
     configs: Mapping[str, str] = field(default_factory=dict)
+    link: str = ""
+    """The link that copies the topic; empty once it is promoted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +53,8 @@ class TopicResource:
     """The id of the topic that the resource has managed in this cluster."""
     configured: tuple[str, ...] = ()
     """The names of the configs that the resource has set."""
+    pending_link: str = ""
+    """An AutoMQLink that the brokers do not know yet and that may select this name. The topic is not created meanwhile."""
 
     @property
     def about(self) -> str:
@@ -114,6 +120,8 @@ def plan_topics(
     steps: dict[str, TopicStep] = {}
     for claim in claims:
         topic = topics.get(claim.topic)
+        if _why_linked(claim, topic):
+            continue
         step: TopicStep | None = None
         if claim.is_going:
             step = _drop(claim, topic) if claim.topic not in first else None
@@ -122,6 +130,14 @@ def plan_topics(
         if step is not None:
             steps[claim.uid] = step
     return steps
+
+
+def _why_linked(claim: TopicResource, topic: Topic | None) -> str:
+    if topic is not None and topic.link:
+        return f"link {topic.link} copies this topic; the spec applies once the topic is promoted"
+    if topic is None and claim.was is None and claim.pending_link:
+        return f"AutoMQLink {claim.pending_link} may copy this topic, and the brokers have not accepted its spec yet"
+    return ""
 
 
 def _drop(claim: TopicResource, topic: Topic | None) -> DeleteTopic | None:
@@ -155,8 +171,8 @@ def judge(
         return ReadyCondition(
             False, CONFLICT, f"the older AutoMQTopic {owner.name} already manages topic {claim.topic}"
         )
-    if refusal:
-        return ReadyCondition(False, "Refused", refusal)
+    if (linked := _why_linked(claim, topic)) or refusal:
+        return ReadyCondition(False, LINKED if linked else "Refused", linked or refusal)
     if topic is None:
         if claim.was is None:
             return ReadyCondition(False, "Making", "the topic does not exist yet")

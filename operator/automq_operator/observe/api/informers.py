@@ -15,6 +15,7 @@ from typing import Final
 
 from automq_operator import names
 from automq_operator.kube import (
+    APPLICATION_KINDS,
     ATTACHMENT,
     AUTOSCALER,
     CLUSTER,
@@ -268,7 +269,7 @@ class Informers:
         """Return the informers of a kind, and start them if they are not running yet."""
         informers = self._informers.get(kind)
         if informers is None:
-            namespaces = self._entity_namespaces if kind in ENTITY_KINDS else self._namespaces
+            namespaces = self._entity_namespaces if kind in APPLICATION_KINDS else self._namespaces
             scopes = (namespaces or ("",)) if kind.is_namespaced else ("",)
             selector = "" if kind in _UNLABELLED else names.selector_text(mark(kind))
             informers = [Informer(self._api, kind, scope, selector, self._clock, self._on_change) for scope in scopes]

@@ -1,4 +1,4 @@
-"""Reconciles the AutoMQTopic and AutoMQUser resources with the topics and users of a Kafka cluster.
+"""Reconciles the AutoMQTopic, AutoMQUser and AutoMQLink resources with the topics, users and links of a Kafka cluster.
 
 The code calls these resources entities.
 
@@ -12,4 +12,7 @@ first. A refused resource counts as absent: its user is deleted, and its topic s
 - `users.UserReconciler` parses the AutoMQUsers (`user_resources`) and has `user_logins` write each user's Secret
   (`user_secrets`, `user_credentials`, `manifests.client_secret`). It then sends all users to POST `/v1/users`, which
   changes only what differs. Brokers receive password verifiers, never passwords.
+- `links.LinkReconciler` has `link_logins` copy each AutoMQLink's login to the brokers. It compares the resources with
+  GET `/v1/links`, applies the differences and starts cut-overs (`act.links`). `link_planner` and `link_status`
+  compute the settings and the status. `pending_links` makes AutoMQTopics wait for a new link.
 """

@@ -113,6 +113,22 @@ class NamespacePolicy:
         )
 
 
+class OwnNamespaceOnly(NamespacePolicy):
+    """The policy for AutoMQLinks, which refuses every namespace but the cluster's.
+
+    SAFETY: a link makes the brokers connect to any address, and can create any topic and ACL.
+    """
+
+    @property
+    def namespaces(self) -> frozenset[str]:
+        """See NamespacePolicy."""
+        return frozenset()
+
+    def namespace_refusal(self, namespace: str) -> str:
+        """See NamespacePolicy."""
+        return f"a link must be in the namespace of {self._title}, not in {namespace}"
+
+
 def _overlap(entry: ApplicationNamespace, earlier: Iterable[ApplicationNamespace]) -> str:
     """Return an error if a prefix of the entry extends or shortens an earlier entry's prefix. Equal prefixes are shared."""
     for other, field in product(earlier, get_args(_Prefixes)):

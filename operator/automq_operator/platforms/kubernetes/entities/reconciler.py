@@ -1,4 +1,4 @@
-"""The reconcile loop that AutoMQTopics and AutoMQUsers have in common."""
+"""The reconcile loop that AutoMQTopics, AutoMQUsers and AutoMQLinks have in common."""
 
 import asyncio
 import logging
@@ -41,13 +41,14 @@ and to finish a deletion.
 
 
 class EntityReconciler:
-    """Base class of the loops that make a cluster's Kafka topics or users match its AutoMQTopics or AutoMQUsers.
+    """Base class of the loops that make a cluster's topics, users or links match its resources of that kind.
 
     Setting `wake` ends a pause early.
     """
 
     kind: ClassVar[Kind]
     finalizer: ClassVar[str]
+    policy_type: ClassVar[type[NamespacePolicy]] = NamespacePolicy
 
     def __init__(
         self,
@@ -133,7 +134,7 @@ class EntityReconciler:
         if owner is None or "deletionTimestamp" in owner["metadata"]:
             await (self._report_unmanaged if is_elsewhere else self.release_all)(resources)
             return IDLE_S if resources else None
-        resources = await self._admit(resources, NamespacePolicy(owner))
+        resources = await self._admit(resources, self.policy_type(owner))
         if owner["spec"].get("paused"):
             await self.set_status_if_outdated(
                 resources, ReadyCondition(False, "Paused", f"AutoMQCluster {self.cluster} is paused")

@@ -31,6 +31,7 @@ from automq_operator.decide.topics.planner import (
 from automq_operator.kube import ForbiddenError, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.observe.api.snapshot import is_namespace_deleted
 from automq_operator.platforms.kubernetes.entities.namespace_policy import NOT_ALLOWED, NamespacePolicy
+from automq_operator.platforms.kubernetes.entities.pending_links import link_that_may_select, pending_links
 from automq_operator.platforms.kubernetes.entities.reconciler import IDLE_S, SOON_S, EntityReconciler
 from automq_operator.platforms.kubernetes.entities.resources import (
     each_of,
@@ -96,6 +97,8 @@ class TopicReconciler(EntityReconciler):
         by_uid = {each["metadata"]["uid"]: each for each in resources}
         retained = await self._retained(entities, by_uid)
         entities = [replace(each, is_deleting=False) if each.uid in retained else each for each in entities]
+        if pending := await pending_links(self.shared, self.namespace, self.cluster):
+            entities = [replace(each, pending_link=link_that_may_select(each.topic, pending)) for each in entities]
         # SAFETY: a resource with an invalid spec still owns its topic and keeps it from being deleted.
         unread = [_parse_metadata(by_uid[uid]) for uid in wrong]
         first = first_of([*entities, *unread])
@@ -136,7 +139,8 @@ class TopicReconciler(EntityReconciler):
         await each_of(wrong.items(), lambda each: self.report_invalid(by_uid[each[0]], each[1]))
         await self.entities.announce(news)
         is_open = any(uid not in steps or steps[uid].topic_id not in refused for uid in left)
-        return SOON_S if is_open else IDLE_S
+        is_waiting = any(each.pending_link and each.topic not in topics for each in entities)
+        return SOON_S if is_open or is_waiting else IDLE_S
 
     async def _all_topics(self, brokers: Brokers, answering: Sequence[int], cluster_id: str) -> dict[str, Topic]:
         of_cluster, created, at = self._newest
