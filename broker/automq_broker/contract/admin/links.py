@@ -19,6 +19,9 @@ LINKS_MAX: Final = 32
 """Maximum number of links in a cluster."""
 PATTERNS_MAX: Final = 100
 
+LINKED_PREFIX: Final = "Linked: "
+"""The beginning of a refusal of POST /v1/apply-topics that is due to a link."""
+
 FOLLOWING, PAUSED, DRAINING, FAILING_OVER, PROMOTED, FAILED = TOPIC_STATES = (
     "following",
     "paused",
@@ -292,6 +295,7 @@ __all__ = [
     "FOLLOWED",
     "FOLLOWING",
     "GROUP_STATES",
+    "LINKED_PREFIX",
     "LINKS_MAX",
     "LINK_FEATURE",
     "LINK_NAME_PATTERN",
