@@ -63,6 +63,12 @@ def fetch_streams() -> Path:
     return _fetch(CACHE.with_name("kafka-streams") / KAFKA_VERSION / "libs", ("kafka-streams",))
 
 
+def fetch_mirror_maker() -> Path:
+    """Like `fetch`, for MirrorMaker 2, which only the benchmark of links runs."""
+    target = CACHE.with_name("kafka-mirror") / KAFKA_VERSION / "libs"
+    return _fetch(target, ("connect-mirror", "connect-runtime"))
+
+
 def _fetch(target: Path, artifacts: tuple[str, ...]) -> Path:
     if target.is_dir():
         return target

@@ -28,6 +28,7 @@ from bench.rows import (
     applications,
     backlog,
     baseline,
+    cluster_links,
     compaction,
     growth,
     logins,
@@ -96,6 +97,9 @@ ROWS: dict[str, Measure] = {
     "transactions": rows_transactions.transactions,
     "read_committed": rows_transactions.read_committed,
     "streams_exactly_once": rows_transactions.streams_exactly_once,
+    "link_backfill": cluster_links.link_backfill,
+    "link_lag": cluster_links.link_lag,
+    "link_other_topics": cluster_links.link_other_topics,
 }
 
 CLUSTER_ROWS: dict[str, Measure] = {
@@ -121,6 +125,8 @@ _LATENCY_ROWS = {
     "compaction_produce",
     "login_flood",
     "login_flood_kafka",
+    "link_lag",
+    "link_other_topics",
 }
 """Rows that run with CPU idle states disabled, for all lanes alike."""
 

@@ -15,7 +15,8 @@ import org.apache.kafka.common.serialization.*;
  *
  * <p>Each line of standard input describes one run, so that one warm JVM serves many runs. A line has tab-separated
  * key=value pairs: topic, partitions, producers, groups, rate (records per second), size, warm.ms, window.ms, drain.ms,
- * and client properties with the prefix "client.". The program prints "window" at the start and at the end of the measured
+ * and client properties with the prefix "client.". With consumer.bootstrap.servers, the consumers read from another
+ * cluster. The program prints "window" at the start and at the end of the measured
  * window, and then one JSON object. It exits with status 1 if a send fails or a consumer gets a record out of order.
  */
 public class Applications {
@@ -139,6 +140,8 @@ public class Applications {
     /** The only member of a group. The topic is new, so the default position, its end, must be offset 0. */
     void consume(int group) {
         var properties = new HashMap<>(clientProperties);
+        if (options.containsKey("consumer.bootstrap.servers"))
+            properties.put("bootstrap.servers", options.get("consumer.bootstrap.servers"));
         properties.put("group.id", topic + "-" + group);
         var nextOffsets = new long[partitions];
         var leastNumbers = new long[partitions][producers];

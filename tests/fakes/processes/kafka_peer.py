@@ -67,6 +67,13 @@ def streams_command(source: Path, *arguments: str) -> list[str]:
     return command
 
 
+def mirror_maker_command(config: Path) -> list[str]:
+    """Return the command line of MirrorMaker 2, with the optimizing compiler and the collector of its start script."""
+    java = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+    jars = _fetch_kafka().fetch_mirror_maker()
+    return [*java, "-cp", f"{jars}/*", "org.apache.kafka.connect.mirror.MirrorMaker", str(config)]
+
+
 class KafkaPeer:
     """One combined broker and controller; data, configuration and log live below `directory`.
 

@@ -1,0 +1,214 @@
+"""Links with Kafka as the source: a first copy beside MirrorMaker 2, the lag under load, and the effect on other topics."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from bench import programs
+from bench.comparison import (
+    Figures,
+    bucket_in_memory,
+    figure_row,
+    interleave,
+    jit_seconds,
+    new_broker,
+    our_lane,
+    ratio_row,
+    running,
+    scaled_ms,
+)
+from bench.lanes import Bench, Lane, create_topic
+from bench.outcome import Demand, NotMeasured, Row
+from bench.warm_memory import warm_memory
+from confluent_kafka import Consumer, KafkaException, TopicPartition
+from fakes.processes.broker_process import BrokerProcess
+from fakes.processes.child_process import ChildProcess, cpu_seconds_of, wait_until
+from fakes.processes.kafka_peer import mirror_maker_command
+from fakes.processes.link_admin import LinkAdmin, token_settings
+
+_RECORD_BYTES = 1000
+_PARTITIONS = 12
+_BACKFILL_RECORDS = 5_000_000
+_LIMITED_BYTES_PER_S = 50_000_000
+_LIVE_BYTES_PER_S = 20_000_000
+_LIVE_PARTITIONS = 100
+
+_MIRROR_MAKER = {
+    "clusters": "old,new",
+    "old->new.enabled": "true",
+    "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
+    "plugin.discovery": "service_load",
+    "emit.heartbeats.enabled": "false",
+    "emit.checkpoints.enabled": "false",
+    "sync.topic.acls.enabled": "false",
+    "offset-syncs.topic.location": "target",
+    "replication.factor": "1",
+    "offset-syncs.topic.replication.factor": "1",
+    **{f"{store}.storage.replication.factor": "1" for store in ("config", "offset", "status")},
+    # Tuned for throughput: the defaults are one task and batches of 16 KiB.
+    "tasks.max": "2",
+    "old.consumer.max.poll.records": "5000",
+    "old.consumer.receive.buffer.bytes": "-1",
+    "new.producer.batch.size": "524288",
+    "new.producer.linger.ms": "20",
+    "new.producer.max.request.size": "4194304",
+    "new.producer.send.buffer.bytes": "-1",
+}
+
+
+def link_backfill(bench: Bench) -> list[Row]:
+    """Copy 5 GB from Kafka into a new broker, by a link and by MirrorMaker 2."""
+    records = bench.messages(_BACKFILL_RECORDS)
+    kafka = bench.kafka()
+    lanes = [Lane(name=name, server=kafka) for name in ("ours", "MirrorMaker 2")]
+
+    def measure(lane: Lane) -> Figures:
+        with bucket_in_memory() as bucket, warm_memory(records * _RECORD_BYTES):
+            broker = new_broker(bench, str(bucket), token_settings(bench.new_directory()))
+            with running(broker) as target:
+                if lane.name == "ours":
+                    with _copied_records(broker, topic) as copied:
+                        LinkAdmin(broker, kafka.bootstrap).apply(topic)
+                        return _timed_copy(copied, records, [target.process.pid])
+                with _copied_records(broker, topic) as copied, _mirror_maker(broker, kafka.bootstrap, topic) as mirror:
+                    return _timed_copy(copied, records, [target.process.pid, mirror.pid])
+
+    with _filled_source(bench, records) as topic:
+        rounds = interleave(bench, lanes, measure)
+    figure = f"first copy of {records * _RECORD_BYTES / 1e9:g} GB"
+    return [
+        ratio_row(f"{figure}: link / MirrorMaker 2", "MB/s", rounds, "mb_per_s", Demand(must=1, aim=2)),
+        ratio_row(
+            f"{figure}: CPU, link / MirrorMaker 2", "s/GB", rounds, "cpu_s_per_gb", Demand(aim=0.5, is_least=False)
+        ),
+    ]
+
+
+@contextmanager
+def _filled_source(bench: Bench, records: int) -> Iterator[str]:
+    kafka = bench.kafka()
+    with bench.topic(Lane(name="kafka", server=kafka), partitions=_PARTITIONS) as topic:
+        options = {"messages": records, "size": _RECORD_BYTES, "partitions": _PARTITIONS}
+        programs.run("rdkafka_load", "produce", kafka.bootstrap, topic, is_checked=True, timeout_s=400, **options)
+        yield topic
+
+
+@contextmanager
+def _mirror_maker(broker: BrokerProcess, source: str, topic: str) -> Iterator[ChildProcess]:
+    create_topic(broker.bootstrap, topic, partitions=_PARTITIONS)
+    addresses = {"old.bootstrap.servers": source, "new.bootstrap.servers": broker.bootstrap, "old->new.topics": topic}
+    file = broker.directory / "mm2.properties"
+    file.write_text("".join(f"{key}={value}\n" for key, value in (_MIRROR_MAKER | addresses).items()))
+    process = ChildProcess(mirror_maker_command(file), log_path=broker.directory / "mm2.log")
+    try:
+        yield process
+    finally:
+        process.kill()
+
+
+@contextmanager
+def _copied_records(broker: BrokerProcess, topic: str) -> Iterator[Callable[[], int]]:
+    """Yield a function that returns the sum of the topic's end offsets, or 0 while the topic is not served."""
+    consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "ends", "log_level": 2})
+    latest = [TopicPartition(topic, index, -1) for index in range(_PARTITIONS)]
+
+    def copied() -> int:
+        try:
+            return sum(max(0, each.offset) for each in consumer.offsets_for_times(latest, timeout=10))
+        except KafkaException:
+            return 0
+
+    try:
+        yield copied
+    finally:
+        consumer.close()
+
+
+def _timed_copy(copied: Callable[[], int], records: int, pids: list[int]) -> Figures:
+    """Measure from the first copied records, so that no startup is counted, to the last."""
+
+    def mark() -> tuple[float, float]:
+        return time.monotonic(), sum(cpu_seconds_of(pid) - jit_seconds(pid) for pid in pids)
+
+    wait_until(lambda: copied() > 0, 120, "the first records are copied", every_s=0.05)
+    first, (began, cpu_before) = copied(), mark()
+    wait_until(lambda: copied() >= records, 600, "all records are copied", every_s=0.1)
+    ended, cpu_after = mark()
+    if copied() != records or first == records:
+        raise NotMeasured(f"the copy has {copied()} of {records} records, and {first} of them before the clock started")
+    gigabytes = (records - first) * _RECORD_BYTES / 1e9
+    return {"mb_per_s": 1000 * gigabytes / (ended - began), "cpu_s_per_gb": (cpu_after - cpu_before) / gigabytes}
+
+
+def link_lag(bench: Bench) -> list[Row]:
+    """Java producers write 20 MB/s to Kafka. A consumer reads it from the copy, or directly from Kafka."""
+    kafka = Lane(name="kafka", server=bench.kafka())
+    linked: list[str] = []
+
+    def measure(lane: Lane) -> Figures:
+        with bench.topic(kafka, partitions=_LIVE_PARTITIONS) as topic:
+            if lane is not kafka:
+                linked.append(topic)
+                admin.apply(*linked)
+            options = {
+                "topic": topic,
+                "partitions": _LIVE_PARTITIONS,
+                "producers": 4,
+                "groups": 1,
+                "rate": _LIVE_BYTES_PER_S // _RECORD_BYTES,
+                "size": _RECORD_BYTES,
+                "warm.ms": scaled_ms(bench, 2),
+                "window.ms": scaled_ms(bench, 7),
+                "drain.ms": 10_000,
+                "client.bootstrap.servers": kafka.server.bootstrap,
+                "consumer.bootstrap.servers": lane.server.bootstrap,
+            }
+            found = bench.java_clients().run(options, at_window_edge=lambda: None)
+        if found["unread"]:
+            raise NotMeasured(f"{found['unread']} records did not reach the consumer")
+        rate = found["acked"] * _RECORD_BYTES / found["seconds"] / 1e6
+        return {"p99": found["delivery_ms"]["p99"], "p50": found["delivery_ms"]["p50"], "mb_per_s": rate}
+
+    with our_lane(bench, token_settings(bench.new_directory())) as ours:
+        assert isinstance(ours.server, BrokerProcess)
+        admin = LinkAdmin(ours.server, kafka.server.bootstrap)
+        for _ in range(2):  # warms the JVMs
+            measure(kafka)
+        rounds = interleave(bench, [ours, kafka], measure)
+    figure = "from a send at the source to a consumer of the copy"
+    return [
+        figure_row(f"{figure}: p99", "ms", rounds, "p99", Demand(must=2000, aim=500, is_least=False)),
+        figure_row(f"{figure}: p50", "ms", rounds, "p50"),
+        figure_row(f"{figure}: load", "MB/s", rounds, "mb_per_s", Demand(must=0.98 * _LIVE_BYTES_PER_S / 1e6)),
+    ]
+
+
+def link_other_topics(bench: Bench) -> list[Row]:
+    """A producer sends one record at a time to another topic, while a link copies at 50 MB/s or is paused."""
+    records = bench.messages(500_000 * bench.rounds)
+
+    def measure(lane: Lane) -> Figures:
+        admin.apply(topic, bytes_per_second=_LIMITED_BYTES_PER_S, paused=lane.name == "paused")
+        time.sleep(1)
+        before, began = copied(), time.monotonic()
+        found = programs.run(
+            "rdkafka_load", "latency", broker.bootstrap, other, messages=bench.messages(8000), size=_RECORD_BYTES
+        )
+        rate = (copied() - before) * _RECORD_BYTES / (time.monotonic() - began) / 1e6
+        admin.apply(topic, bytes_per_second=_LIMITED_BYTES_PER_S, paused=True)
+        if copied() == records:
+            raise NotMeasured("the copy ended before the measurement")
+        return {"p50": found["ack_us"]["p50"] / 1000, "p99": found["ack_us"]["p99"] / 1000, "mb_per_s": rate}
+
+    with _filled_source(bench, records) as topic, our_lane(bench, token_settings(bench.new_directory())) as ours:
+        broker = ours.server
+        assert isinstance(broker, BrokerProcess)
+        admin = LinkAdmin(broker, bench.kafka().bootstrap)
+        with bench.topic(ours) as other, _copied_records(broker, topic) as copied:
+            rounds = interleave(bench, [ours, Lane(name="paused", server=broker)], measure)
+    figure = "another topic during a rate-limited copy"
+    return [
+        ratio_row(f"{figure}: ack p50 / paused", "ms", rounds, "p50", Demand(must=1.5, aim=1.1, is_least=False)),
+        ratio_row(f"{figure}: ack p99 / paused", "ms", rounds, "p99"),
+        figure_row(f"{figure}: copy rate", "MB/s", rounds, "mb_per_s", Demand(must=0.9 * _LIMITED_BYTES_PER_S / 1e6)),
+    ]
