@@ -103,6 +103,7 @@ class _Planner:
             raise Refused("nothing is left to rebuild from: no object and no snapshot can be read")
         self._take_older_topics()
         self._take_found_topics()
+        self._add_transactions_topic()
         for topic in self._topics.values():
             self._fill_partitions(topic)
         self._take_unnamed_tails()
@@ -184,6 +185,18 @@ class _Planner:
                     created_ms=stream.created_ms,
                 )
             topic.streams[stream.partition] = stream.stream_id
+
+    def _add_transactions_topic(self) -> None:
+        """Add `__transaction_state` for copied transactions. SAFETY: without it, aborted records would be served."""
+        if self._survey.has_copied_transactions:
+            topic_id = next(self._new_ids)
+            self._topics[topic_id] = PlannedTopic(
+                topic_id=topic_id,
+                name=TRANSACTIONS_TOPIC,
+                is_internal=True,
+                created_ms=self._now_ms,
+                streams={0: self._fresh_stream()},
+            )
 
     def _was_given(self, stream_id: int) -> bool:
         return self._older is not None and stream_id < self._older.next_stream_id

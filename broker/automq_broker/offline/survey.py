@@ -6,6 +6,7 @@ This module changes nothing and decides nothing. `rebuild_planner` makes the dec
 """
 
 import asyncio
+import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from automq_broker.controller.log.loader import batches_of_delta, load_state
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.log import checkpoint
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.records import NodeRegistered, PartitionsAdded, Record, TopicAdded
 from automq_broker.metadata.rows import StreamRow
 from automq_broker.metadata.serde import head as heads
@@ -96,6 +98,8 @@ class Survey:
     cluster_id: str = ""
     last_wal_epoch: int = 0
     """The highest broker epoch of any WAL segment in this bucket."""
+    has_copied_transactions: bool = False
+    """Whether objects hold transactions although nothing else shows `__transaction_state`, as after a link's copy."""
 
     @property
     def is_newborn(self) -> bool:
@@ -140,6 +144,10 @@ async def survey(
         else:
             older = await _newest_metadata(bucket, name)
     ids = [number for stat in listed if (number := parse_data_key(stat.key)) is not None]
+    indexes = [index for _, index, _ in objects if index.header.cluster_id == name]
+    is_known = any(piece.topic == TRANSACTIONS_TOPIC for index in indexes for piece in index.slices) or (
+        older is not None and (older.is_of_head or TRANSACTIONS_TOPIC in older.state.topic_ids)
+    )
     return Survey(
         head=head,
         older=older,
@@ -148,7 +156,33 @@ async def survey(
         next_object_id=ObjectId(max(ids, default=0) + 1),
         cluster_id=name,
         last_wal_epoch=await _last_wal_epoch(bucket),
+        has_copied_transactions=not is_known and await _has_transactions(bucket, indexes),
     )
+
+
+async def _has_transactions(bucket: Bucket, indexes: Sequence[ObjectIndex]) -> bool:
+    """Whether a producer checkpoint has an open or aborted transaction. COST: at most one more read per object."""
+
+    async def has_some(index: ObjectIndex) -> bool:
+        pieces = [each for each in index.slices if each.checkpoint_length > checkpoint.EMPTY_BYTES]
+        if not pieces:
+            return False
+        start = min(each.checkpoint_position for each in pieces)
+        end = max(each.checkpoint_position + each.checkpoint_length for each in pieces)
+        with contextlib.suppress(NotFound):
+            data = memoryview(await bucket.get(data_key(index.header.object_id), start, end))
+            for piece in pieces:
+                with contextlib.suppress(Corrupt):
+                    stored = data[piece.checkpoint_position - start :][: piece.checkpoint_length]
+                    _, aborted, still_open = checkpoint.decode_transactions(stored)
+                    if aborted or still_open:
+                        return True
+        return False
+
+    for first in range(0, len(indexes), READS_AT_ONCE):
+        if any(await asyncio.gather(*map(has_some, indexes[first : first + READS_AT_ONCE]))):
+            return True
+    return False
 
 
 async def _last_wal_epoch(bucket: Bucket) -> int:
