@@ -111,9 +111,11 @@ class Metadata:
     brokers: tuple[admin.Broker, ...]
 
     @property
-    def age_order(self) -> tuple[int, int]:
-        """A sort key by which newer metadata is greater."""
-        return self.cluster.controller.epoch, max((each.broker_epoch for each in self.brokers), default=0)
+    def age_order(self) -> tuple[int, int, bool]:
+        """A sort key by which newer metadata is greater. A cut-off broker's copy may lag without a change of epochs."""
+        controller = self.cluster.controller
+        newest_epoch = max((each.broker_epoch for each in self.brokers), default=0)
+        return controller.epoch, newest_epoch, self.cluster.answered_by == controller.node_id
 
 
 class _Socket(socket.socket):
@@ -358,4 +360,6 @@ def as_seen(broker: admin.Broker) -> Broker:
         is_cordon_ours=None if broker.cordoned_by is None else broker.cordoned_by == _OPERATOR,
         is_clean=broker.is_clean,
         takeover=broker.rescue,
+        is_wal_in_bucket=bool(broker.is_wal_in_bucket),
+        internal_partitions=tuple(sorted(broker.internal_partitions.items())),
     )

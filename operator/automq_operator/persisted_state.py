@@ -80,6 +80,15 @@ class Recovery:
         return self.entered[-1][1] - self.began_at
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Silence:
+    """Since when the operator has seen a broker cut off whose WAL is in a bucket."""
+
+    node_id: int
+    broker_epoch: int
+    since: float
+
+
 class Resource(StrEnum):
     """A capacity that can limit a broker's throughput: network bandwidth, WAL throughput or request processing.
 
@@ -160,6 +169,7 @@ class Memory:
 
     recoveries: tuple[Recovery, ...] = ()
     """The recoveries in progress and the last ten finished ones, oldest first."""
+    silences: tuple[Silence, ...] = ()
     drains: tuple[int, ...] = ()
     """The brokers that the operator is draining because they will leave."""
     cordons: tuple[int, ...] | None = None

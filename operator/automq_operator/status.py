@@ -187,9 +187,9 @@ class AutoMQClusterStatus(_Part):
     ] = []
     """Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused and Available.
 
-    Present only while true: FencingPending, NodeOutOfService, WALUnavailable, WALRetained, VolumeDeleted,
-    PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending, ClusterIdMismatch,
-    PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady.
+    Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable, WALRetained,
+    VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
+    ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady.
     """
 
 

@@ -3,7 +3,8 @@
 Each action is a step of a plan. Every step may be repeated, and may follow any interrupted step.
 
 `Step` is a closed union, and each platform matches all of its members. DESTRUCTIVE steps would harm a live broker, so
-they are planned only with proof of its death, and carry that proof.
+they are planned only with proof of its death, and carry that proof. The one exception is the takeover of a WAL in a
+bucket, which costs a live broker only a restart.
 """
 
 from dataclasses import dataclass, field
@@ -67,7 +68,8 @@ class GrantRescue:
     """
 
     key: RecoveryKey
-    proof: Proof
+    proof: Proof | None
+    """None for a broker that is only cut off, if its WAL is in a bucket."""
     reason: str
 
 
@@ -96,6 +98,8 @@ class CreateAdopter:
     beside: int
     attempt: int
     reason: str
+    avoided_zones: tuple[str, ...] = ()
+    """The unreachable zones, whose hosts the platform may still regard as ready."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -238,6 +238,15 @@ class Broker:
     is_clean: bool = False
     """Whether the broker's whole WAL is uploaded to the bucket."""
     takeover: UUID | None = None
+    is_wal_in_bucket: bool = False
+    """Always False for older brokers. Planners use `World.is_wal_in_bucket`."""
+    internal_partitions: tuple[tuple[str, int], ...] = ()
+    """How many partitions of each internal topic the broker has. Empty for older brokers."""
+
+    @property
+    def is_wal_given_up(self) -> bool:
+        """Whether an administrator has accepted the loss of the broker's WAL, and the broker has no new one yet."""
+        return self.status is Status.STOPPED and self.volume == str(UUID(int=0))
 
     @property
     def has_unserved_partitions(self) -> bool:
@@ -277,6 +286,7 @@ class Volume:
     """Whether the PVC is bound. An unbound PVC holds nothing."""
     disk: str = ""
     """Name of its PersistentVolume; "" on platforms that have none."""
+    is_in_bucket: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -383,6 +393,11 @@ class World:
     """
     is_metadata_known: bool = True
     controller: int | None = None
+    responding: frozenset[int] | None = None
+    """The brokers that responded to the operator; None if the platform does not say.
+
+    While all is well, only the controller may have been asked.
+    """
     brokers: tuple[Broker, ...] = ()
     instances: tuple[Instance, ...] = ()
     volumes: tuple[Volume, ...] = ()
@@ -390,6 +405,8 @@ class World:
     hosts: tuple[Host, ...] = ()
     gone_hosts: tuple[str, ...] = ()
     """The hosts that the platform no longer knows, but that still have pods or volumes of the cluster."""
+    zones_without_hosts: frozenset[str] = frozenset()
+    """The cluster's zones in which the platform has no ready host at all."""
     returned_hosts: tuple[str, ...] = ()
     """The hosts that are ready again but still have an administrator's out-of-service taint."""
     adopters: tuple[Adopter, ...] = ()
@@ -460,6 +477,11 @@ class World:
     def volume(self, node_id: int) -> Volume | None:
         """The node's volume."""
         return next((each for each in self.volumes if each.node_id == node_id), None)
+
+    def is_wal_in_bucket(self, node_id: int) -> bool:
+        """Whether the broker's WAL is in a bucket instead of on a disk."""
+        volume = self.volume(node_id)
+        return volume is not None and volume.is_in_bucket
 
     def is_volume_deleted(self, node_id: int) -> bool:
         """Whether the broker's volume was deleted, so that it disappears with the pod that uses it."""

@@ -190,6 +190,9 @@ AutoMQOperatorSlow:
   silent:
     at: 30m
     series: {'automq_operator_reconcile_seconds_bucket{pod="o0",le="0.5"}': "0+6x40", 'automq_operator_reconcile_seconds_bucket{pod="o0",le="+Inf"}': "0+6x40"}
+AutoMQZoneUnreachable:
+  fires: {at: 3m, series: {'automq_operator_unreachable_zone_offline_partitions{pod="o0",resource="kafka/orders",zone="a"}': "_ 12 0x60"}, with: {resource: kafka/orders, zone: a}}
+  silent: {at: 9m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="Degraded"}': "1x60"}}
 AutoMQFencingPending:
   fires: {at: 3m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="FencingPending"}': "_ 1x60"}, with: {resource: kafka/orders}}
   silent: {at: 9m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="Degraded"}': "1x60"}}

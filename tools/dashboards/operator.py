@@ -5,7 +5,7 @@ from typing import Final
 from tools.dashboards.panels import SOURCE, Dashboard, Panel, each_broker, quantiles, query_variable, rate
 
 ALARMING: Final = (
-    "Degraded|FencingPending|WALUnavailable|WALRetained|PodsCannotStart|ConfigNotApplied|ScalingLimited|DisruptionBlocked|RolloutHalted"
+    "Degraded|ZoneUnreachable|FencingPending|WALUnavailable|WALRetained|PodsCannotStart|ConfigNotApplied|ScalingLimited|DisruptionBlocked|RolloutHalted"
     "|PermissionsMissing|ReconciliationPaused|ReconciliationFailed"
 )
 

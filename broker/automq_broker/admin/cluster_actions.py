@@ -164,7 +164,7 @@ class ClusterActions:
                 "rescue",
                 f"broker {node_id}",
                 f"epoch {granted.broker_epoch} granted to an adopter",
-                f"an operator proved that epoch {epoch} is dead (takeover {request.rescue})",
+                f"an operator found epoch {epoch} dead or unreachable (takeover {request.rescue})",
             )
         return admin.RescueGranted(node_id=node_id, broker_epoch=granted.broker_epoch)
 

@@ -6,6 +6,7 @@ Counting visits every stream once (about 0.2 us each), so these calls are for pe
 loops.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
@@ -15,9 +16,11 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import NodeRow, NodeStatus, PartitionRow, ResourceType, TopicRow
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
+from automq_broker.objects.keys import wal_node_prefix
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -77,10 +80,28 @@ def brokers(state: State, load_of: Callable[[NodeId], admin.Load | None]) -> adm
     """GET /v1/brokers."""
     found = tally(state)
     rows = sorted(state.nodes.values(), key=lambda node: node.node_id)
-    return admin.Brokers(brokers=tuple(_broker(state, node, found, load_of(node.node_id)) for node in rows))
+    internal = _internal_partitions(state)
+    return admin.Brokers(
+        brokers=tuple(
+            _broker(state, node, found, dict(internal.get(node.node_id, {})), load_of(node.node_id)) for node in rows
+        )
+    )
 
 
-def _broker(state: State, node: NodeRow, found: PartitionCounts, load: admin.Load | None) -> admin.Broker:
+def _internal_partitions(state: State) -> dict[int, Counter[str]]:
+    """Count the partitions of each internal topic by the broker that has them open, or else is to open them."""
+    found: dict[int, Counter[str]] = {}
+    for name in INTERNAL_TOPICS:
+        topic_id = state.topic_ids.get(name)
+        for stream_id in () if topic_id is None else state.topics_by_id[topic_id].streams:
+            stream = state.streams[stream_id]
+            found.setdefault(stream.owner if stream.is_open else stream.assigned, Counter())[name] += 1
+    return found
+
+
+def _broker(
+    state: State, node: NodeRow, found: PartitionCounts, internal: dict[str, int], load: admin.Load | None
+) -> admin.Broker:
     return admin.Broker(
         node_id=node.node_id,
         status=admin.BrokerStatus(node.status.name),
@@ -99,6 +120,8 @@ def _broker(state: State, node: NodeRow, found: PartitionCounts, load: admin.Loa
         cordoned_by=cordoned_by(state, node.node_id),
         partitions_assigned=found.assigned_to.get(node.node_id, 0),
         partitions_open=found.open_at.get(node.node_id, 0),
+        internal_partitions=internal,
+        is_wal_in_bucket=node.volume.handle.endswith(f":{wal_node_prefix(node.node_id)}"),
         rescue=node.takeover if node.status is NodeStatus.RESCUING else None,
         load=load,
     )

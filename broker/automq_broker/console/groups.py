@@ -39,7 +39,7 @@ class Reset(GroupRequest):
     is_share: bool = False
 
 
-class _Listed(NamedTuple):
+class Listed(NamedTuple):
     """The consumer groups that one group coordinator listed for the web console.
 
     `note` gives the reason if the list is incomplete.
@@ -63,7 +63,7 @@ async def of_topic(client: Client, request: TopicRequest) -> Json:
 
 async def _listing(client: Client, topic: str | None) -> Json:
     brokers = (await client.metadata([])).brokers
-    lists = await asyncio.gather(*(_list_at(client, (broker.host, broker.port)) for broker in brokers))
+    lists = await asyncio.gather(*(list_at(client, (broker.host, broker.port)) for broker in brokers))
     fetched = {group: offsets for each in lists for group, offsets in each.committed.items()}
     committed = {
         group: {partition: at for partition, at in offsets.items() if topic in (None, partition.topic)}
@@ -165,13 +165,14 @@ def _lag(committed: Positions, ends: Offsets) -> int | None:
     return None if not lags or None in lags else sum(max(0, lag or 0) for lag in lags)
 
 
-async def _list_at(client: Client, address: Address) -> _Listed:
+async def list_at(client: Client, address: Address) -> Listed:
+    """List the groups of one coordinator with their offsets."""
     try:
         response = await client.ask(ListGroupsRequest(), address)
         committed = await positions(client, address, response.groups)
     except Retry as error:
-        return _Listed([], {}, str(error))
-    return _Listed(response.groups, committed, codes.message(response.error_code) if response.error_code else "")
+        return Listed([], {}, str(error))
+    return Listed(response.groups, committed, codes.message(response.error_code) if response.error_code else "")
 
 
 async def _coordinator(client: Client, group: str) -> Address:

@@ -1,7 +1,7 @@
 """Builds the report of `automq wal inspect`: the WAL's headers, each partition's records in it, and any damage."""
 
 from array import array
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 
 from automq_broker.kernel.errors import Refused
@@ -99,6 +99,23 @@ def inspect(see: Deliver | None = None) -> Generator[ReadAt, memoryview, WalRepo
         torn=torn,
         damage=damage,
     )
+
+
+def drive(
+    scan: Generator[ReadAt, memoryview, WalReport],
+    read: Callable[[int, int], memoryview],
+    advance: Callable[[float], None] = lambda _: None,
+) -> WalReport:
+    """Run a scan, serving its read requests with `read`. `advance` receives the number of bytes read."""
+    try:
+        wanted = next(scan)
+        while True:
+            data = read(wanted.position, wanted.length)
+            advance(wanted.length)
+            wanted = scan.send(data)
+    except StopIteration as done:
+        report: WalReport = done.value
+        return report
 
 
 class _StreamTailBuilder:

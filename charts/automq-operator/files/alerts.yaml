@@ -58,6 +58,16 @@ groups:
           runbook_url: RUNBOOKS/AutoMQOperatorSlow.md
   - name: automq-takeovers
     rules:
+      - alert: AutoMQZoneUnreachable
+        expr: max by (resource, zone) (automq_operator_unreachable_zone_offline_partitions{job="NAMESPACE/NAME"}) >= 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Zone {{ $labels.zone }} of {{ $labels.resource }} is unreachable
+          description: >-
+            All its brokers are down. Offline partitions, including coordinators: {{ $value }}. The operator takes over WALs in S3.
+            With WALs on volumes, wait for the zone or accept the loss of their newest records.
+          runbook_url: RUNBOOKS/AutoMQZoneUnreachable.md
       - alert: AutoMQFencingPending
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="FencingPending"}) == 1
         for: 1m

@@ -96,7 +96,10 @@ async def delete_adopter(step: DeleteAdopter, context: StepContext) -> None:
 
 
 async def verify_still_dead(step: GrantRescue, context: StepContext) -> None:
-    """SAFETY: verify the proof of death again, bypassing caches. The controller accepts only the dead broker's epoch."""
+    """SAFETY: verify the proof of death again, bypassing caches. The controller accepts only the dead broker's epoch.
+
+    A step without proof only requires that the pod is still the same.
+    """
     instance = context.world.instance(step.key.node_id)
     if instance is None or instance.proof is not step.proof:
         raise StepFailedError("the proof of the broker's death no longer holds")

@@ -19,6 +19,21 @@ class Deferral:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ZoneOutage:
+    """An unreachable zone. `reason` is that of the condition, and `advice` says what is affected and what to do."""
+
+    zone: str
+    reason: str
+    offline_partitions: int
+    advice: str
+
+    @property
+    def message(self) -> str:
+        """The text of the condition and the Event."""
+        return f"zone {self.zone} is unreachable: {self.advice}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     """What one reconcile has decided: the actions to take, the actions to postpone, and the state to persist.
 
@@ -32,6 +47,7 @@ class Plan:
     """The brokers that the user has paused, which the plan leaves unchanged."""
     utilisation: Utilisation | None = None
     """For the status and the metrics; None while no broker's load is known."""
+    outages: tuple[ZoneOutage, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +59,9 @@ class FailoverPolicy:
 
     It does not apply to a dead host.
     """
+
+    silence_s: float = 30.0
+    """How long a broker whose WAL is in a bucket may be cut off before it is taken over without proof of death."""
 
     recoveries_max: int = 2
     """The most WALs that are recovered at the same time in the cluster."""

@@ -10,6 +10,7 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.hosts import plan_hosts, with_machines
 from automq_operator.decide.failover.planner import plan_failover
 from automq_operator.decide.failover.scaled_away import plan_departed
+from automq_operator.decide.failover.zone_outage import as_deferral, zone_outages
 from automq_operator.decide.model import Deferral, Plan, Policy
 from automq_operator.decide.resources.deletion import plan_end
 from automq_operator.decide.resources.objects import plan_objects, plan_retire
@@ -32,7 +33,13 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
     """Return the complete plan. Each broker gets steps only from the highest planner that has any for it."""
     # ORDER: last, because a start that Kubernetes carries out by itself still makes the lower planners wait.
     planned = with_pod_actions(world, _plan(world, now, policy), now)
-    return replace(planned, utilisation=current_utilisation(world, planned.memory, now, policy.scale))
+    outages = zone_outages(world)
+    return replace(
+        planned,
+        deferrals=(*map(as_deferral, outages), *planned.deferrals),
+        outages=outages,
+        utilisation=current_utilisation(world, planned.memory, now, policy.scale),
+    )
 
 
 def _plan(world: World, now: float, policy: Policy) -> Plan:

@@ -68,7 +68,7 @@ def adopter(
             "terminationGracePeriodSeconds": 5,
             **({"priorityClassName": priority} if priority else {}),
             **({"readinessGates": [{"conditionType": _NEVER_READY}]} if labels else {}),
-            **({"affinity": _beside(beside, hosts)} if beside else {}),
+            **_affinity(beside, hosts, step.avoided_zones),
             "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
             "volumes": [*_own_files(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
         },
@@ -165,15 +165,18 @@ def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
     }
 
 
-def _beside(preferred: str, hosts: Sequence[str]) -> Manifest:
-    def of(values: Sequence[str]) -> Manifest:
-        return {"matchFields": [{"key": "metadata.name", "operator": "In", "values": list(values)}]}
+def _affinity(preferred: str, hosts: Sequence[str], avoided_zones: Sequence[str]) -> Manifest:
+    def on(host: str) -> Manifest:
+        return {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [host]}]}
 
     # matchFields takes one name at a time, and terms are alternatives.
-    required = {"nodeSelectorTerms": [of([each]) for each in sorted(hosts)]}
-    return {
-        "nodeAffinity": {
-            **({"requiredDuringSchedulingIgnoredDuringExecution": required} if hosts else {}),
-            "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": of([preferred])}],
-        }
-    }
+    terms = [on(each) for each in sorted(hosts)]
+    if avoided_zones:
+        elsewhere = {"key": names.TOPOLOGY_ZONE, "operator": "NotIn", "values": list(avoided_zones)}
+        terms = [each | {"matchExpressions": [elsewhere]} for each in terms or [{}]]
+    rules: Manifest = {}
+    if terms:
+        rules["requiredDuringSchedulingIgnoredDuringExecution"] = {"nodeSelectorTerms": terms}
+    if preferred:
+        rules["preferredDuringSchedulingIgnoredDuringExecution"] = [{"weight": 100, "preference": on(preferred)}]
+    return {"affinity": {"nodeAffinity": rules}} if rules else {}

@@ -28,7 +28,7 @@ from automq_operator.observe.fields import is_ready
 from automq_operator.observe.listeners.advertised import with_old_address
 from automq_operator.observe.listeners.exposure import old_copies, shut_listeners
 from automq_operator.observe.listeners.listeners import listener_problem
-from automq_operator.observe.nodes.nodes import hosts, returned_hosts
+from automq_operator.observe.nodes.nodes import hosts, returned_hosts, zones_without_hosts
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.observe.pods.adopters import adopter
 from automq_operator.observe.pods.missing import leftover, unplaced, unplaced_brokers, waits_for_volume
@@ -68,6 +68,7 @@ def world_of(
     metadata: Metadata | None,
     loads: tuple[Load, ...],
     waited: Mapping[str, float] = MappingProxyType({}),
+    responding: frozenset[int] | None = None,
 ) -> World:
     """Build the world. `waited` has the seconds that unscheduled pods (by uid) and the entries of `lacking` have waited."""
     nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
@@ -87,12 +88,14 @@ def world_of(
         is_template_applied=_is_template_applied(look, cluster),
         is_metadata_known=metadata is not None,
         controller=metadata.cluster.controller.node_id if metadata else None,
+        responding=responding,
         brokers=_brokers(look, metadata) if metadata else (),
         instances=_instances(seen.instances, with_old_address(look, metadata)),
         volumes=volumes,
         disks=disks(look, memory.clean) if ends else (),
         hosts=_hosts(look, cluster, volumes),
         gone_hosts=() if nodes is None else tuple(sorted(hosts_in_use(look) - nodes.keys())),
+        zones_without_hosts=zones_without_hosts(look.nodes, cluster.spec.zones),
         returned_hosts=returned_hosts(look.nodes),
         adopters=tuple(each for each in adopters if each is not None),
         loads=loads,
@@ -254,7 +257,10 @@ def _logs(cluster: Cluster, metadata: Metadata | None, memory: Memory) -> tuple[
     known = metadata.brokers if metadata else ()
     kept = {each.node_id for each in known if not (each.status is admin.BrokerStatus.STOPPED and each.is_clean)}
     node_ids = {slot.node_id for slot in _slots(cluster, memory)} | set(cluster.node_ids()) | kept
-    return tuple(Volume(name=names.LOG_IN_BUCKET, node_id=each, uid=f"log/{each}") for each in sorted(node_ids))
+    return tuple(
+        Volume(name=names.LOG_IN_BUCKET, node_id=each, uid=f"log/{each}", is_in_bucket=True)
+        for each in sorted(node_ids)
+    )
 
 
 def _slots(cluster: Cluster, memory: Memory) -> tuple[Slot, ...]:

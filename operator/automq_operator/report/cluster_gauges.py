@@ -1,10 +1,10 @@
 """The Prometheus gauges of one cluster: conditions, blocked actions, recoveries, utilisation and last reconcile time."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-from automq_operator.decide.model import Plan
+from automq_operator.decide.model import Plan, ZoneOutage
 from automq_operator.persisted_state import Resource
 from automq_operator.report import metrics
 from automq_operator.report.conditions import conditions
@@ -15,6 +15,7 @@ from automq_operator.world import World
 OF_RESOURCES: Final = (
     metrics.CONDITION,
     metrics.WAITING,
+    metrics.ZONE_OFFLINE,
     metrics.RECOVERIES,
     metrics.RECONCILED_AT,
     metrics.UTILISATION,
@@ -35,6 +36,7 @@ class ClusterGauges:
         self._conditions: set[str] = set()
         self._gates: set[str] = set()
         self._limits: set[Resource] = set()
+        self._zones: set[str] = set()
         self._has_series = False
 
     def reconciled(self, world: World, planned: Plan, failures: Mapping[Step, str], now: float) -> dict[str, bool]:
@@ -51,6 +53,7 @@ class ClusterGauges:
         metrics.RECOVERIES.labels(self._resource).set(recovering)
         metrics.RECONCILED_AT.labels(self._resource).set(now)
         self._set_utilisation(planned.utilisation.by_resource if planned.utilisation else {})
+        self._set_outages(planned.outages)
         return reported
 
     def failed(self) -> None:
@@ -63,6 +66,7 @@ class ClusterGauges:
         """Remove all series of a deleted resource, so that no alert fires for it."""
         self._drop(self._conditions, self._gates)
         self._set_utilisation({})
+        self._set_outages(())
         if self._has_series:
             metrics.RECOVERIES.remove(self._resource)
             metrics.RECONCILED_AT.remove(self._resource)
@@ -82,6 +86,14 @@ class ClusterGauges:
         elif self._limits:
             metrics.UTILISATION.remove(self._resource)
         self._limits = set(figures)
+
+    def _set_outages(self, outages: Sequence[ZoneOutage]) -> None:
+        zones = {each.zone for each in outages}
+        for zone in self._zones - zones:
+            metrics.ZONE_OFFLINE.remove(self._resource, zone)
+        for each in outages:
+            metrics.ZONE_OFFLINE.labels(self._resource, each.zone).set(each.offline_partitions)
+        self._zones = zones
 
     def _drop(self, kinds: set[str], gates: set[str]) -> None:
         for kind in kinds:

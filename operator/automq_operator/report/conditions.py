@@ -14,9 +14,10 @@ from automq_operator.world import Status, World
 
 FENCING_PENDING: Final = "FencingPending"
 NODE_OUT_OF_SERVICE: Final = "NodeOutOfService"
+ZONE_UNREACHABLE: Final = "ZoneUnreachable"
 _MESSAGE_MAX: Final = 1024
-_LONG_MESSAGES: Final = {FENCING_PENDING: 32768, NODE_OUT_OF_SERVICE: 32768}
-"""Conditions whose messages list every node with its command, up to the limit of the CRD's schema."""
+_LONG_MESSAGES: Final = {FENCING_PENDING: 32768, NODE_OUT_OF_SERVICE: 32768, ZONE_UNREACHABLE: 32768}
+"""Conditions whose messages list every node or zone with its command, up to the limit of the CRD's schema."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,7 @@ def _ready(world: World, planned: Plan, down: list[int], available: ConditionVal
     if reason == FENCING_PENDING:
         cause = next(each for each in awaiting_proof(world, planned) if each.startswith(cause))
     parts = [available.message] if world.is_metadata_known else []
+    parts += [f"zone {each.zone} is unreachable" for each in planned.outages]
     parts += [f"{cause} ({_not_serving(down)})" if cause and len(down) > 1 else cause or _not_serving(down)]
     if world.returned_hosts and reason in ("Unschedulable", "NoSurvivor"):
         parts.append(how_to_untaint(*world.returned_hosts))
@@ -213,6 +215,10 @@ def _about_nodes(world: World, planned: Plan) -> dict[str, ConditionValue]:
     found = []
     if waits := awaiting_proof(world, planned):
         found.append(ConditionValue(FENCING_PENDING, True, "NoProof", "\n".join(waits)))
+    if planned.outages:
+        worst = max(planned.outages, key=lambda each: each.offline_partitions)
+        message = "\n".join(each.message for each in planned.outages)
+        found.append(ConditionValue(ZONE_UNREACHABLE, True, worst.reason, message))
     if world.returned_hosts:
         found.append(
             ConditionValue(NODE_OUT_OF_SERVICE, True, "TaintNotRemoved", how_to_untaint(*world.returned_hosts))

@@ -52,6 +52,12 @@ WAITING: Final = Gauge(
     ("resource", "gate"),
     registry=REGISTRY,
 )
+ZONE_OFFLINE: Final = Gauge(
+    "automq_operator_unreachable_zone_offline_partitions",
+    "Partitions that are offline in an unreachable zone. The series exists only while the zone is unreachable.",
+    ("resource", "zone"),
+    registry=REGISTRY,
+)
 RECOVERIES: Final = Gauge("automq_operator_recoveries", "Recoveries in progress.", ("resource",), registry=REGISTRY)
 UTILISATION: Final = Gauge(
     "automq_operator_utilisation_ratio",

@@ -8,7 +8,7 @@ from automq_operator.spec.base import Part, with_rules
 
 
 class FailoverProof(Part):
-    """How the operator confirms that an unresponsive node is dead. Unresponsiveness alone is never enough."""
+    """How the operator confirms that an unresponsive node is dead. For a WAL on a volume, silence is never enough."""
 
     cloud_api: Literal["None", "EC2"] = "None"
     """EC2: the node counts as dead if two checks 10 s apart show its instance as stopped or terminated. The operator's own
@@ -47,6 +47,12 @@ class Failover(Part):
 
     Lower values start the recovery sooner, also for brokers that would have restarted. Does not apply if the node is
     confirmed dead.
+    """
+    silence_seconds: Annotated[int, Field(ge=5, le=86400)] = 30
+    """With wal.type S3: seconds for which a broker may be fenced before the operator takes over its WAL without proof of
+    death.
+
+    No record is lost if the broker still runs; it only restarts. WALs on volumes always need proof.
     """
     max_concurrent: Annotated[int, Field(ge=1, le=50)] = 2
     """Maximum number of WALs that are recovered at the same time. At most one runs per zone."""

@@ -313,7 +313,7 @@ class Controllers:
             pod["status"]["conditions"] = [condition]
 
     def _place(self, pod: Object) -> tuple[str, str]:
-        if self.tight and all(self._lacks_cpu(pod, each) for each in _allowed(pod, "")):
+        if self.tight and all(self._lacks_cpu(pod, each) for each in _named_nodes(pod)):
             return "", "0 nodes are available: 1 Insufficient cpu"
         if not self._has_claim(pod):
             return self._node_for(pod, "")
@@ -351,7 +351,7 @@ class Controllers:
             is_free = is_free and not _is_too_large(pod) and not self._lacks_cpu(pod, name)
             is_free = is_free and pod["metadata"]["name"] not in self.unplaceable
             fits = is_free and chosen.items() <= labels.items() and zone in ("", labels[names.TOPOLOGY_ZONE])
-            if fits and name in _allowed(pod, name):
+            if fits and _is_allowed(pod, name, labels):
                 return name, ""
         return "", "0 nodes are available"
 
@@ -627,9 +627,18 @@ def _is_unready(condition: Object) -> bool:
     return (condition["type"], condition["status"]) == ("Ready", "False")
 
 
-def _allowed(pod: Object, name: str) -> list[str]:
+def _required_terms(pod: Object) -> list[Object]:
     affinity = pod["spec"].get("affinity", {}).get("nodeAffinity", {})
-    required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
-    if required is None:
-        return [name]
-    return [each["matchFields"][0]["values"][0] for each in required["nodeSelectorTerms"]]
+    return list(affinity.get("requiredDuringSchedulingIgnoredDuringExecution", {}).get("nodeSelectorTerms", [{}]))
+
+
+def _named_nodes(pod: Object) -> list[str]:
+    return [each["matchFields"][0]["values"][0] if "matchFields" in each else "" for each in _required_terms(pod)]
+
+
+def _is_allowed(pod: Object, name: str, labels: dict[str, str]) -> bool:
+    facts = labels | {"metadata.name": name}
+    terms = ([*each.get("matchFields", ()), *each.get("matchExpressions", ())] for each in _required_terms(pod))
+    return any(
+        all((facts.get(rule["key"]) in rule["values"]) == (rule["operator"] == "In") for rule in term) for term in terms
+    )

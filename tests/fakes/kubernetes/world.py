@@ -1,6 +1,6 @@
 """An AutoMQCluster on an in-memory Kubernetes: API server, controllers, fake brokers that follow their pods, and operators.
 
-`harmed` collects safety violations: a takeover of a live broker, or a pod or volume taken from one.
+`harmed` collects safety violations: a takeover of a live broker's volume, or a pod or volume taken from one.
 """
 
 import asyncio
@@ -56,6 +56,8 @@ class Node:
     cordoned_by: str = ""
     clean: bool = False
     rescue: UUID | None = None
+    is_given_up: bool = False
+    """Whether the loss of its WAL was accepted."""
     rack: str = ""
     process: str = ""
     """The pod and container from which the broker registered."""
@@ -340,17 +342,15 @@ class KubeWorld:
     def _live(self, node_id: int, pod: Object) -> None:
         broker = self.brokers.setdefault(node_id, Node(admin.BrokerStatus.STOPPED, 0))
         process = f"{pod['metadata']['uid']}/{pod['status']['containerStatuses'][0]['restartCount']}"
-        if broker.process != process or broker.status is admin.BrokerStatus.STOPPED:
+        is_heard = pod["spec"]["nodeName"] not in self.controllers.frozen
+        if broker.process != process or (broker.status is admin.BrokerStatus.STOPPED and is_heard):
             self.epoch += 1
             broker.status, broker.epoch, broker.rescue = admin.BrokerStatus.RECOVERING, self.epoch, None
             broker.process, broker.clean = process, False
             broker.rack = pod["metadata"]["labels"].get(names.ZONE_LABEL, "")
             broker.advertised = self._advertised(pod)
             broker.protocols = self.file_of(pod).partition("listener.security.protocol.map=")[2].partition("\n")[0]
-        elif (
-            broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED)
-            and pod["spec"]["nodeName"] not in self.controllers.frozen
-        ):
+        elif broker.status in (admin.BrokerStatus.RECOVERING, admin.BrokerStatus.FENCED) and is_heard:
             broker.status = admin.BrokerStatus.ACTIVE
 
     def _advertised(self, pod: Object) -> str:
@@ -539,7 +539,8 @@ class Brokers:
             return admin.RescueGranted(node_id=question.node_id, broker_epoch=broker.epoch)
         if broker.epoch != question.broker_epoch:
             raise RefusedError("the node is at another epoch")
-        if self.world.lives(question.node_id):
+        is_sealable = self.world.resource["spec"].get("wal", {}).get("type") == "S3"
+        if self.world.lives(question.node_id) and not (is_sealable and broker.status is admin.BrokerStatus.FENCED):
             self.world.harmed.append(f"takeover of broker {question.node_id}, which lives")
         self.world.epoch += 1
         broker.epoch, broker.status, broker.rescue = self.world.epoch, admin.BrokerStatus.RESCUING, question.rescue
@@ -553,13 +554,14 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         broker_epoch=broker.epoch,
         rack=broker.rack,
         endpoints=_endpoints(broker.advertised, broker.protocols),
-        volume_uuid=uuid5(_VOLUMES, str(node_id)),
+        volume_uuid=UUID(int=0) if broker.is_given_up else uuid5(_VOLUMES, str(node_id)),
         volume_handle="",
         is_clean=broker.clean,
         is_cordoned=broker.cordoned,
         cordoned_by=broker.cordoned_by if tells_cordons else None,
         partitions_assigned=broker.assigned,
         partitions_open=broker.open,
+        internal_partitions={"__consumer_offsets": 1} if broker.open else {},
         rescue=broker.rescue,
     )
 

@@ -1,13 +1,12 @@
 """The `automq cluster` subcommands that change the cluster: drain, rebalance, fence and others."""
 
 import time
-from collections.abc import Iterable, Iterator
 
 import click
-from rich.table import Table
 
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show, table
-from automq_broker.commands.common.admin_client import AdminClient, Unreachable
+from automq_broker.commands.cluster.wal_loss import accept_wal_loss
+from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import ask_consent, console, size_text
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Refused
@@ -164,54 +163,6 @@ def announce_stop(client: AdminClient, as_json: bool, seconds: int) -> None:
 
 
 @click.command(
-    "accept-wal-loss",
-    epilog="""\b
-Examples:
-  automq cluster accept-wal-loss 3     show what would be lost, and ask
-  automq cluster accept-wal-loss 3 --yes --json
-""",
-)
-@click.argument("node", type=click.IntRange(0, admin.NODE_ID_MAX))
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@client_options
-def accept_wal_loss(client: AdminClient, as_json: bool, node: int, yes: bool) -> None:
-    """Continue without a dead broker's WAL.
-
-    Every record that broker NODE acknowledged but had not uploaded from its write-ahead log (WAL) is lost. The command
-    shows the affected offsets and asks for confirmation. The cluster rejects the volume permanently, even if it is
-    found again. The broker can start on another volume.
-    """
-    try:
-        broker = _broker(client, node)
-    except Unreachable as error:
-        raise Refused(
-            f"{error}. If no broker can start because every WAL is permanently lost, start once with `automq "
-            f"serve --accept-wal-loss` or `automq up --set {node}:automq.accept.wal.loss=true`"
-        ) from error
-    if not yes:
-        shown = console(is_error=True)
-        volume = f"volume {broker.volume_uuid} ({broker.volume_handle})"
-        shown.print(f"Broker {node} is {broker.status}; its write-ahead log is {volume}.")
-        shown.print(_losses(_open_at(client, node)))
-        ask_consent("Discard the records that exist only in this WAL?")
-    question = admin.AcceptWalLossRequest(
-        node_id=node,
-        broker_epoch=broker.broker_epoch,
-        volume_uuid=broker.volume_uuid,
-        volume_handle=broker.volume_handle,
-    )
-    answer = client.ask(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
-    more = answer.total - len(answer.lost)
-    show(
-        answer,
-        as_json,
-        f"Accepted the loss of broker {node}'s WAL.",
-        _losses(answer.lost),
-        *([f"and {more} more"] if more else []),
-    )
-
-
-@click.command(
     "sweep-orphans",
     epilog="""\b
 Examples:
@@ -247,25 +198,12 @@ def sweep_orphans(client: AdminClient, as_json: bool, is_dry_run: bool, yes: boo
         raise SystemExit(DEGRADED)
 
 
-def _losses(partitions: Iterable[admin.Partition | admin.LostBehind]) -> Table | str:
-    rows = [(f"{each.topic}-{each.partition}", each.committed_end) for each in partitions]
-    return table(("Partition", "Lost from offset"), rows) if rows else "No partition depends on it."
-
-
 def _broker(client: AdminClient, node: int) -> admin.Broker:
     found = client.ask(admin.BROKERS, admin.Brokers).brokers
     broker = next((each for each in found if each.node_id == node), None)
     if broker is None:
         raise Refused(f"no broker {node} is registered")
     return broker
-
-
-def _open_at(client: AdminClient, node: int) -> Iterator[admin.Partition]:
-    after: str | None = ""
-    while after is not None:
-        page = client.ask(admin.PARTITIONS, admin.Partitions, after=after)
-        yield from (each for each in page.partitions if each.owner == node)
-        after = page.next
 
 
 CHANGES = (drain, rebalance, fence, forget, announce_stop, accept_wal_loss, sweep_orphans)

@@ -25,10 +25,15 @@ def local_bootstrap(address: str, data: Path) -> str:
 
     The cluster must be running: after it exits, its ports may belong to another cluster.
     """
-    local = local_cluster(data) if _is_running(data) else None
+    local = running_cluster(data)
     if local is not None and address.replace("localhost:", "127.0.0.1:") in local.bootstrap.split(","):
         return local.bootstrap
     return address
+
+
+def running_cluster(data: Path) -> LocalCluster | None:
+    """Return the cluster file of the `automq up` that runs on `data` now, or None. Raises Refused."""
+    return local_cluster(data) if _is_running(data) else None
 
 
 def _is_running(data: Path) -> bool:

@@ -9,6 +9,7 @@ from automq_broker.commands.common.kafka_client import TIMEOUT_S, Cluster, clust
 from automq_broker.commands.common.output import print_json, print_table
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group import views as group_views
+from automq_broker.commands.group.ahead import command as ahead_command
 from automq_broker.commands.topic import confirm, offsets_at, partitions_of
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
@@ -27,6 +28,9 @@ Examples:
 )
 def command() -> None:
     """Manage consumer, share and streams groups."""
+
+
+command.add_command(ahead_command)
 
 
 @command.command("list", epilog="\b\nExamples:\n  automq group list --json")

@@ -22,12 +22,12 @@ Q = TypeVar("Q")
 
 def summaries(cluster: Cluster) -> dict[str, Json]:
     """Return the rows of `automq group list` by group name. Like all functions here, raises Refused."""
-    return {row["name"]: _summary(row) for row in _ask(cluster, groups.listing, EmptyRequest())["groups"]}
+    return {row["name"]: _summary(row) for row in ask(cluster, groups.listing, EmptyRequest())["groups"]}
 
 
 def description(cluster: Cluster, name: str) -> Json:
     """Return the output of `automq group describe --json`. For a share group, the offsets are its start offsets."""
-    group = _ask(cluster, groups.describe, groups.GroupRequest(group=name))
+    group = ask(cluster, groups.describe, groups.GroupRequest(group=name))
     members, has_tasks = group["members"] or [], group["type"] == "streams"
     clients: dict[tuple[str, int], list[str]] = {}
     for member in () if has_tasks else members:
@@ -46,7 +46,7 @@ def description(cluster: Cluster, name: str) -> Json:
 
 def set_start_offsets(cluster: Cluster, name: str, topic: str, offsets: dict[int, int]) -> None:
     """Set the start offsets of a share group without members."""
-    _ask(cluster, groups.reset, groups.Reset(group=name, topic=topic, offsets=list(offsets.items()), is_share=True))
+    ask(cluster, groups.reset, groups.Reset(group=name, topic=topic, offsets=list(offsets.items()), is_share=True))
 
 
 def _summary(group: Json) -> Json:
@@ -74,13 +74,15 @@ def _partition(topic: str, index: int, position: Json, clients: list[str]) -> Js
     }
 
 
-def _ask(cluster: Cluster, call: Callable[[Client, Q], Awaitable[Json]], question: Q) -> Any:
-    async def ask() -> Json:
+def ask(cluster: Cluster, call: Callable[[Client, Q], Awaitable[Any]], question: Q) -> Any:
+    """Run a call with the console's client, connected with the command's options."""
+
+    async def connected() -> Any:
         with closing(Client(target_of(cluster.bootstrap, cluster.properties), login_of(cluster.properties))) as client:
             return await call(client, question)
 
     try:
-        return asyncio.run(ask())
+        return asyncio.run(connected())
     except ClientFault as fault:
         raise Refused(f"{fault.message} ({ErrorCode(fault.code).name})") from fault
     except Retry as error:

@@ -145,8 +145,7 @@ def _see_found(logs: DiscoveredWals, uri: str) -> None:
 
 def _read_disk(logs: DiscoveredWals, uri: str, *, is_named: bool, is_in_use: bool) -> None:
     from automq_broker.adapters.wal.factory import open_wal_device, parse_wal_uri  # noqa: PLC0415
-    from automq_broker.commands.wal import drive  # noqa: PLC0415
-    from automq_broker.wal.inspect import NeverWritten, inspect  # noqa: PLC0415
+    from automq_broker.wal.inspect import NeverWritten, drive, inspect  # noqa: PLC0415
 
     _, path, _ = parse_wal_uri(uri)
     device = open_wal_device(uri, is_read_only=True)

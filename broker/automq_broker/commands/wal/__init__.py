@@ -1,7 +1,7 @@
-"""`automq wal`: inspect a write-ahead log (WAL), or accept a copy in place of the original."""
+"""`automq wal`: inspect a write-ahead log (WAL), accept a copy in place of the original, or export lost records."""
 
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,6 +10,7 @@ from automq_broker.commands.common.output import print_json, print_table, progre
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.commands.common.wal_location import WalLocation, locate_wal
 from automq_broker.commands.wal.accept_copy import command as accept_copy_command
+from automq_broker.commands.wal.export import command as export_command
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
     from automq_broker.wal.blocks import BlockRecords
     from automq_broker.wal.inspect import WalReport
     from automq_broker.wal.recovery import Deliver
-    from automq_broker.wal.ring import ReadAt
     from automq_broker.wal.superblock import Superblock
 
 SCANS_MAX = 5
@@ -38,10 +38,11 @@ Examples:
 """
 )
 def command() -> None:
-    """Inspect a write-ahead log (WAL), or accept a copy of one."""
+    """Inspect a write-ahead log (WAL), accept a copy, or export it."""
 
 
 command.add_command(accept_copy_command)
+command.add_command(export_command)
 
 
 @command.command(
@@ -125,6 +126,7 @@ def _scan(uri: str, listed: list[dict[str, Any]] | None, advance: Callable[[floa
     Rescans while a running broker's writes look like damage.
     """
     from automq_broker.adapters.wal.factory import is_in_use, open_wal_device  # noqa: PLC0415 - commands start fast
+    from automq_broker.wal.inspect import drive  # noqa: PLC0415
     from automq_broker.wal.inspect import inspect as scan  # noqa: PLC0415
 
     before = None
@@ -144,23 +146,6 @@ def _scan(uri: str, listed: list[dict[str, Any]] | None, advance: Callable[[floa
         before = at
         time.sleep(_RESCAN_S)
     raise Refused("a broker writes this WAL faster than it can be read here; stop the broker, or try again")
-
-
-def drive(
-    scan: "Generator[ReadAt, memoryview, WalReport]",
-    read: Callable[[int, int], memoryview],
-    advance: Callable[[float], None] = lambda _: None,
-) -> "WalReport":
-    """Run a scan, serving its read requests with `read`. `advance` receives the number of bytes read."""
-    try:
-        wanted = next(scan)
-        while True:
-            data = read(wanted.position, wanted.length)
-            advance(wanted.length)
-            wanted = scan.send(data)
-    except StopIteration as done:
-        report: WalReport = done.value
-        return report
 
 
 def _lister(listed: list[dict[str, Any]] | None) -> "Deliver | None":

@@ -20,7 +20,7 @@ class RescueRequest(Question):
 
     That process, the adopter, is granted a new epoch.
 
-    Send it only if the broker is confirmed dead.
+    Send it only if the broker is confirmed dead, or its WAL is in a bucket.
     """
 
     node_id: NodeIdField

@@ -24,7 +24,7 @@ class BrokerStatus(StrEnum):
     FENCED = "FENCED"
     """Missed its heartbeats. The next heartbeat at the same epoch unfences it."""
     RESCUING = "RESCUING"
-    """Confirmed dead. An adopter is recovering its WAL."""
+    """Confirmed dead, or cut off with its WAL in a bucket. An adopter is recovering its WAL."""
     STOPPED = "STOPPED"
     """Stopped gracefully, or its WAL has been recovered by an adopter."""
 
@@ -109,6 +109,13 @@ class Broker(Answer):
     )
     partitions_assigned: int = Field(description="Number of partitions assigned to it.")
     partitions_open: int = Field(description="Number of partitions open on it. At 0, nothing depends on its WAL.")
+    internal_partitions: dict[str, int] = Field(
+        default_factory=dict,
+        description="Number of partitions of each internal topic that it coordinates. Empty from older brokers.",
+    )
+    is_wal_in_bucket: bool | None = Field(
+        default=None, description="Whether its WAL is in a bucket instead of on a disk. Null from older brokers."
+    )
     rescue: UUID | None = Field(default=None, description="Key of the recovery in progress.")
     load: Load | None = Field(default=None, description="Its load. Null unless the controller responds.")
 

@@ -3,7 +3,8 @@
 `planner.TABLE` lists the stages. `broker_state` gathers the facts about one broker and `pass_state` the limits across
 brokers. The actions are in `takeover` (recover the WAL elsewhere), `start_broker` (start the broker on its own volume),
 `stalled_brokers`, `init_containers` and `adopter_fallback`. `progress` records the stages, `hosts` removes the operator's
-taints, and `scaled_away` handles brokers that died and were then scaled away.
+taints, and `scaled_away` handles brokers that died and were then scaled away. `silence` and `silent_takeover` take over
+a WAL in a bucket without proof of death, and `zone_outage` reports an unreachable zone.
 
 Each stage follows from what is observed, so the next operator continues a takeover even if the persisted state is lost:
 

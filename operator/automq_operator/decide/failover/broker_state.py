@@ -23,6 +23,8 @@ class BrokerState:
     instance: Instance | None
     volume: Volume | None
     proof: Proof | None
+    silent_since: float | None
+    """Since when the broker has been cut off, if it is now and its WAL is in a bucket."""
     recovery: Recovery | None
     """The recovery in progress for this failure."""
     key: RecoveryKey | None
@@ -72,11 +74,14 @@ class BrokerState:
     @property
     def is_failing(self) -> bool:
         """Whether a desired broker is dead or not known to be alive."""
-        return self.is_wanted and self.instance is not None and not is_alive(self.world, self.instance)
+        is_down = self.silent_since is not None or not is_alive(self.world, self.instance)
+        return self.is_wanted and self.instance is not None and is_down
 
     @property
     def failed_at(self) -> float:
         """When this failure was first seen."""
+        if self.silent_since is not None:
+            return self.silent_since
         since = self.instance.since if self.instance else 0.0
         return min(since, self.recovery.began_at) if self.recovery else since
 
@@ -86,8 +91,9 @@ class BrokerState:
         return tuple(each for each in self.world.adopters if each.key.node_id == self.node_id)
 
 
-def broker_state_of(world: World, node_id: int) -> BrokerState:
-    """Gather the facts about one broker."""
+def broker_state_of(world: World, node_id: int, cut_off: frozenset[int] = frozenset()) -> BrokerState:
+    """Gather the facts about one broker. `cut_off` is the result of `silence.cut_off_brokers`."""
+    timer = next((each for each in world.memory.silences if each.node_id == node_id), None)
     broker, instance = world.broker(node_id), world.instance(node_id)
     slot = next((each for each in world.slots if each.node_id == node_id), None)
     volume = world.volume(node_id)
@@ -105,6 +111,7 @@ def broker_state_of(world: World, node_id: int) -> BrokerState:
         instance=instance,
         volume=volume,
         proof=proof_of_death(world, instance),
+        silent_since=timer.since if timer is not None and node_id in cut_off else None,
         recovery=recovery,
         key=key,
         adopter=current[0] if current else None,
@@ -152,6 +159,7 @@ def survivors(case: BrokerState, busy: frozenset[int]) -> list[int]:
     """Return the brokers on whose hosts an adopter may run, least loaded first. Those in `busy` already host one."""
     world = case.world
     found = []
+    busy |= {each.node_id for each in world.memory.silences}
     for broker in world.brokers:
         instance = world.instance(broker.node_id)
         if broker.node_id == case.node_id or broker.node_id in busy or broker.status is not Status.ACTIVE:
@@ -162,6 +170,11 @@ def survivors(case: BrokerState, busy: frozenset[int]) -> list[int]:
         if is_usable(host) and host is not None and host.zone == case.zone:
             found.append((broker.partitions_open, broker.node_id))
     return [node_id for _, node_id in sorted(found)]
+
+
+def needs_no_proof(case: BrokerState, now: float, silence_s: float) -> bool:
+    """Whether the broker's WAL is in a bucket, and the broker has been cut off for long enough to need no proof."""
+    return case.silent_since is not None and elapsed(case.silent_since, now) >= silence_s
 
 
 def is_without_machine(case: BrokerState) -> bool:

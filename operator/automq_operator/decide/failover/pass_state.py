@@ -7,7 +7,13 @@ brake.
 from dataclasses import dataclass
 
 from automq_operator.decide.elapsed import elapsed
-from automq_operator.decide.failover.broker_state import BrokerState, is_at_work, survivors, without_adopter_s
+from automq_operator.decide.failover.broker_state import (
+    BrokerState,
+    is_at_work,
+    needs_no_proof,
+    survivors,
+    without_adopter_s,
+)
 from automq_operator.decide.model import FailoverPolicy
 from automq_operator.steps import Step
 
@@ -26,6 +32,7 @@ class FailoverPass:
     busy_survivors: frozenset[int]
     braked: str | None
     paused: frozenset[int]
+    is_controller_cut_off: bool = False
     has_restart: bool = False
     """Whether this pass already restarts, without a drain, a broker that may have clients."""
 
@@ -73,7 +80,8 @@ def _drains(case: BrokerState, now: float, policy: FailoverPolicy) -> bool:
     if without_adopter_s(case, now) >= policy.adopter_pending_max_s:
         return False
     attempts = case.recovery.attempts if case.recovery else 0
-    return case.proof is not None and attempts < policy.attempts_max and bool(survivors(case, frozenset()))
+    may_adopt = case.proof is not None or needs_no_proof(case, now, policy.silence_s)
+    return may_adopt and attempts < policy.attempts_max and bool(survivors(case, frozenset()))
 
 
 def _brake(cases: list[BrokerState], now: float, policy: FailoverPolicy) -> str | None:

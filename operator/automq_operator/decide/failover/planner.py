@@ -8,7 +8,8 @@ each step may be repeated and a new operator can continue in the middle:
 
 A broker without open partitions skips from proven to replacement, because nothing depends on its WAL. If no takeover is
 possible (its zone has no survivor, or the brake is on), the broker is started on its own volume, which also recovers
-the WAL. Without proof of death, no step is planned that could harm a live broker.
+the WAL. Without proof of death, no step is planned that could harm a live broker, with one exception: a cut-off broker
+whose WAL is in a bucket goes from suspect to granted after a timeout.
 """
 
 from collections.abc import Callable
@@ -20,6 +21,8 @@ from automq_operator.decide.failover.broker_state import BrokerState, broker_sta
 from automq_operator.decide.failover.init_containers import restart_uninitialized
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, start_pass
 from automq_operator.decide.failover.progress import progress_of, remembered
+from automq_operator.decide.failover.silence import cut_off_brokers, is_controller_cut_off, silences
+from automq_operator.decide.failover.silent_takeover import grant_after_silence
 from automq_operator.decide.failover.stalled_brokers import restart_stalled
 from automq_operator.decide.failover.start_broker import (
     is_down,
@@ -33,7 +36,7 @@ from automq_operator.decide.model import Deferral, FailoverPolicy, Plan
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
 from automq_operator.persisted_state import Recovery, Stage
 from automq_operator.steps import DeleteAdopter, Step
-from automq_operator.world import AdopterState, Status, World
+from automq_operator.world import AdopterState, InstanceState, Status, World
 
 Condition = Callable[[BrokerState], bool]
 Action = Callable[[BrokerState, FailoverPass], Outcome]
@@ -41,8 +44,11 @@ Action = Callable[[BrokerState, FailoverPass], Outcome]
 
 def plan_failover(world: World, now: float, policy: FailoverPolicy, paused: frozenset[int] = frozenset()) -> Plan:
     """Plan steps and deferrals for every unhealthy broker, and record the progress. Paused brokers get no steps."""
-    cases = [broker_state_of(world, node_id) for node_id in world.node_ids()]
+    cut_off = cut_off_brokers(world)
+    world = replace(world, memory=replace(world.memory, silences=silences(world, cut_off, now)))
+    cases = [broker_state_of(world, node_id, cut_off) for node_id in world.node_ids()]
     this_pass = start_pass(cases, now, policy, paused)
+    this_pass.is_controller_cut_off = is_controller_cut_off(world)
     steps: list[Step] = []
     deferrals: list[Deferral] = []
     progress: list[Recovery] = []
@@ -61,9 +67,9 @@ def plan_failover(world: World, now: float, policy: FailoverPolicy, paused: froz
     return Plan(steps=tuple(steps), deferrals=tuple(deferrals), memory=memory)
 
 
-def _urgency(case: BrokerState) -> tuple[float, int]:
-    """Return the sort key that puts the oldest failure first."""
-    return case.failed_at, case.node_id
+def _urgency(case: BrokerState) -> tuple[bool, float, int]:
+    """Return the sort key that puts a cut-off controller first, and then the oldest failure."""
+    return case.silent_since is None or case.node_id != case.world.controller, case.failed_at, case.node_id
 
 
 def _why_stale(case: BrokerState) -> str:
@@ -102,7 +108,20 @@ def _has_successor(case: BrokerState) -> bool:
 
 
 def _is_granted(case: BrokerState) -> bool:
-    return case.is_being_taken_over and not case.is_running
+    return case.is_being_taken_over and (not case.is_running or case.silent_since is not None)
+
+
+def _is_cut_off(case: BrokerState) -> bool:
+    return case.silent_since is not None and not _is_starting_again(case)
+
+
+def _is_relieved(case: BrokerState) -> bool:
+    """Whether a desired broker is silent, while other brokers serve its partitions without proof of its death."""
+    broker, instance = case.broker, case.instance
+    if broker is None or instance is None or instance.state is not InstanceState.SILENT or not case.is_wanted:
+        return False
+    is_free = broker.is_wal_given_up or case.world.is_wal_in_bucket(case.node_id)
+    return is_free and broker.status is Status.STOPPED and not broker.has_unserved_partitions
 
 
 def _is_dead_with_partitions(case: BrokerState) -> bool:
@@ -140,6 +159,11 @@ def _watch_start(case: BrokerState, _: FailoverPass) -> Outcome:
     return Outcome(reason="waiting until the new broker is ready" if case.recovery else "")
 
 
+def _await_return(_: BrokerState, __: FailoverPass) -> Outcome:
+    reason = "other brokers serve its partitions; it starts again once it can be reached or is proven dead"
+    return Outcome(gate="unreachable", reason=reason)
+
+
 def _keep_pod(_: BrokerState, __: FailoverPass) -> Outcome:
     kept = "it has exited, and its pod is kept: its volume was deleted and may hold the only copy of records"
     way_out = "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new PVC of the same name"
@@ -160,6 +184,8 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
     (Stage.PROVEN, _is_dead_with_partitions, grant),
     (Stage.DONE, _is_given_up, release_unwanted),
     (Stage.REPLACEMENT, is_down, start_clean),
+    (Stage.SUSPECT, _is_cut_off, grant_after_silence),
+    (Stage.REPLACEMENT, _is_relieved, _await_return),
     (Stage.DONE, _is_serving, _nothing),
     (Stage.REPLACEMENT, _is_starting, _watch_start),
     (Stage.REPLACEMENT, _is_starting_again, wait_for_proof),

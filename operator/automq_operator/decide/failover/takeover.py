@@ -10,7 +10,13 @@ from typing import Final
 from automq_operator.decide.death_proof import proof_of_lost_adopter
 from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.adopter_fallback import leave_to_broker, yield_to_broker
-from automq_operator.decide.failover.broker_state import BrokerState, is_without_machine, survivors, without_adopter_s
+from automq_operator.decide.failover.broker_state import (
+    BrokerState,
+    is_without_machine,
+    needs_no_proof,
+    survivors,
+    without_adopter_s,
+)
 from automq_operator.decide.failover.init_containers import judge_init
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, zone_name
 from automq_operator.decide.failover.start_broker import (
@@ -20,6 +26,7 @@ from automq_operator.decide.failover.start_broker import (
     start_without_survivor,
     wait_for_proof,
 )
+from automq_operator.decide.failover.zone_outage import zones_to_avoid
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
 from automq_operator.decide.rollout.revision_health import STALL_TIMEOUT_S, is_healthy
 from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, GrantRescue, ReleaseVolume
@@ -69,7 +76,8 @@ def create_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome:
     """Create an adopter beside the least loaded survivor. After too many failures the broker recovers its WAL itself."""
     assert case.broker is not None
     assert case.key is not None
-    if case.instance is not None and case.proof is None:
+    is_unproven = case.instance is not None and case.proof is None
+    if is_unproven and not needs_no_proof(case, this_pass.now, this_pass.policy.silence_s):
         return wait_for_proof(case, this_pass)
     attempts = case.recovery.attempts if case.recovery else 0
     if attempts >= this_pass.policy.attempts_max:
@@ -90,6 +98,7 @@ def create_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome:
         beside=beside[0],
         attempt=attempts + 1,
         reason=reason,
+        avoided_zones=zones_to_avoid(case.world),
     )
     return Outcome(step, reason=reason)
 

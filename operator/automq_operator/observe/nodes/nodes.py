@@ -3,7 +3,7 @@
 Each Node becomes a `world.Host`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from automq_operator import names
@@ -35,6 +35,14 @@ def returned_hosts(nodes: list[Object] | None) -> tuple[str, ...]:
     """Names of the Ready nodes that have an out-of-service taint which the operator did not set, and so does not remove."""
     found = (each for each in nodes or () if proof_of(each) is Proof.OUT_OF_SERVICE and is_ready(each))
     return tuple(sorted(each["metadata"]["name"] for each in found))
+
+
+def zones_without_hosts(nodes: list[Object] | None, zones: Iterable[str]) -> frozenset[str]:
+    """Return those of `zones` that have no Ready node. Without permission to list nodes, return none."""
+    if nodes is None:
+        return frozenset()
+    ready = {each["metadata"].get("labels", {}).get(names.TOPOLOGY_ZONE) for each in nodes if is_ready(each)}
+    return frozenset(zone for zone in zones if zone not in ready)
 
 
 def _is_marked(node: Object) -> bool:

@@ -50,7 +50,7 @@ from automq_operator.report.failures import with_failure
 from automq_operator.report.log_lines import describe
 from automq_operator.report.status import is_worth_writing, stamp, status
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step, UntaintHost
-from automq_operator.world import InstanceState, Load, World
+from automq_operator.world import InstanceState, Load, Status, World
 
 Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
 """Creates an admin API client from the brokers' addresses by node id and the admin token."""
@@ -88,6 +88,14 @@ def _worth_asking(found: Sequence[Object], nodes: Sequence[Object] | None) -> li
     brokers = [each for each in found if pods.node_id_of(each) is not None]
     reachable = [each for each in brokers if each["spec"].get("nodeName") in ready]
     return sorted(reachable or brokers, key=lambda each: (not is_ready(each), pods.node_id_of(each)))
+
+
+def _responding_first(answering: tuple[int, ...], world: World) -> tuple[int, ...]:
+    """Return the order in which to send changes. While brokers are cut off, their pods may still look Ready."""
+    if not world.memory.silences:
+        return answering
+    active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
+    return tuple(sorted(answering, key=lambda each: (each not in (world.responding or ()), each not in active)))
 
 
 class GoneError(Exception):
@@ -209,6 +217,7 @@ class KubernetesPlatform:
             metadata=self._metadata,
             loads=await self._loads(snapshot, cluster, brokers, answering),
             waited=self._waiting.ages(snapshot.pods, self._now(), self._shared.clock(), lacking(snapshot, cluster)),
+            responding=frozenset(answers),
         )
         self._context = StepContext(
             api=self._api,
@@ -218,7 +227,7 @@ class KubernetesPlatform:
             wanted=wanted,
             admitted=self._admitted,
             brokers=brokers,
-            answering=answering,
+            answering=_responding_first(answering, world),
             provider=self._provider,
             now=self._now(),
         )
@@ -307,7 +316,7 @@ class KubernetesPlatform:
         ended = {each.node_id for each in known if each.status is admin.BrokerStatus.STOPPED}
         is_draining = bool(set(memory.drains) - ended)
         is_calm = all(each.is_done for each in memory.recoveries) and memory.rolling is None and not is_draining
-        if is_calm and controller is not None and controller in answering:
+        if is_calm and not memory.silences and controller is not None and controller in answering:
             found = await brokers.metadata((controller,))
             if found is not None and found.cluster.controller.node_id == controller:
                 others = unaccounted(seen, found) - {controller}

@@ -27,6 +27,7 @@ def policy_of(spec: AutoMQClusterSpec) -> Policy:
     has_volumes = spec.wal.type == "EBS"
     failover = FailoverPolicy(
         restart_grace_s=spec.failover.restart_grace_seconds,
+        silence_s=spec.failover.silence_seconds,
         recoveries_max=spec.failover.max_concurrent,
         # Zones do not matter for a WAL in a bucket.
         recoveries_per_zone_max=1 if has_volumes else spec.failover.max_concurrent,

@@ -12,7 +12,7 @@ from automq_operator.observe.desired_state import UnreadableError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.report import metrics
 from automq_operator.report.cluster_gauges import ClusterGauges
-from automq_operator.report.conditions import FENCING_PENDING, NODE_OUT_OF_SERVICE
+from automq_operator.report.conditions import FENCING_PENDING, NODE_OUT_OF_SERVICE, ZONE_UNREACHABLE
 from automq_operator.report.events import Outbox, event
 from automq_operator.report.log_lines import Changes, describe
 from automq_operator.report.remedies import awaiting_proof, how_to_untaint, kept_volumes
@@ -101,9 +101,11 @@ class Reconciler:
     def _rest_s(self) -> float:
         """Return the idle pause.
 
-        Changes wake the reconciler; only broker metrics and the causes of failed starts need polling.
+        Changes wake the reconciler; only broker metrics and the causes of failed starts need polling. So do WALs in a
+        bucket: no watch reports that their broker was fenced, and the time until its takeover counts from then.
         """
-        is_calm = self._is_served and not self._platform.is_measuring
+        has_bucket_wals = self._last is not None and any(each.is_in_bucket for each in self._last[0].volumes)
+        is_calm = self._is_served and not self._platform.is_measuring and not has_bucket_wals
         return max(self._interval_s, _IDLE_S) if is_calm else self._interval_s
 
     async def _pause(self, seconds: float) -> None:
@@ -171,7 +173,8 @@ class Reconciler:
     async def _advise(self, world: World, planned: Plan) -> None:
         """Log each new remedy, and post it as a Warning Event."""
         resource = self._platform.resource
-        remedies = [(FENCING_PENDING, each) for each in awaiting_proof(world, planned)]
+        remedies = [(ZONE_UNREACHABLE, each.message) for each in planned.outages]
+        remedies += [(FENCING_PENDING, each) for each in awaiting_proof(world, planned)]
         remedies += [(NODE_OUT_OF_SERVICE, how_to_untaint(each)) for each in world.returned_hosts]
         if any(isinstance(each, LetGo) for each in planned.steps):
             remedies += [
@@ -207,7 +210,7 @@ def _is_under_way(world: World, planned: Plan) -> bool:
     memory = planned.memory
     leaving = [each for each in world.brokers if each.node_id in memory.drains]
     is_emptied = all(not each.partitions_open and not each.partitions_assigned for each in leaving)
-    is_recovering = any(not each.is_done for each in memory.recoveries)
+    is_recovering = bool(memory.silences) or any(not each.is_done for each in memory.recoveries)
     is_gone = any(each.partitions_open and world.instance(each.node_id) is None for each in world.brokers)
     return is_recovering or is_gone or memory.rolling is not None or not is_emptied
 

@@ -96,15 +96,22 @@ class LocalPlatform:
         slots = tuple(Slot(node_id=node_id) for node_id in self._layout.ports)
         holders = {each.key.node_id: each.uid for each in self._fleet.seen_adopters() if each.state == "running"}
         holders |= {node_id: self._fleet.brokers[node_id].uid for node_id in self._fleet.alive()}
+        in_bucket = {each.node_id for each in brokers if each.is_wal_in_bucket}
         return World(
             slots=slots,
             places=slots,
             is_metadata_known=metadata is not None,
             controller=metadata.cluster.controller.node_id if metadata else None,
+            responding=frozenset(answering),
             brokers=brokers,
             instances=tuple(each for each in instances if not self._has_departed(each, brokers)),
             volumes=tuple(
-                Volume(name=self._layout.volume(node_id), node_id=node_id, holder=holders.get(node_id))
+                Volume(
+                    name=self._layout.volume(node_id),
+                    node_id=node_id,
+                    holder=holders.get(node_id),
+                    is_in_bucket=node_id in in_bucket,
+                )
                 for node_id in sorted({*self._layout.ports, *(each.node_id for each in instances)})
             ),
             hosts=(Host(name=HOST),),
@@ -263,11 +270,12 @@ class LocalPlatform:
     async def _grant(self, step: GrantRescue | RetireBroker) -> None:
         """Request the takeover.
 
-        SAFETY: the process is checked once more, and the controller accepts only the dead broker's epoch.
+        SAFETY: a proof of death is checked once more, and the controller accepts only the dead broker's epoch.
         """
         node_id = step.key.node_id
         process = self._fleet.brokers.get(node_id)
-        if process is not None and process.is_alive():
+        must_be_dead = isinstance(step, RetireBroker) or step.proof is not None
+        if must_be_dead and process is not None and process.is_alive():
             raise StepFailedError(f"the process of broker {node_id} is still alive")
         request = admin.RescueRequest(node_id=node_id, broker_epoch=step.key.broker_epoch, rescue=step.key.takeover)
         await self._api.change(self._fleet.answering, admin.RESCUE, admin.RescueGranted, request)

@@ -63,14 +63,16 @@ def test_dead_brokers_wal_is_taken_over_in_another_zone_while_its_pod_still_exis
 
 
 @pytest.mark.thorough
-def test_unresponsive_node_is_no_proof_of_death() -> None:
+def test_broker_on_an_unresponsive_node_is_taken_over_but_its_pod_is_not_forced() -> None:
     world, reconciler = running()
     world.controllers.freeze_node(world.pod(1)["spec"]["nodeName"])
     uid = world.pod(1)["metadata"]["uid"]
     world.run(reconciler, 120, seconds=5)
     assert world.pod(1)["metadata"]["uid"] == uid
     assert world.adopters() == []
-    assert world.condition("FencingPending")["status"] == "True"
+    assert (world.brokers[1].status, world.brokers[1].open) == ("STOPPED", 0)
+    assert world.condition("Available")["status"] == "True"
+    assert world.condition("FencingPending") == world.condition("ZoneUnreachable") == {}
     assert world.harmed == []
 
 

@@ -1,0 +1,207 @@
+"""`automq cluster accept-wal-loss`: continue without the WAL of one broker, or without those of a whole zone."""
+
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import click
+from rich.table import Table
+
+from automq_broker.commands.cluster.options import client_options, table
+from automq_broker.commands.common.admin_client import AdminClient, Unreachable
+from automq_broker.commands.common.kafka_client import Cluster, cluster_options, is_given
+from automq_broker.commands.common.local_cluster import running_cluster
+from automq_broker.commands.common.output import ask_consent, console, print_json
+from automq_broker.commands.group import ahead
+from automq_broker.contract import admin
+from automq_broker.kernel.errors import Refused
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
+
+_OPENING_S = 30.0
+"""How long to wait for other brokers to open the partitions, which include the groups' coordinators."""
+_POLL_S = 0.5
+_WARNING = (
+    "Warning: a broker that is only cut off may still acknowledge records to the clients that reach it, until it learns "
+    "of this decision or its WAL is full. Those records are lost too. If you can, stop its machine or those clients "
+    "first."
+)
+
+
+@click.command(
+    "accept-wal-loss",
+    epilog="""\b
+Examples:
+  automq cluster accept-wal-loss 3     show what would be lost, and ask
+  automq cluster accept-wal-loss 3 --yes --json
+  automq cluster accept-wal-loss --zone eu-central-1a --bootstrap-server localhost:9092
+""",
+)
+@click.argument("node", type=click.IntRange(0, admin.NODE_ID_MAX), required=False)
+@click.option("--zone", help="Give up the WALs of all brokers whose broker.rack is this zone, instead of NODE's.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@cluster_options
+@client_options
+def accept_wal_loss(
+    client: AdminClient, cluster: Cluster, as_json: bool, node: int | None, zone: str | None, yes: bool
+) -> None:
+    """Continue without the WAL of a broker or a zone.
+
+    Every record that the brokers acknowledged but had not uploaded from their write-ahead logs (WALs) is lost from its
+    partition. The command shows the affected offsets and asks for confirmation. It needs no proof that the brokers are
+    dead, and a broker that is only cut off may still acknowledge records.
+
+    The cluster rejects the volumes permanently, and the brokers can start on new ones. Keep the volumes: `automq wal
+    export` recovers their records into another topic.
+
+    With --bootstrap-server or --command-config, or for a running `automq up`, the command then lists the groups to
+    reset. Otherwise it prints the command that lists them.
+    """
+    if (node is None) == (zone is None):
+        raise click.UsageError("give either NODE or --zone")
+    known = _brokers(client, node)
+    chosen = _in_zone(known, zone) if zone is not None else [_with_id(known, node)]
+    if not yes:
+        _show_what_is_lost(client, chosen)
+    click.echo(_WARNING, err=True)
+    if not yes:
+        ask_consent(f"Discard the records that exist only in {'this WAL' if len(chosen) == 1 else 'these WALs'}?")
+    accepted: list[admin.WalLossAccepted] = []
+    try:
+        for broker in chosen:
+            accepted.append(_accept(client, broker))
+    finally:
+        # A later refusal does not undo the earlier brokers' losses, and a repeated command no longer lists them.
+        if accepted:
+            _report(client, cluster, accepted, zone, as_json=as_json)
+
+
+def _brokers(client: AdminClient, node: int | None) -> Sequence[admin.Broker]:
+    try:
+        return client.ask(admin.BROKERS, admin.Brokers).brokers
+    except Unreachable as error:
+        if node is None:
+            raise
+        raise Refused(
+            f"{error}. If no broker can start because every WAL is permanently lost, start once with `automq "
+            f"serve --accept-wal-loss` or `automq up --set {node}:automq.accept.wal.loss=true`"
+        ) from error
+
+
+def _with_id(known: Sequence[admin.Broker], node: int | None) -> admin.Broker:
+    broker = next((each for each in known if each.node_id == node), None)
+    if broker is None:
+        raise Refused(f"no broker {node} is registered")
+    return broker
+
+
+def _in_zone(known: Sequence[admin.Broker], zone: str) -> list[admin.Broker]:
+    """Return the zone's brokers on whose WALs partitions depend. Raises Refused unless the whole zone is down."""
+    there = [each for each in known if zone and each.rack == zone]
+    if not there:
+        zones = ", ".join(sorted({each.rack for each in known} - {""}))
+        raise Refused(f"no broker is in zone {zone!r}; {f'the zones are {zones}' if zones else 'no broker has a rack'}")
+    if active := [each for each in there if each.status is admin.BrokerStatus.ACTIVE]:
+        raise Refused(
+            f"zone {zone} still has ACTIVE brokers ({_ids(active)}), so nothing was changed. If only some of its "
+            "brokers are lost, name each by its id"
+        )
+    needed = [each for each in there if each.partitions_open]
+    if not needed:
+        raise Refused(f"no partition depends on a WAL in zone {zone}, so nothing was changed")
+    if in_bucket := [each for each in needed if each.is_wal_in_bucket]:
+        raise Refused(
+            f"zone {zone} has WALs that are in the bucket and not lost (brokers {_ids(in_bucket)}), so nothing was "
+            "changed. The operator or `automq up` takes them over; without either, run `automq adopt`"
+        )
+    return needed
+
+
+def _ids(brokers: Iterable[admin.Broker | admin.WalLossAccepted]) -> str:
+    return ", ".join(str(each.node_id) for each in brokers)
+
+
+def _show_what_is_lost(client: AdminClient, chosen: Sequence[admin.Broker]) -> None:
+    for each in chosen:
+        volume = f"volume {each.volume_uuid} ({each.volume_handle})"
+        click.echo(f"Broker {each.node_id} is {each.status}; its write-ahead log is {volume}.", err=True)
+    owners = {each.node_id for each in chosen}
+    console(is_error=True).print(_losses((each.owner, each) for each in _partitions(client) if each.owner in owners))
+
+
+def _partitions(client: AdminClient) -> Iterator[admin.Partition]:
+    after: str | None = ""
+    while after is not None:
+        page = client.ask(admin.PARTITIONS, admin.Partitions, after=after)
+        yield from page.partitions
+        after = page.next
+
+
+def _losses(partitions: Iterable[tuple[int | None, admin.Partition | admin.LostBehind]]) -> Table | str:
+    ordered = sorted(partitions, key=lambda each: (each[1].topic, each[1].partition))
+    rows = [(f"{each.topic}-{each.partition}", each.committed_end, owner) for owner, each in ordered]
+    return table(("Partition", "Lost from offset", "Broker"), rows) if rows else "No partition depends on it."
+
+
+def _accept(client: AdminClient, broker: admin.Broker) -> admin.WalLossAccepted:
+    question = admin.AcceptWalLossRequest(
+        node_id=broker.node_id,
+        broker_epoch=broker.broker_epoch,
+        volume_uuid=broker.volume_uuid,
+        volume_handle=broker.volume_handle,
+    )
+    return client.ask(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
+
+
+def _report(
+    client: AdminClient, cluster: Cluster, accepted: Sequence[admin.WalLossAccepted], zone: str | None, *, as_json: bool
+) -> None:
+    """Print the lost offsets, the groups to reset and the next steps."""
+    lost = [(answer.node_id, each) for answer in accepted for each in answer.lost]
+    limits = {(each.topic, each.partition): each.committed_end for _, each in lost if each.topic not in INTERNAL_TOPICS}
+    unlisted = sum(each.total for each in accepted) - len(lost)
+    if as_json:
+        found = _groups(client, cluster, limits)
+        answers = [each.model_dump(mode="json") for each in accepted]
+        about: dict[str, Any] = answers[0] if zone is None else {"zone": zone, "brokers": answers}
+        print_json(about | {"groups": found and found.as_json()})
+        return
+    whose = f"broker {_ids(accepted)}'s WAL" if len(accepted) == 1 else f"the WALs of brokers {_ids(accepted)}"
+    click.echo(f"Accepted the loss of {whose}.")
+    console().print(_losses(lost))
+    if unlisted:
+        click.echo(f"and {unlisted} more, which the search for groups leaves out")
+    if limits:
+        found = _groups(client, cluster, limits)
+        click.echo("\n".join(["", *found.lines()] if found else [""]))
+        click.echo(f"To list the groups to reset{' again' if found else ''}: {ahead.search_command(limits)}")
+    if lost:
+        click.echo(
+            "\nKeep the volumes. `automq wal export --to-topic TOPIC` recovers their records once they can be read."
+        )
+
+
+def _groups(client: AdminClient, cluster: Cluster, limits: ahead.Limits) -> ahead.Findings | None:
+    """Search for the groups to reset. Return None if no Kafka address is known to belong to this cluster."""
+    if not limits:
+        return ahead.Findings([], [], [])
+    if not is_given("bootstrap_server") and not is_given("command_config"):
+        given = click.get_current_context().params
+        local = None if given["urls"] else running_cluster(given["data"])
+        if local is None:
+            return None
+        cluster = Cluster(local.bootstrap, {})
+    try:
+        _wait_until_open(client)
+        return ahead.search(cluster, limits)
+    except Refused as error:
+        click.echo(f"Warning: cannot list the groups to reset: {error}", err=True)
+        return None
+
+
+def _wait_until_open(client: AdminClient) -> None:
+    ends_at = time.monotonic() + _OPENING_S
+    while time.monotonic() < ends_at:
+        summary = client.ask(admin.CLUSTER, admin.Cluster)
+        if summary.partitions_open == summary.partitions:
+            return
+        time.sleep(_POLL_S)
