@@ -10,15 +10,15 @@ from typing import Any, Protocol
 import pytest
 import yaml
 
-from e2e.cluster import local, node, waiting
+from e2e.cluster import local, network, node, waiting
 from e2e.cluster.kubectl import Kubectl, KubectlError, Manifest
-from e2e.cluster.layout import NODES
+from e2e.cluster.layout import NODES, ZONES, Node
 from e2e.csi.disks import Attachment, Disks
 from e2e.images.images import all_images
 from e2e.kind import cluster as kind
 from e2e.support import budgets, report
 from e2e.support.helm import OPERATOR, Helm, operator_values
-from e2e.support.load import Load, LoadOn
+from e2e.support.load import PLACE, Load, LoadOn
 from e2e.support.paths import DISKS
 from e2e.support.platform import Ground, Platform, chosen, given, on_kind, ours
 
@@ -158,8 +158,8 @@ def load(platform: Platform, tmp_path: Path) -> Iterator[LoadOn]:
         pytest.skip("only the local cluster is ours: clients outside of it do not reach it")
     begun: list[Load] = []
 
-    def begin(bootstrap: str) -> Load:
-        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap))
+    def begin(bootstrap: str, *, place: Node = PLACE) -> Load:
+        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap, place=place))
         begun[-1].start()
         return begun[-1]
 
@@ -239,6 +239,8 @@ def merged(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
 def make_whole(cluster: Kubectl) -> None:
     """Undo all node faults. A node whose instance was terminated returns as a new machine without images."""
     images = [image.archive for image in all_images()]
+    for zone in ZONES:
+        network.heal_zone(zone)
     for one in NODES:
         node.thaw(one)
         node.heal(one)

@@ -9,7 +9,8 @@ from botocore.config import Config
 from e2e.cluster.layout import CONTROL_PLANE_IP, REGION
 
 EC2 = f"http://{CONTROL_PLANE_IP}:5000"
-S3 = f"http://{CONTROL_PLANE_IP}:8333"
+S3_PORT = 8333
+S3 = f"http://{CONTROL_PLANE_IP}:{S3_PORT}"
 ACCESS_KEY = "e2e-key"
 SECRET_KEY = "e2e-secret"
 

@@ -9,7 +9,7 @@ import click
 from e2e.aws import endpoints, services
 from e2e.aws.instances import Instances
 from e2e.build.binaries import binary
-from e2e.cluster import control_plane, layout, local, node, pki, registry, requirements, waiting
+from e2e.cluster import control_plane, layout, local, network, node, pki, registry, requirements, waiting
 from e2e.cluster.requirements import CannotRun
 from e2e.images.images import all_images, make_environment
 
@@ -76,6 +76,18 @@ def start_registry() -> None:
     click.echo(f"# registry {layout.REGISTRY}, user {registry.USER}, password {registry.PASSWORD}")
     keys = f"access key {endpoints.ACCESS_KEY}, secret key {endpoints.SECRET_KEY}"
     click.echo(f"# S3 {endpoints.S3} (path style), bucket {services.FIRST_BUCKET}, region {layout.REGION}, {keys}")
+
+
+@commands.command()
+@click.argument("action", type=click.Choice(["cut-off", "heal"]))
+@click.argument("name", type=click.Choice(layout.ZONES))
+@click.option("--keep-s3", is_flag=True, help="Let the zone still reach the S3 server.")
+def zone(action: str, name: str, keep_s3: bool) -> None:
+    """Disconnect a zone from everything else, or reconnect it. Its nodes keep running and reach each other."""
+    if action == "heal":
+        network.heal_zone(name)
+    else:
+        network.cut_off_zone(name, keeps_ports=[endpoints.S3_PORT] if keep_s3 else [])
 
 
 @commands.command(name="api-server")

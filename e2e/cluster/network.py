@@ -1,6 +1,7 @@
 """The network: a bridge in the control plane's namespace, with a veth pair to each node and one to the host."""
 
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from e2e.cluster.layout import (
@@ -67,6 +68,37 @@ def lay_node(node: Node) -> None:
 def plug(node: Node, *, is_in: bool) -> None:
     """Take the node's link down or up, which partitions exactly this node from all others."""
     ip(f"link set {node.link} {'up' if is_in else 'down'}", namespace=CONTROL_PLANE_NAMESPACE)
+
+
+def cut_off_zone(zone: str, *, keeps_ports: Sequence[int] = ()) -> None:
+    """Drop all packets between the zone's nodes and everything else, except these TCP ports of the control plane.
+
+    The nodes of the zone still reach each other.
+    """
+    inside = [one for one in NODES if one.zone == zone]
+    own = [address for one in inside for address in (one.ip, one.pod_network)]
+    rules = []
+    for chain, link, peer, port in (("PREROUTING", "-i", "-s", "--sport"), ("POSTROUTING", "-o", "-d", "--dport")):
+        kept = [f"{peer} {each}" for each in own]
+        kept += [f"{peer} {CONTROL_PLANE_IP} -p tcp {port} {each}" for each in keeps_ports]
+        rules += [f"-A {chain} {link} eth0 {each} -j ACCEPT" for each in kept]
+        rules += [f"-A {chain} {link} eth0 -j DROP"]
+    for one in inside:
+        _set_zone_rules(one, rules)
+
+
+def heal_zone(zone: str) -> None:
+    """Undo `cut_off_zone`."""
+    for one in NODES:
+        if one.zone == zone and exists(one.namespace):
+            _set_zone_rules(one, [])
+
+
+def _set_zone_rules(node: Node, rules: Sequence[str]) -> None:
+    """Replace the rules of two chains in the mangle table, which neither kube-proxy nor the pods' network uses."""
+    text = "\n".join(["*mangle", "-F PREROUTING", "-F POSTROUTING", *rules, "COMMIT", ""])
+    command = ["ip", "netns", "exec", node.namespace, "iptables-restore", "--wait", "--noflush"]
+    subprocess.run(command, input=text, text=True, check=True)
 
 
 def remove(namespace: str) -> None:

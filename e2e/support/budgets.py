@@ -76,6 +76,12 @@ TAKEN_OVER_BY_KUBERNETES: Final = _seconds(540)
 TAKEN_OVER_UNWRITTEN: Final = _seconds(240)
 """The same where each write of the status fails after 10 s; the operator may die with the node, holding a longer Lease."""
 
+ZONE_TAKEN_OVER: Final = _seconds(90)
+"""A zone is cut off -> every partition takes records, with the WALs in S3. This is a promise of the product."""
+
+ZONE_BACK: Final = _seconds(90)
+"""A zone is reconnected -> its evicted brokers run again."""
+
 LEASE_STRETCHED: Final = _seconds(60)
 """Writes of the Lease take 5 s -> the operator has restarted, and has written a longer one."""
 

@@ -7,8 +7,9 @@ fault stops them or loses their histories.
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Protocol
 
 from chaos.checker import check
 from chaos.figures import answers, recovery_s, stall_s
@@ -42,6 +43,7 @@ class Load:
         self._folder = folder
         self._bootstrap = bootstrap
         self._place = place
+        self._added = 0
         self._clients: dict[str, ChildProcess] = {}
 
     def start(self) -> None:
@@ -63,6 +65,17 @@ class Load:
         """Add a producer of `rate` records per second until `ease`."""
         self._client(Role.PRODUCER, _PRESSING, str(PRODUCERS), str(rate))
 
+    def add_producer(self, name: str, rate: float, *, place: Node) -> None:
+        """Add a producer in another node's network, and wait until it has written to every partition."""
+        self._added += 1
+        name = f"producer-{name}"
+        self._client(Role.PRODUCER, name, str(PRODUCERS + self._added), str(rate), place=place)
+        waiting.until(
+            lambda: len({each.partition for each in answers(self.histories(name))}) == PARTITIONS,
+            f"{name} has written to every partition, see {self._folder}",
+            seconds=60,
+        )
+
     def ease(self) -> None:
         """Stop the extra producer once its records are acknowledged or have failed."""
         self._clients.pop(_PRESSING).terminate(150)
@@ -72,7 +85,7 @@ class Load:
         found: list[float] = []
 
         def is_there() -> bool:
-            recovered = recovery_s(answers(self._histories("producer-*")), since)
+            recovered = recovery_s(answers(self.histories("producer-*")), since)
             found.extend([] if recovered is None else [recovered])
             return recovered is not None
 
@@ -83,17 +96,13 @@ class Load:
         """By producer and partition, when the first record sent after `since` was acknowledged (both monotonic)."""
         first: dict[tuple[str, int], float] = {}
         for name in (f"producer-{number}" for number in range(PRODUCERS)):
-            for answer in answers(self._histories(name)):
+            for answer in answers(self.histories(name)):
                 if answer.sent >= since:
                     first.setdefault((name, answer.partition), answer.acked)
         return first
 
-    def judge(self) -> None:
-        """Stop the producers, let the consumers catch up, and read the log to its end.
-
-        Fail if any record was lost, duplicated or read incorrectly, or if the load was too small to tell.
-        """
-        began = time.monotonic()
+    def finish(self) -> list[History]:
+        """Stop the producers, let the consumers catch up, read the log to its end, and return all histories."""
         for name in [each for each in self._clients if each.startswith("producer")]:
             self._clients.pop(name).terminate(150)
         self._client(Role.LAST, "last")
@@ -101,7 +110,12 @@ class Load:
         last.wait_ready(lambda: not last.is_running, 150)
         for each in self._clients.values():
             each.terminate(60)
-        histories = self._histories("*")
+        return self.histories("*")
+
+    def judge(self) -> None:
+        """Finish, and fail if any record was lost, duplicated or read incorrectly, or if the load was too small to tell."""
+        began = time.monotonic()
+        histories = self.finish()
         anomalies = check(histories)
         first = {each.kind: f"partition {each.partition}: {each.detail}" for each in reversed(anomalies)}
         assert not anomalies, f"{Counter(each.kind for each in anomalies)}, {first}; see {self._folder}"
@@ -113,7 +127,7 @@ class Load:
     def longest_stall(self, since: float) -> float:
         """The longest time since that moment (monotonic) in which some partition acknowledged nothing."""
         until = time.monotonic() - _WRITTEN_SECONDS  # before the histories are read, which takes seconds
-        return stall_s(answers(self._histories("producer-*")), since, until)
+        return stall_s(answers(self.histories("producer-*")), since, until)
 
     def end(self) -> None:
         """Kill the clients that still run."""
@@ -129,18 +143,18 @@ class Load:
         return all(self._partitions_of(names) == PARTITIONS for names in ("reader", "member-*"))
 
     def _partitions_of(self, names: str) -> int:
-        polled = [event for one in self._histories(names) for event in one.events if isinstance(event, Polled)]
+        polled = [event for one in self.histories(names) for event in one.events if isinstance(event, Polled)]
         return len({event.partition for event in polled})
 
-    def _histories(self, names: str) -> list[History]:
+    def histories(self, names: str) -> list[History]:
         """Return the histories as far as they are on disk. Clients write them in batches, the first after a short delay."""
         found = sorted(self._folder.glob(f"{names}.jsonl"))
         return [load(path) for path in found if path.stat().st_size]
 
-    def _client(self, role: Role, name: str, *more: str) -> None:
+    def _client(self, role: Role, name: str, *more: str, place: Node | None = None) -> None:
         history = str(self._folder / f"{name}.jsonl")
         command = [*_MODULE, "chaos.clients", role, history, self._bootstrap, TOPIC, str(PARTITIONS), *more]
-        self._clients[name] = self._run(name, command)
+        self._clients[name] = self._run(name, command, place)
 
     def _waited(self, name: str, command: Sequence[str], *, seconds: float) -> None:
         done = self._run(name, command)
@@ -150,10 +164,11 @@ class Load:
         finally:
             done.kill()
 
-    def _run(self, name: str, command: Sequence[str]) -> ChildProcess:
+    def _run(self, name: str, command: Sequence[str], place: Node | None = None) -> ChildProcess:
         names = self._folder / "resolv.conf"
         names.write_text(f"nameserver {CONTROL_PLANE_IP}\nsearch svc.cluster.local cluster.local\noptions ndots:5\n")
-        inside = ["nsenter", f"--net=/run/netns/{self._place.namespace}", "unshare", "--mount", "--propagation=private"]
+        namespace = (place or self._place).namespace
+        inside = ["nsenter", f"--net=/run/netns/{namespace}", "unshare", "--mount", "--propagation=private"]
         return ChildProcess(
             [*inside, "sh", "-c", _IN_PLACE, str(names), *command],
             log_path=self._folder / f"{name}.log",
@@ -163,5 +178,9 @@ class Load:
 
 _MODULE = (sys.executable, "-m")
 
-LoadOn = Callable[[str], Load]
-"""The type of the `load` fixture in e2e/conftest.py."""
+
+class LoadOn(Protocol):
+    """The type of the `load` fixture in e2e/conftest.py."""
+
+    def __call__(self, bootstrap: str, *, place: Node = PLACE) -> Load:
+        """Start the clients in the network of the node `place`."""
