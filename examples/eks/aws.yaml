@@ -9,6 +9,11 @@ Parameters:
     Type: String
     Description: Name of the new bucket; storage.s3.bucket in the AutoMQCluster.
     AllowedPattern: "[a-z0-9][a-z0-9-]{1,61}[a-z0-9]"
+  RelayBucketName:
+    Type: String
+    Default: ""
+    Description: Name of a new bucket without versioning for the relay; relay.s3.bucket in the AutoMQCluster. Empty means none.
+    AllowedPattern: "([a-z0-9][a-z0-9-]{1,61}[a-z0-9])?"
   KmsKeyArn:
     Type: String
     Default: ""
@@ -36,6 +41,7 @@ Parameters:
 
 Conditions:
   HasKmsKey: !Not [!Equals [!Ref KmsKeyArn, ""]]
+  HasRelayBucket: !Not [!Equals [!Ref RelayBucketName, ""]]
   HasOperator: !Not [!Equals [!Ref OperatorServiceAccount, ""]]
   MayTerminate: !Equals [!Ref AllowTerminateInstances, "true"]
 
@@ -84,6 +90,42 @@ Resources:
             Resource: [!GetAtt Bucket.Arn, !Sub "${Bucket.Arn}/*"]
             Condition: {Bool: {"aws:SecureTransport": "false"}}
 
+  # Relays delete their objects within seconds. A versioned bucket would keep them.
+  RelayBucket:
+    Type: AWS::S3::Bucket
+    Condition: HasRelayBucket
+    Properties:
+      BucketName: !Ref RelayBucketName
+      LifecycleConfiguration:
+        Rules:
+          - {Id: relay, Status: Enabled, ExpirationInDays: 1}
+      BucketEncryption:
+        ServerSideEncryptionConfiguration:
+          - !If
+            - HasKmsKey
+            - ServerSideEncryptionByDefault: {SSEAlgorithm: "aws:kms", KMSMasterKeyID: !Ref KmsKeyArn}
+              BucketKeyEnabled: true
+            - ServerSideEncryptionByDefault: {SSEAlgorithm: AES256}
+      PublicAccessBlockConfiguration:
+        BlockPublicAcls: true
+        BlockPublicPolicy: true
+        IgnorePublicAcls: true
+        RestrictPublicBuckets: true
+
+  RelayRequireTls:
+    Type: AWS::S3::BucketPolicy
+    Condition: HasRelayBucket
+    Properties:
+      Bucket: !Ref RelayBucket
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Deny
+            Principal: "*"
+            Action: "s3:*"
+            Resource: [!GetAtt RelayBucket.Arn, !Sub "${RelayBucket.Arn}/*"]
+            Condition: {Bool: {"aws:SecureTransport": "false"}}
+
   BrokerPolicy:
     Type: AWS::IAM::ManagedPolicy
     Properties:
@@ -98,6 +140,12 @@ Resources:
           - Effect: Allow
             Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
             Resource: !Sub "${Bucket.Arn}/*"
+          - !If
+            - HasRelayBucket
+            - Effect: Allow
+              Action: ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:DeleteObject"]
+              Resource: [!GetAtt RelayBucket.Arn, !Sub "${RelayBucket.Arn}/*"]
+            - !Ref AWS::NoValue
           - !If
             - HasKmsKey
             - Effect: Allow

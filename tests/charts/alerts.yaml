@@ -102,6 +102,16 @@ AutoMQTransactionsNotLoaded:
 AutoMQLastStableOffsetStuck:
   fires: {at: 22m, series: {'automq_last_stable_offset_held_seconds{pod="b0"}': "0+60x25"}, with: {pod: b0}}
   silent: {at: 22m, series: {'automq_last_stable_offset_held_seconds{pod="b0"}': "0+60x16 0+60x9"}}
+AutoMQRelayBypassed:
+  fires:  # the bucket fails; the few direct bytes stay below the threshold
+    at: 40m
+    series:
+      'automq_relay_up{pod="b0"}': "1x60"
+      'automq_zone_bytes_total{pod="b0",route="relayed"}': "0+1200000000x60"
+      'automq_zone_bytes_total{pod="b0",route="cross_zone"}': "0+90000000x60"
+      'automq_relay_bytes_total{pod="b0",path="fallback"}': "0+600000000x60"
+    with: {route: fallback}
+  silent: {at: 40m, series: {'automq_zone_bytes_total{pod="b0",route="cross_zone"}': "0+1200000000x60"}}  # the relay is off
 AutoMQConsumerLagGrows:
   fires:
     at: 45m

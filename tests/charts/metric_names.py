@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 
+from automq_broker.contract import relay
 from automq_broker.contract.metrics import METRICS, Kind
 from automq_operator.report import metrics as operator_metrics
 from prometheus_client.metrics import MetricWrapperBase
@@ -22,7 +23,7 @@ _PARTS = {
 
 
 def _brokers() -> Iterator[tuple[str, set[str]]]:
-    for metric in METRICS:
+    for metric in (*METRICS, *relay.METRICS):
         for part in _PARTS.get(metric.kind, ("",)):
             yield metric.name + part, {*metric.labels} | ({"le"} if part == "_bucket" else set())
 
@@ -43,6 +44,11 @@ def of_target(name: str) -> set[str] | None:
     if name in PROCESS:
         return set()
     return _KNOWN.get(name, _KNOWN.get(f"{name}_count"))
+
+
+def job_of(metric: str, job: str) -> str:
+    """Return the job label of a cluster's metric. The PodMonitor gives the relays their own."""
+    return f"{job}/relay" if any(each.name == metric for each in relay.METRICS) else job
 
 
 def selectors(query: str) -> Iterator[tuple[str, dict[str, str]]]:

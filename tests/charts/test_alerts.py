@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 from charts.alerts_support import RUNBOOKS, SERVED, Object, groups
-from charts.metric_names import LABELS, of_target, selectors
+from charts.metric_names import LABELS, job_of, of_target, selectors
 from charts.rendering import CLUSTER, OPERATOR, promtool, run
 
 CASES: dict[str, Object] = yaml.safe_load((Path(__file__).parent / "alerts.yaml").read_text())
@@ -60,7 +60,8 @@ def history(rule: Object, case: Object, job: str, what: str) -> Object:
 
 
 def with_job(series: str, job: str) -> str:
-    return series[:-1] + f',job="{job}"}}'
+    own = job_of(series.partition("{")[0], job)
+    return series[:-1] + f',job="{own}"}}'
 
 
 def test_alerts_and_test_cases_match() -> None:
@@ -76,7 +77,7 @@ def test_names_are_unique_and_severities_are_standard() -> None:
 def test_rules_select_only_their_own_job() -> None:
     for chart, rule in rules():
         for metric, labels in selectors(rule["expr"]):
-            assert labels.get("job") == JOBS[chart], f"{rule['alert']}: {metric}"
+            assert labels.get("job") == job_of(metric, JOBS[chart]), f"{rule['alert']}: {metric}"
 
 
 def test_rules_use_metrics_and_labels_that_are_exported() -> None:

@@ -224,6 +224,18 @@ groups:
           summary: A transaction blocks read_committed consumers on {{ $labels.pod }}
           description: The transaction has been open for longer than the default transaction.max.timeout.ms.
           runbook_url: RUNBOOKS/AutoMQLastStableOffsetStuck.md
+      - alert: AutoMQRelayBypassed
+        expr: >-
+          (sum by (route) (rate(automq_zone_bytes_total{job="NAMESPACE/NAME",route=~"cross_zone|unknown_zone"}[5m]))
+          or label_replace(sum(rate(automq_relay_bytes_total{job="NAMESPACE/NAME/relay",path="fallback"}[5m])), "route", "fallback", "", ""))
+          > scalar(clamp_min(0.1 * sum(rate(automq_zone_bytes_total{job="NAMESPACE/NAME"}[5m])), 1e6))
+          and on () automq_relay_up{job="NAMESPACE/NAME"}
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Client traffic of NAMESPACE/NAME bypasses the relay: {{ $labels.route }}"
+          description: "{{ $value | humanize }}B/s go direct although the relay is on. Clients work, but transfer between zones is billed."
+          runbook_url: RUNBOOKS/AutoMQRelayBypassed.md
       - alert: AutoMQConsumerLagGrows
         expr: >-
           sum by (group, topic) (clamp_min(

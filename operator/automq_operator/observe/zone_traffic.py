@@ -54,7 +54,8 @@ def config_problem(look: Snapshot, cluster: Cluster, metadata: Metadata | None) 
     if cluster.is_relay_withheld:
         return "BrokersTooOld: the brokers' release has no relay; it starts when spec.version names a later one"
     if admin.ZONE_MAP in look.capabilities:
-        return look.zone_map.problem
+        # A cluster that asks for neither is not degraded by the lack of a map.
+        return look.zone_map.problem if cluster.spec.client_zones is not None or cluster.relay is not None else ""
     if cluster.spec.client_zones is not None and cluster.spec.client_zones.subnets:
         return "BrokersTooOld: the brokers' release ignores clientZones; set spec.version to a later one"
     return ""

@@ -102,6 +102,9 @@ def test_too_many_pod_ranges_are_reported_and_the_subnets_still_apply() -> None:
     world.run(reconciler, 2, seconds=REFRESH_S)
     assert world.condition("ConfigNotApplied")["reason"] == "PodRangesUnusable"
     assert zones_of(world, "10.1.1.9", "172.16.0.1") == [None, "a"]
+    world.change(clientZones=None)
+    world.run(reconciler, 2)
+    assert (world.configs, world.condition("ConfigNotApplied")) == ({}, {}), "the resource no longer asks for a map"
 
 
 def test_map_in_the_brokers_config_replaces_the_operators() -> None:
