@@ -16,6 +16,9 @@ from automq_broker.kernel.errors import AutomqError
 from automq_broker.security.acls import Acl
 from automq_broker.wire.primitives import Buffer
 
+LINK_CLIENT_ID: Final = "automq-link"
+"""The client id of all requests to a source."""
+
 NO_TOPIC_ID: Final = bytes(16)
 """The topic id of a source before Kafka 2.8, which has none."""
 

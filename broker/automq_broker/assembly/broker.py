@@ -33,7 +33,7 @@ from automq_broker.assembly.bucket import checked_bucket
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.handlers import build_coordinators, build_services, serve_with
 from automq_broker.assembly.inter_broker import InterBroker, cluster_config
-from automq_broker.assembly.linking import build_linking
+from automq_broker.assembly.linking import build_linked_groups, build_linking
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.missing_bucket import refuse_missing_cluster_directory
@@ -230,6 +230,8 @@ class Broker:
         self._pages.serve_shares(self._services.shares)
         self.linking = build_linking(self._settings, self._services, others)
         self._pages.watch_links(self.linking.samples)
+        self.linked_groups = build_linked_groups(self.linking, self._services, others)
+        self._pages.watch_links(self.linked_groups.samples)
         self._serve_request = serve_with(self._services)
         self._pages.watch_clients(self._services.client_metrics)
         follow_quotas(self.control, self.server.quotas)

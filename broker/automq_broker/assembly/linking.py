@@ -5,7 +5,8 @@ from pathlib import Path
 from automq_broker.adapters.source import KafkaSources
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.handlers.context import Services
-from automq_broker.handlers.controller_rpc import DESCRIBE_LINK_PROGRESS
+from automq_broker.handlers.controller_rpc import DESCRIBE_LINK_PROGRESS, LINKED_GROUPS
+from automq_broker.linking.groups.service import LinkedGroups
 from automq_broker.linking.linking import Linking
 from automq_broker.settings import Settings
 
@@ -17,6 +18,21 @@ def build_linking(settings: Settings, services: Services, others: InterBroker | 
     if others is not None:
         others.register_handler(linking.describe, DESCRIBE_LINK_PROGRESS)
     return linking
+
+
+def build_linked_groups(linking: Linking, services: Services, others: InterBroker | None) -> LinkedGroups:
+    """Start the sync of the consumer groups that links cover."""
+    groups = LinkedGroups(
+        node_id=services.engine.node_id,
+        metadata=services.metadata,
+        clock=services.clock,
+        linking=linking,
+        coordinators=services.groups,
+        ask=others.request if others else None,
+    )
+    if others is not None:
+        others.register_handler(groups.answer, LINKED_GROUPS)
+    return groups
 
 
 def _login_directory(settings: Settings) -> Path | None:

@@ -14,6 +14,7 @@ from automq_broker.coordinators.shard import Shard, ShardState
 from automq_broker.groups import record_codec as records
 from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.consumer.messages import ConsumerGroupView, ConsumerHeartbeat, ConsumerHeartbeatAnswer
+from automq_broker.groups.context import AnyGroup
 from automq_broker.groups.coordinator import Coordinator, Decide
 from automq_broker.groups.messages import (
     CommitAnswer,
@@ -34,6 +35,7 @@ from automq_broker.groups.messages import (
     SyncRequest,
     TransactionalCommitRequest,
 )
+from automq_broker.groups.modern.base_types import JOINS
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.groups.share.state import ShareGroup
@@ -84,6 +86,8 @@ class GroupCoordinators:
         """
         self.config = config
         self.make_id = make_id
+        self.hold: Callable[[str, bool], None] | None = None
+        """Set while a link covers groups; see `admit`."""
         self._clock = clock
         self._timeouts = RateLimitedLog(logger, "group member timed out")
         self._is_topic = is_topic
@@ -145,8 +149,14 @@ class GroupCoordinators:
         """Return the partition of `__consumer_offsets` that stores a group."""
         return partition_for(group_id, self._partition_count() or self.config.partitions)
 
+    def admit(self, group_id: str, *, is_join: bool) -> None:
+        """Raise a retriable ClientFault if a link follows the group, whose offsets are then not final."""
+        if self.hold is not None:
+            self.hold(group_id, is_join)
+
     def join(self, request: JoinRequest, respond: Callable[[JoinAnswer], R]) -> "R | asyncio.Future[R]":
         """Handle JoinGroup; the response waits for the join phase to end."""
+        self.admit(request.group_id, is_join=True)
         shard = self._shard(request.group_id)
         return shard.ask(shard.machine.on_join, request, respond)
 
@@ -162,6 +172,8 @@ class GroupCoordinators:
 
     def beat(self, beat: ConsumerHeartbeat, respond: Callable[[ConsumerHeartbeatAnswer], R]) -> "R | asyncio.Future[R]":
         """Handle ConsumerGroupHeartbeat; the response waits until its changes are durable."""
+        if beat.epoch == JOINS:
+            self.admit(beat.group_id, is_join=True)
         shard = self._shard(beat.group_id)
         return shard.ask(shard.machine.on_beat, beat, respond)
 
@@ -177,13 +189,20 @@ class GroupCoordinators:
 
     def commit(self, request: CommitRequest, respond: Callable[[CommitAnswer], R]) -> "R | asyncio.Future[R]":
         """Handle OffsetCommit; the response waits until the offsets are durable."""
+        self.admit(request.group_id, is_join=False)
         shard = self._shard(request.group_id)
         return shard.ask(shard.machine.on_commit, request, respond)
+
+    def commit_copied(self, request: CommitRequest) -> "CommitAnswer | asyncio.Future[CommitAnswer]":
+        """Commit the offsets that a link has copied from its source."""
+        shard = self._shard(request.group_id)
+        return shard.ask(shard.machine.on_commit, request, lambda answer: answer)
 
     def commit_in_transaction(
         self, request: TransactionalCommitRequest, respond: Callable[[CommitAnswer], R]
     ) -> "R | asyncio.Future[R]":
         """Handle TxnOffsetCommit; the response waits for durability. The partition must already be in the transaction."""
+        self.admit(request.group_id, is_join=False)
         shard = self._shard(request.group_id)
         return shard.ask(shard.machine.on_transactional_commit, request, respond)
 
@@ -228,6 +247,19 @@ class GroupCoordinators:
         shard = self._shard(group_id)
         shard.check_ready()
         return shard.machine.describe(group_id)
+
+    def serves(self, group_id: str) -> bool:
+        """Whether this broker coordinates the group and has loaded its partition."""
+        shard = self._runtime.find(self.partition_of(group_id))
+        return shard is not None and shard.state is ShardState.ACTIVE
+
+    def find(self, group_id: str) -> AnyGroup | None:
+        """Return a group, or None if it does not exist or is not served here."""
+        return self._shard(group_id).machine.groups.get(group_id) if self.serves(group_id) else None
+
+    def group_ids(self) -> list[str]:
+        """Return the ids of the loaded groups."""
+        return [name for shard in self._runtime.shards() for name in shard.machine.names()]
 
     def has_share_group(self, group_id: str) -> bool:
         """Whether a share group has this id."""

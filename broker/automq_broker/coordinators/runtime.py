@@ -72,6 +72,10 @@ class CoordinatorRuntime(Generic[M]):
         """Return all shards, in any state."""
         return list(self._shards.values())
 
+    def find(self, index: int) -> Shard[M] | None:
+        """Return a partition's shard, or None if the partition is not open here."""
+        return self._shards.get(index)
+
     def shard(self, index: int) -> Shard[M]:
         """Return a partition's shard. Raises ClientFault NOT_COORDINATOR if the partition is not open here."""
         shard = self._shards.get(index)

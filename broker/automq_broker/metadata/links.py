@@ -151,6 +151,8 @@ class LinkedTopic:
     """Whether the user has stated that no producer writes to the source."""
     deadline_ms: int = 0
     """When an unfinished promotion is given up."""
+    has_failed_over: bool = False
+    """Whether the topic is or was cut without asking the source, whose later records then differ. `change_of` sets it."""
     cut_offsets: tuple[int, ...] = ()
     """By partition index: the sealed end, or NOT_SEALED. Only `SealPartitions` sets them."""
     caught_up_ms: tuple[int, ...] = ()
@@ -274,7 +276,9 @@ class MarkCaughtUp(Command[None]):
 
 def change_of(topic: TopicRow, present: LinkedTopic, wanted: LinkedTopic) -> TopicChange:
     """Return the change from a topic's `present` row to `wanted`, which `dataclasses.replace` derived from it."""
-    row = replace(wanted, attempt=present.attempt + 1, cut_offsets=(), caught_up_ms=())
+    stays = present.has_failed_over and wanted.state is TopicState.PROMOTED
+    has_failed_over = stays or wanted.state is TopicState.FAILING_OVER
+    row = replace(wanted, attempt=present.attempt + 1, has_failed_over=has_failed_over, cut_offsets=(), caught_up_ms=())
     return TopicChange(topic_id=topic.topic_id, expected_state=present.state, row=row)
 
 
@@ -282,6 +286,12 @@ def moving_groups(link_name: str, group_ids: Iterable[str], now_ms: int) -> SetC
     """Return the command that records groups as moved. The link never changes a moved group's offsets again."""
     upserts = dict.fromkeys(group_ids, str(now_ms))
     return SetConfigs(resource_type=ResourceType.BROKER, resource_name=groups_resource(link_name), upserts=upserts)
+
+
+def following_groups(link_name: str, group_ids: Iterable[str]) -> SetConfigs:
+    """Return the command that makes moved groups followed again."""
+    deletes = tuple(group_ids)
+    return SetConfigs(resource_type=ResourceType.BROKER, resource_name=groups_resource(link_name), deletes=deletes)
 
 
 def recording_acls(link_name: str, added: Iterable[str] = (), removed: Iterable[str] = ()) -> SetConfigs:

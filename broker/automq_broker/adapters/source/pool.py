@@ -20,6 +20,7 @@ from automq_broker.kafka_client.sasl import Login, log_in
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.source import (
+    LINK_CLIENT_ID,
     SourceError,
     SourceLoginFailed,
     SourceUnavailable,
@@ -32,7 +33,7 @@ from automq_broker.wire.frames import WireError
 from automq_broker.wire.schema import Message
 
 _PROFILE: Final = ClientProfile(
-    client_id="automq-link",
+    client_id=LINK_CLIENT_ID,
     versions={
         "Produce": (3, 9), "Fetch": (11, 13), "ListOffsets": (4, 6), "Metadata": (7, 12), "OffsetCommit": (2, 8),
         "OffsetFetch": (3, 8), "FindCoordinator": (1, 4), "DescribeGroups": (0, 5), "ListGroups": (0, 5),

@@ -8,6 +8,9 @@ always waits for commits that were sent before it.
 Checks: with `require_stable`, an offset that an open transaction may still change gets UNSTABLE_OFFSET_COMMIT, and
 clients retry. A member of the consumer protocol must send its current epoch (STALE_MEMBER_EPOCH).
 
+While a link follows the group, a request that names partitions gets COORDINATOR_LOAD_IN_PROGRESS, so that no consumer
+starts from an offset that is not final. Tools, which ask for all topics, and other clusters' links get the offsets.
+
 Differences from Kafka: versions 2-7 repeat the error in every partition if the coordinator is elsewhere, loading or not
 available.
 """
@@ -21,6 +24,7 @@ from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.groups.record_values import NO_TOPIC_ID, CommittedOffset
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.source import LINK_CLIENT_ID
 from automq_broker.wire.apis.k09_offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -96,6 +100,8 @@ def _group(asked: OffsetFetchRequestGroup, is_stable_wanted: bool, context: "Req
 
     request = messages.FetchRequest(asked.group_id, names, is_stable_wanted, asked.member_id, asked.member_epoch)
     try:
+        if names is not None and context.client_id != LINK_CLIENT_ID:
+            context.services.groups.admit(asked.group_id, is_join=False)
         return context.services.groups.fetch(request, respond)
     except ClientFault as fault:
         return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=_refusal(fault, asked.group_id, context))

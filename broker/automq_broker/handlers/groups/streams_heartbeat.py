@@ -58,6 +58,8 @@ def handle(
             raise ClientFault(ErrorCode.GROUP_AUTHORIZATION_FAILED)
         beat = _heartbeat(request, context)
         _check(request)
+        if beat.epoch == JOINS:
+            context.services.groups.admit(request.group_id, is_join=True)
         answer = context.services.groups.ask(on_heartbeat, request.group_id, beat, lambda answer: answer)
     except ClientFault as fault:
         return k88.StreamsGroupHeartbeatResponse(error_code=fault.code, error_message=fault.message or None)
