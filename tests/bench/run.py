@@ -40,6 +40,7 @@ from bench.rows import (
     steady,
     sustained,
     throughput,
+    zones,
 )
 from bench.rows import batches as rows_batches
 from bench.rows import cluster as rows_cluster
@@ -112,6 +113,7 @@ CLUSTER_ROWS: dict[str, Measure] = {
     "broker_added": growth.broker_added,
     "metadata": growth.metadata,
     "read_replica": racks.read_replica,
+    "zones": zones.zones,
     "scaling": rows_cluster.scaling,
     "end_txn": rows_transactions.end_txn,
 }

@@ -16,7 +16,8 @@ import org.apache.kafka.common.serialization.*;
  * <p>Each line of standard input describes one run, so that one warm JVM serves many runs. A line has tab-separated
  * key=value pairs: topic, partitions, producers, groups, rate (records per second), size, warm.ms, window.ms, drain.ms,
  * and client properties with the prefix "client.". With consumer.bootstrap.servers, the consumers read from another
- * cluster. The program prints "window" at the start and at the end of the measured
+ * cluster. With zones=a,b,c and ids=TEXT, the producers are spread over the zones, each group has a member in every zone,
+ * and each client.id contains TEXT and the zone. The program prints "window" at the start and at the end of the measured
  * window, and then one JSON object. It exits with status 1 if a send fails or a consumer gets a record out of order.
  */
 public class Applications {
@@ -26,6 +27,7 @@ public class Applications {
     final Map<String, String> options = new HashMap<>();
     final Map<String, Object> clientProperties = new HashMap<>();
     final String topic;
+    final String[] zones;
     final int partitions, producers, groups;
     final Histogram ackLatency = new Histogram(), deliveryLatency = new Histogram();
     final AtomicLong acked = new AtomicLong();
@@ -45,7 +47,8 @@ public class Applications {
         producers = option("producers");
         groups = option("groups");
         readByGroup = new AtomicLongArray(groups);
-        ready = new CountDownLatch(producers + groups);
+        zones = options.getOrDefault("zones", "").split(",");
+        ready = new CountDownLatch(producers + groups * zones.length);
     }
 
     public static void main(String[] arguments) throws Exception {
@@ -64,7 +67,7 @@ public class Applications {
     }
 
     String run() throws InterruptedException {
-        List<Thread> consumerThreads = start(groups, this::consume), producerThreads = start(producers, this::produce);
+        List<Thread> consumerThreads = start(groups * zones.length, this::consume), producerThreads = start(producers, this::produce);
         if (!ready.await(TIMEOUT.toSeconds(), TimeUnit.SECONDS)) throw new IllegalStateException("the clients are not ready");
         Thread.sleep(option("warm.ms"));
 
@@ -100,6 +103,13 @@ public class Applications {
         return threads;
     }
 
+    Map<String, Object> propertiesOf(String role, int number) {
+        var properties = new HashMap<>(clientProperties);
+        String zone = zones[number % zones.length];
+        if (!zone.isEmpty()) properties.put("client.id", role + number + "&" + options.get("ids") + "&automq_az=" + zone);
+        return properties;
+    }
+
     long readBySlowest() {
         long least = Long.MAX_VALUE;
         for (int group = 0; group < groups; group++) least = Math.min(least, readByGroup.get(group));
@@ -112,7 +122,7 @@ public class Applications {
         var filler = new byte[option("size")];
         random.nextBytes(filler);
         double intervalNs = 1e9 * producers / option("rate");
-        try (var producer = new KafkaProducer<>(clientProperties, new ByteArraySerializer(), new ByteArraySerializer())) {
+        try (var producer = new KafkaProducer<>(propertiesOf("producer", producerNumber), new ByteArraySerializer(), new ByteArraySerializer())) {
             producer.partitionsFor(topic);
             ready.countDown();
             ready.await();
@@ -137,9 +147,10 @@ public class Applications {
         if (isMeasuring) ackLatency.add(System.nanoTime() - sentNs);
     }
 
-    /** The only member of a group. The topic is new, so the default position, its end, must be offset 0. */
-    void consume(int group) {
-        var properties = new HashMap<>(clientProperties);
+    /** A member of a group. The topic is new, so the default position, its end, must be offset 0. */
+    void consume(int member) {
+        int group = member / zones.length;
+        var properties = propertiesOf("consumer", member);
         if (options.containsKey("consumer.bootstrap.servers"))
             properties.put("bootstrap.servers", options.get("consumer.bootstrap.servers"));
         properties.put("group.id", topic + "-" + group);
@@ -147,7 +158,7 @@ public class Applications {
         var leastNumbers = new long[partitions][producers];
         try (var consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(List.of(topic));
-            while (consumer.assignment().size() < partitions) consumer.poll(Duration.ofMillis(20));
+            while (consumer.assignment().size() != partitions / zones.length) consumer.poll(Duration.ofMillis(20));
             for (TopicPartition partition : consumer.assignment()) consumer.position(partition, TIMEOUT);
             ready.countDown();
             while (isConsuming) {
