@@ -1,10 +1,10 @@
 """Relay cores on a simulated clock, joined by simulated links and a bucket with seeded faults.
 
-    world = World(seed=1)
-    client, broker = world.connect(0, 1)
-    client.send(b"...")
-    world.run(2)
-    assert broker.received == client.sent
+world = World(seed=1)
+client, broker = world.connect(0, 1)
+client.send(b"...")
+world.run(2)
+assert broker.received == client.sent
 """
 
 import heapq
@@ -113,7 +113,11 @@ class Bucket:
         self._world.after(self._delay_s(0.1), partial(end, bool(self.outage) or self._is_faulty()))
 
     def get(self, key, start, end, done):
-        data = None if self.outage or self.gets_fail or key not in self.objects else bytearray(self.objects[key][start:end])
+        data = (
+            None
+            if self.outage or self.gets_fail or key not in self.objects
+            else bytearray(self.objects[key][start:end])
+        )
         if data and self._is_faulty():
             data[self._world.rng.randrange(len(data))] ^= 1
         elif data and self._is_faulty():
@@ -151,7 +155,11 @@ class Wire:
     def _deliver(self):
         if self.is_cut:
             return
-        size = 0 if self.is_frozen else self._world.rng.choice([len(self._buffer), self._world.rng.randint(1, len(self._buffer))])
+        size = (
+            0
+            if self.is_frozen
+            else self._world.rng.choice([len(self._buffer), self._world.rng.randint(1, len(self._buffer))])
+        )
         data = self._buffer[:size]
         del self._buffer[:size]
         if self._buffer:
@@ -174,7 +182,12 @@ class World:
         self._events = []
         self._numbers = itertools.count()
         self.bucket = Bucket(self)
-        defaults = {"batch_interval_s": 0.2, "bucket_timeout_s": 1.5, "direct_bytes_per_s": MIB, "memory_bytes": 256 * MIB}
+        defaults = {
+            "batch_interval_s": 0.2,
+            "bucket_timeout_s": 1.5,
+            "direct_bytes_per_s": MIB,
+            "memory_bytes": 256 * MIB,
+        }
         self.config = RelayConfig(**defaults | config)
         self.switches = [Switch(self.config, self.bucket, lambda: self.now, f"relay/{number}/") for number in range(3)]
         self.brokers = []
@@ -215,7 +228,9 @@ class World:
         while self._events[0][0] <= end:
             self.now, _, action = heapq.heappop(self._events)
             action()
-            self.peak_bytes = max(self.peak_bytes, *(each.incoming_bytes + each.outgoing_bytes for each in self.switches))
+            self.peak_bytes = max(
+                self.peak_bytes, *(each.incoming_bytes + each.outgoing_bytes for each in self.switches)
+            )
         self.now = end
 
     def sent_bytes(self, path):

@@ -103,11 +103,14 @@ def _config(settings: Settings) -> RelayConfig:
 
 
 def _open_bucket(settings: Settings) -> Bucket:
-    """Open the bucket without contacting it: a relay also works while the bucket is down."""
+    """Open the bucket without contacting it: a relay also works while the bucket is down.
+
+    COST: SHA-256 would double the relay's CPU time. The receiver verifies a CRC-32C that it gets on the link instead.
+    """
     timeout_s = _REQUEST_TIMEOUTS * settings.relay.bucket_timeout_ms / 1000
     lanes = BucketConcurrency(readers=_READERS, writers=PUTS_MAX, timeout_s=timeout_s)
     try:
-        return open_bucket(settings.relay.bucket or settings.bucket_uri, lanes)
+        return open_bucket(settings.relay.bucket or settings.bucket_uri, lanes, hashes_puts=False)
     except (BucketDenied, BucketUnavailable) as error:
         raise Refused(f"the bucket cannot be opened: {error}") from error
 

@@ -1,7 +1,11 @@
 """Three zones with keyed Java producers and a consumer group: bytes between zones, latency and the relays' costs.
 
-Each zone has a broker, a relay, a producer and a member of the group. The bucket is an S3 server behind a proxy that adds
-the latency of S3. The lanes take turns, and a lane without the relay uses the same brokers through the opt-out.
+Each zone has a broker, a relay, a producer and a member of the group. The relays' objects and the WAL in S3 are on an
+S3 server behind a proxy that adds the latency of S3. The lanes take turns, and a lane without the relay uses the same
+brokers through the opt-out.
+
+The S3 server shares the machine, and needs about 20 s of CPU for a GB with checksums. The brokers therefore upload to a
+directory in memory, and the lanes with the WAL in S3 carry a third of the load.
 """
 
 import itertools
@@ -22,7 +26,8 @@ from fakes.processes.kafka_peer import missing_tools
 from fakes.processes.zoned_cluster import ZONES, ZonedCluster, metric
 from fakes.storage.seaweed import seaweed
 
-_RECORDS_PER_S, _RECORD_BYTES, _PARTITIONS = 30_000, 1000, 18
+_RECORDS_PER_S = {"disk": 30_000, "s3": 10_000}
+_RECORD_BYTES, _PARTITIONS = 1000, 18
 _WARM_MS, _WINDOW_MS = 3000, 12_000
 _BROKER_SETTINGS = {"s3.wal.capacity": str(256 << 20), "offsets.topic.num.partitions": "3"}
 
@@ -74,12 +79,13 @@ def zones(bench: Bench) -> list[Row]:
 def _clusters(bench: Bench) -> Iterator[dict[str, ZonedCluster]]:
     with ExitStack() as stack:
         data = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY, prefix="bench-bucket-")))
-        server = stack.enter_context(seaweed(data))
+        server = stack.enter_context(seaweed(data / "s3"))
         stack.enter_context(server.environment())
         store = replace(server, endpoint=stack.enter_context(reached_over(FAR_WITH_WRITES, server.endpoint)))
         clusters = {}
-        for wal, settings in (("disk", {}), ("s3", {"s3.wal.path": "s3"})):
-            cluster = ZonedCluster(bench.new_directory(), bucket=store.uri(prefix=wal), settings=_BROKER_SETTINGS | settings)
+        for wal, own in (("disk", {}), ("s3", {"s3.wal.path": store.uri(prefix="wal")})):
+            settings = _BROKER_SETTINGS | own | {"automq.relay.bucket": store.uri(prefix=f"relays-{wal}")}
+            cluster = ZonedCluster(bench.new_directory(), bucket=str(data / wal), settings=settings)
             clusters[wal] = stack.enter_context(cluster.running())
         for broker in clusters["disk"].brokers:
             wait_zeroed(broker)
@@ -102,13 +108,15 @@ class _Sample:
         cpu_s = sum(relay.process.cpu_seconds() for relay in cluster.relays if relay.process)
         metrics = "".join(relay.get("/metrics")[1] for relay in cluster.relays)
         rows = [row for broker in cluster.brokers for row in broker.status()["connections"]]
-        return cls(sockets, {int(row["peer"].rpartition(":")[2]): zone_hint(row["client_id"]) for row in rows}, metrics, cpu_s)
+        return cls(
+            sockets, {int(row["peer"].rpartition(":")[2]): zone_hint(row["client_id"]) for row in rows}, metrics, cpu_s
+        )
 
 
 def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figures:
     cluster.make_topic(topic, [1 + index % len(ZONES) for index in range(_PARTITIONS)])
     clients, samples = bench.java_clients(), list[_Sample]()
-    rate = int(_RECORDS_PER_S * min(1, bench.scale))
+    rate = int(_RECORDS_PER_S[lane.wal] * min(1, bench.scale))
     options = {
         "topic": topic, "partitions": _PARTITIONS, "producers": len(ZONES), "groups": 1, "rate": rate, "size": _RECORD_BYTES,
         "warm.ms": _WARM_MS, "window.ms": int(_WINDOW_MS * bench.scale), "drain.ms": 20_000,
@@ -134,7 +142,9 @@ def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figure
         figures["carried MB/s"] = carried / 1e6 / result["seconds"]
         figures["direct"] = 100 * (1 - grown("automq_relay_bytes_total", "bucket") / carried)
         figures["CPU s/GB"] = (last.relay_cpu_s - first.relay_cpu_s) / (carried / 1e9)
-        figures["peak MiB"] = max(relay.process.rss_peak_bytes() for relay in cluster.relays if relay.process) / (1 << 20)
+        figures["peak MiB"] = max(relay.process.rss_peak_bytes() for relay in cluster.relays if relay.process) / (
+            1 << 20
+        )
         for op in ("put", "get", "delete"):
             figures[f"{op}/s"] = grown("automq_relay_bucket_requests_total", op) / result["seconds"]
             figures[f"{op}/GB"] = grown("automq_relay_bucket_requests_total", op) / (carried / 1e9)
@@ -187,6 +197,6 @@ def _relay_rows(relayed: list[Figures], direct: list[Figures]) -> list[Row]:
 def _lane_row(name: str, rounds: list[Figures]) -> Row:
     samples = {figure: _column(rounds, figure) for figure in rounds[0]}
     return Row(
-        figure=f"{name}: ack p50", unit="ms", ours=middle(samples["ack p50"]), value=middle(samples["ack p99"]),
+        figure=f"lane {name}: ack p50", unit="ms", ours=middle(samples["ack p50"]), value=middle(samples["ack p99"]),
         value_unit=" ms p99", samples=samples, notes=[", ".join(f"{figure} {middle(each):.4g}" for figure, each in samples.items())],
     )  # fmt: skip

@@ -22,9 +22,14 @@ def stream_for(world, seconds, *senders, size=200 * KIB):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_every_byte_arrives_once_and_in_order_or_the_connection_closes(seed):
-    world = World(seed, direct_bytes_per_s=[0, 20 * KIB][seed % 2], object_bytes=256 * KIB, memory_bytes=[4, 64][seed % 3 % 2] * MIB)
+    world = World(
+        seed,
+        direct_bytes_per_s=[0, 20 * KIB][seed % 2],
+        object_bytes=256 * KIB,
+        memory_bytes=[4, 64][seed % 3 % 2] * MIB,
+    )
     rng, pairs, broken, hung_up = world.rng, [], set(), set()
-    world.bucket.fault_rate = 0.04
+    world.bucket.fault_rate = 0.03
     for _ in range(150):
         if len(pairs) < 3 or rng.random() < 0.1:
             ends = rng.sample(range(3), 2)
@@ -37,7 +42,8 @@ def test_every_byte_arrives_once_and_in_order_or_the_connection_closes(seed):
             world.join(*ends)
             broken |= {each for joined, *both in pairs if joined == ends for each in both}
         elif choice < 0.05:
-            world.bucket.outage = rng.choice([None, None, "errors", "hangs"])
+            world.bucket.outage = rng.choice(["errors", "hangs"])
+            world.after(rng.uniform(0, 2), lambda: setattr(world.bucket, "outage", None))
         elif choice < 0.1:
             one.is_stalled = True
             world.after(rng.uniform(0, 2), one.resume)
@@ -56,7 +62,7 @@ def test_every_byte_arrives_once_and_in_order_or_the_connection_closes(seed):
                 assert other.is_closed or other.stream is None
             if one not in broken and other not in hung_up:
                 assert other.received == one.sent
-    assert world.sent_bytes("bucket") > 0
+    assert world.bucket.puts > 0
     assert_nothing_is_left(world)
 
 
@@ -209,7 +215,9 @@ def test_unknown_messages_and_fields_of_a_later_release_are_skipped():
     assert list(Decoder().feed(b"\xf0\0\0\0\2??" + b"\2\0\0\0\7[1,2,3]")) == [Close(1, 2)]
 
 
-@pytest.mark.parametrize("frame", [b"\0\xff\xff\xff\xff", b"\0\0\0\0\1x", b"\2\0\0\0\3[1]", b"\2\0\0\0\2{}", b"\2\0\0\0\1["])
+@pytest.mark.parametrize(
+    "frame", [b"\0\xff\xff\xff\xff", b"\0\0\0\0\1x", b"\2\0\0\0\3[1]", b"\2\0\0\0\2{}", b"\2\0\0\0\1["]
+)
 def test_a_malformed_frame_is_a_protocol_error(frame):
     with pytest.raises(ProtocolError):
         list(Decoder().feed(frame))

@@ -76,17 +76,19 @@ def parse_bucket_uri(uri: str) -> DirectoryLocation | S3Location:
             raise Refused(f"bucket URI with the scheme {scheme!r}; allowed are a path, file:///path and s3://bucket")
 
 
-def open_bucket(uri: str, lanes: BucketConcurrency = OBJECT_CONCURRENCY) -> Bucket:
+def open_bucket(uri: str, lanes: BucketConcurrency = OBJECT_CONCURRENCY, *, hashes_puts: bool = True) -> Bucket:
     """Open the bucket that `uri` names. A directory is created; an S3 bucket is not contacted yet.
 
     boto3 and obstore are imported for s3:// only. Raises Refused for a bad URI, and BucketDenied without credentials.
+
+    Without `hashes_puts`, S3 cannot verify what it receives, so the caller must check what it reads back.
     """
     location = parse_bucket_uri(uri)
     if isinstance(location, DirectoryLocation):
         return DirectoryBucket(location.path)
     from automq_broker.adapters.bucket.s3.bucket import open_s3_bucket  # noqa: PLC0415 - 40 MiB that a directory never needs
 
-    return open_s3_bucket(location, lanes=lanes)
+    return open_s3_bucket(location, lanes=lanes, hashes_puts=hashes_puts)
 
 
 def _parse_file(uri: str) -> DirectoryLocation:

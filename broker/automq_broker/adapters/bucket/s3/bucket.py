@@ -9,7 +9,7 @@ two. The single-PUT limit is above the part size so that a stream object slightl
 four.
 
 Integrity: every PUT carries its body's SHA-256 twice, in the signature and as the object's checksum. Without the
-checksum, SeaweedFS stores the truncated body of a sender that died.
+checksum, SeaweedFS stores the truncated body of a sender that died. Only the relay turns this off (`hashes_puts`).
 """
 
 import asyncio
@@ -74,9 +74,12 @@ def open_s3_bucket(
     part_bytes: int = PART_BYTES,
     single_put_bytes: int = SINGLE_PUT_BYTES,
     lanes: BucketConcurrency = OBJECT_CONCURRENCY,
+    hashes_puts: bool = True,
 ) -> "S3Bucket":
     """Open the bucket at `location`, without contacting it. Raises BucketDenied if the credential chain finds nothing."""
-    clients = make_clients(location, connections=_PART_WRITERS + _CONTROLLERS, bulk_timeout_s=lanes.timeout_s)
+    clients = make_clients(
+        location, connections=_PART_WRITERS + _CONTROLLERS, bulk_timeout_s=lanes.timeout_s, hashes_puts=hashes_puts
+    )
     return S3Bucket(location, clients, part_bytes=part_bytes, single_put_bytes=single_put_bytes, lanes=lanes)
 
 

@@ -61,7 +61,11 @@ class S3Clients:
 
 
 def make_clients(
-    location: S3Location, *, connections: int, bulk_timeout_s: float = OBJECT_CONCURRENCY.timeout_s
+    location: S3Location,
+    *,
+    connections: int,
+    bulk_timeout_s: float = OBJECT_CONCURRENCY.timeout_s,
+    hashes_puts: bool = True,
 ) -> S3Clients:
     """Build both clients, without contacting the bucket.
 
@@ -83,7 +87,9 @@ def make_clients(
                 control = _make_control(session, location, region, connections, is_path_style=True)
         return S3Clients(
             control=control,
-            bulk=ReloadingStore(partial(_make_bulk, credentials, location, region, bulk_timeout_s), location.ca_file),
+            bulk=ReloadingStore(
+                partial(_make_bulk, credentials, location, region, bulk_timeout_s, hashes_puts), location.ca_file
+            ),
             credentials=credentials,
             endpoint=re.sub("//.*@", "//", str(location.endpoint)),
         )
@@ -165,15 +171,23 @@ def _follow_no_redirect(context: dict[str, Any], **_: Any) -> None:
 
 
 def _make_bulk(
-    credentials: RenewedCredentials, location: S3Location, region: str, timeout_s: float, authorities: bytes | None
+    credentials: RenewedCredentials,
+    location: S3Location,
+    region: str,
+    timeout_s: float,
+    hashes_puts: bool,
+    authorities: bytes | None,
 ) -> S3Store:
     endpoint = location.endpoint or ""
     config: dict[str, Any] = {
         "region": region,
-        "checksum_algorithm": "SHA256",  # obstore computes this anyway, for the signature
         "virtual_hosted_style_request": not _is_path_style(location),
         "endpoint": endpoint if _is_path_style(location) else _with_bucket(location),
     }
+    if hashes_puts:
+        config["checksum_algorithm"] = "SHA256"  # obstore computes this anyway, for the signature
+    else:
+        config["unsigned_payload"] = True
     if location.sse is not None:
         config["server_side_encryption"] = location.sse
     if location.kms_key_id is not None:
