@@ -136,7 +136,9 @@ def balancer_config(settings: Settings) -> BalancerConfig:
     return BalancerConfig(
         is_enabled=given.autobalancer_controller_enable,
         rules=Rules(
-            aims=tuple(aims[goal] for goal in chosen), moves_max=given.autobalancer_controller_execution_concurrency
+            aims=tuple(aims[goal] for goal in chosen),
+            moves_max=given.autobalancer_controller_execution_concurrency,
+            spreads_zones=given.autobalancer_controller_zone_distribution_enable,
         ),
         pacing=BalancerIntervals(
             interval_s=interval_s,

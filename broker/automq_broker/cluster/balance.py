@@ -4,27 +4,40 @@ The planner is deterministic and works on the goals in priority order. For an un
 brokers above the average to brokers below it, and each move narrows the gap between the two. No move harms a goal of
 higher priority: a met goal stays met, and an unmet goal gets no worse. So repeated planning converges under a constant
 load.
+
+Spreading each topic's leaders over the zones (`zone_spread`) comes last. Moves for the load prefer partitions that keep
+their topic spread. What is still uneven is then corrected by moves and swaps that harm no load goal.
 """
 
+import heapq
 from bisect import bisect_right
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from automq_broker.cluster.zone_spread import ZoneSpread
+
 MOVES_MAX: Final = 50
 _TRIES_MAX: Final = 200
 """The number of a broker's partitions that are tried for one move, the best fit first."""
+_ZONE_TRIES_MAX: Final = 8
+"""The number of partitions, of target brokers and of swap partners that are tried for one move between zones."""
+_ZONE_EFFORT_MAX: Final = 500_000
+"""The number of partitions that one plan may examine for moves between zones. The busiest topics come first."""
+_USABLE_RANGE: Final = 0.75
+"""The part of a traffic goal's range that moves for other goals may use, so that noise does not undo them."""
 
 
 class Goal(StrEnum):
-    """A kind of load that the partition balancer evens out between brokers."""
+    """What the partition balancer evens out: a kind of load between brokers, or each topic's leaders between zones."""
 
     BATCHES = "batches"
     NETWORK_IN = "network-in"
     NETWORK_OUT = "network-out"
     LEADERS = "leaders"
+    ZONES = "zones"
 
 
 _VERBS: Final = {
@@ -64,6 +77,7 @@ class Partition(NamedTuple):
     bytes_out: float = 0.0
     stays: str = ""
     batches_in: float = 0.0
+    topic: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +102,8 @@ class Rules:
 
     aims: tuple[GoalThresholds, ...]
     moves_max: int = MOVES_MAX
+    spreads_zones: bool = False
+    """Whether each topic's leaders are spread over the zones, if the brokers are in at least two."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,6 +161,9 @@ def plan(nodes: Sequence[Node], partitions: Sequence[Partition], rules: Rules) -
         is_full |= end.kind == "full"
         if end.kind != "moved":
             refusals.append(end)
+    if board.spread is not None and (end := _ZonePlanner(board, board.spread).add_moves(moves)).kind != "moved":
+        is_full |= end.kind == "full"
+        refusals.append(end)
     return Plan(moves=tuple(moves), refusals=tuple(refusals), is_full=is_full)
 
 
@@ -160,8 +179,7 @@ def _work_on(board: "_ClusterModel", aim: GoalThresholds, weight: int, moves: li
         return Refusal(aim.goal, "met", board.why_met(aim))
     while not board.is_met(aim, share=0.5):
         if len(moves) >= board.rules.moves_max:
-            reason = f"this plan has reached its limit of moves ({len(moves)}); the next plan continues"
-            return Refusal(aim.goal, "full", reason)
+            return _full(aim.goal, moves)
         move = board.best_move(aim, weight)
         if move is None:
             break
@@ -170,6 +188,10 @@ def _work_on(board: "_ClusterModel", aim: GoalThresholds, weight: int, moves: li
     if board.is_met(aim):
         return Refusal(aim.goal, "moved", "")
     return Refusal(aim.goal, "stuck", board.why_stuck(aim))
+
+
+def _full(goal: Goal, moves: Sequence[Move]) -> Refusal:
+    return Refusal(goal, "full", f"this plan has reached its limit of moves ({len(moves)}); the next plan continues")
 
 
 class _ClusterModel:
@@ -194,6 +216,24 @@ class _ClusterModel:
                 self._movable[partition.node_id][partition.stream_id] = partition
         self._averages = {goal: sum(loads.values()) / max(1, len(loads)) for goal, loads in self._loads.items()}
         self._by_amount: dict[tuple[Goal, int], list[tuple[float, float, int]]] = {}
+        self.spread: ZoneSpread | None = None
+        if rules.spreads_zones and len({node.rack for node in nodes if node.rack}) > 1:
+            leaders = ((each.topic, self.nodes[each.node_id].rack) for each in partitions if each.node_id in self.nodes)
+            self.spread = ZoneSpread((node.rack for node in nodes), leaders)
+
+    def movable(self, node_id: int) -> Iterable[Partition]:
+        """Return the partitions of a broker that may still move in this plan."""
+        return self._movable[node_id].values()
+
+    def leaders(self, node_id: int) -> float:
+        """Return the number of a broker's partitions."""
+        return self._loads[Goal.LEADERS][node_id]
+
+    def zone_change(self, partition: Partition, target: int) -> int:
+        """Return by how many leaders a move makes the partition's topic less evenly spread over the zones."""
+        if self.spread is None:
+            return 0
+        return self.spread.change(partition.topic, self.nodes[partition.node_id].rack, self.nodes[target].rack)
 
     # --- checking goals ---
 
@@ -249,13 +289,22 @@ class _ClusterModel:
         """Return the next move for a goal, or None. It preferably harms no other goal, and never one of higher priority."""
         weightier = self.rules.aims[:weight]
         others = weightier + self.rules.aims[weight + 1 :]
-        for guarded in (others, weightier):
+        attempts = [(others, True), (weightier, True)]
+        if self.spread is not None:
+            attempts.append((weightier, False))
+        for guarded, keeps_spread in attempts:
             for source in self._givers(aim):
                 for target in self._takers(aim, source):
                     for partition in self._fitting(aim, source, target):
+                        if keeps_spread and self.zone_change(partition, target) > 0:
+                            continue
                         if all(self._is_harmless(each, partition, target) for each in guarded):
                             return self._move(aim, partition, target)
         return None
+
+    def keeps_load(self, partition: Partition, target: int, partner: Partition | None) -> bool:
+        """Whether a move, or a swap with a partition of the target, harms no load goal."""
+        return all(self._is_harmless(aim, partition, target, partner) for aim in self.rules.aims)
 
     def apply(self, move: Move) -> None:
         """Apply a move to the model. The partition does not move again in this plan."""
@@ -265,6 +314,8 @@ class _ClusterModel:
             amount = _amount(partition, goal)
             loads[partition.node_id] -= amount
             loads[move.target] += amount
+        if self.spread is not None:
+            self.spread.move(partition.topic, self.nodes[partition.node_id].rack, self.nodes[move.target].rack)
 
     def _givers(self, aim: GoalThresholds) -> list[int]:
         loads, average = self._loads[aim.goal], self._averages[aim.goal]
@@ -313,13 +364,18 @@ class _ClusterModel:
             )
         return self._by_amount[key]
 
-    def _is_harmless(self, aim: GoalThresholds, partition: Partition, target: int) -> bool:
-        """Whether the move leaves a met goal met, or an unmet goal no worse."""
-        loads, amount = self._loads[aim.goal], _amount(partition, aim.goal)
-        giver, taker = loads[partition.node_id], loads[target]
-        if self.is_met(aim):
-            return self._is_in_range(aim, giver - amount) and self._is_in_range(aim, taker + amount)
-        return amount <= giver - taker
+    def _is_harmless(
+        self, aim: GoalThresholds, partition: Partition, target: int, partner: Partition | None = None
+    ) -> bool:
+        """Whether a move, or a swap with `partner`, leaves a met goal met and an unmet goal no worse."""
+        amount = _amount(partition, aim.goal) - (0.0 if partner is None else _amount(partner, aim.goal))
+        giver, taker = self._loads[aim.goal][partition.node_id], self._loads[aim.goal][target]
+        if min(0.0, giver - taker) <= amount <= max(0.0, giver - taker):
+            return True  # the gap between the two brokers does not grow
+        share = 1.0 if aim.goal is Goal.LEADERS else _USABLE_RANGE
+        return all(self._is_in_range(aim, load, share) for load in (giver - amount, taker + amount)) and self.is_met(
+            aim
+        )
 
     def _move(self, aim: GoalThresholds, partition: Partition, target: int) -> Move:
         goal = aim.goal
@@ -327,6 +383,97 @@ class _ClusterModel:
         if goal is not Goal.LEADERS:
             reason += f"; this partition accounts for {_shown(goal, _amount(partition, goal))}"
         return Move(partition=partition, target=target, goal=goal, reason=reason)
+
+
+class _ZonePlanner:
+    """Chooses the moves that spread each topic's leaders over the zones and harm no load goal.
+
+    If a single move would unbalance two brokers, it is paired with a move of a similar partition in the other direction.
+    """
+
+    def __init__(self, board: _ClusterModel, spread: ZoneSpread) -> None:
+        self._board = board
+        self._spread = spread
+        self._effort = 0
+        self._movable: defaultdict[str, dict[int, Partition]] = defaultdict(dict)
+        self._partners: dict[tuple[int, str], list[Partition]] = {}
+
+    def add_moves(self, moves: list[Move]) -> Refusal:
+        """Add moves for the topics that are unevenly spread, and return the outcome."""
+        board, uneven = self._board, self._spread.uneven_topics()
+        if not uneven:
+            return Refusal(Goal.ZONES, "met", "each zone leads its share of each topic")
+        for node_id in board.nodes:
+            for partition in board.movable(node_id):
+                self._movable[partition.topic][partition.stream_id] = partition
+        uneven.sort(key=lambda topic: (-sum(map(_traffic, self._movable[topic].values())), topic))
+        for topic in uneven:
+            while self._effort < _ZONE_EFFORT_MAX and (step := self._next_step(topic)):
+                if moves and len(moves) + len(step) > board.rules.moves_max:
+                    return _full(Goal.ZONES, moves)
+                for move in step:
+                    board.apply(move)
+                    del self._movable[move.partition.topic][move.partition.stream_id]
+                    moves.append(move)
+        if not (left := sorted(self._spread.uneven_topics())):
+            return Refusal(Goal.ZONES, "moved", "")
+        more = f" ({len(left):,} topics are uneven)" if len(left) > 1 else ""
+        obstacle = "its partitions may not move now, or moving them would unbalance the load"
+        return Refusal(Goal.ZONES, "stuck", f"{self._spread.describe(left[0])}{more}, but {obstacle}")
+
+    def _next_step(self, topic: str) -> list[Move]:
+        """Return one move or one swap that makes the topic more even, or nothing."""
+        board, reason = self._board, self._spread.describe(topic)
+        options = list(self._options(topic))
+        for partition, target in options:
+            if board.keeps_load(partition, target, None):
+                return [Move(partition=partition, target=target, goal=Goal.ZONES, reason=reason)]
+        for partition, target in options:
+            if (partner := self._partner(partition, target)) is not None:
+                why = f"swapped with {partition.name}, because {reason}"
+                return [
+                    Move(partition=partition, target=target, goal=Goal.ZONES, reason=reason),
+                    Move(partition=partner, target=partition.node_id, goal=Goal.ZONES, reason=why),
+                ]
+        return []
+
+    def _options(self, topic: str) -> Iterator[tuple[Partition, int]]:
+        """Yield moves that make the topic more even: its quietest partitions, to the brokers with the fewest."""
+        board = self._board
+        if not self._spread.is_uneven(topic):
+            return
+        for zone in sorted({node.rack for node in board.nodes.values()}):
+            brokers = [node.node_id for node in board.nodes.values() if node.rack == zone]
+            helpful = (each for each in self._movable[topic].values() if board.zone_change(each, brokers[0]) < 0)
+            self._effort += len(self._movable[topic]) + len(board.nodes)
+            targets = heapq.nsmallest(_ZONE_TRIES_MAX, brokers, key=board.leaders)
+            for partition in heapq.nsmallest(
+                _ZONE_TRIES_MAX, helpful, key=lambda each: (_traffic(each), -board.leaders(each.node_id))
+            ):
+                self._effort += len(targets)
+                yield from ((partition, target) for target in targets)
+
+    def _partner(self, partition: Partition, target: int) -> Partition | None:
+        """Return a partition of the target broker that can be swapped with this one without harm to its own topic."""
+        board, source = self._board, partition.node_id
+        key = target, board.nodes[source].rack
+        if key not in self._partners:
+            self._partners[key] = [each for each in board.movable(target) if board.zone_change(each, source) <= 0]
+            self._effort += int(board.leaders(target))
+        self._effort += len(self._partners[key])
+        harmless = (
+            each
+            for each in self._partners[key]
+            if each.topic != partition.topic
+            and each.stream_id in self._movable[each.topic]
+            and board.zone_change(each, source) <= 0
+        )
+        similar = heapq.nsmallest(_ZONE_TRIES_MAX, harmless, key=lambda each: abs(_traffic(each) - _traffic(partition)))
+        return next((each for each in similar if board.keeps_load(partition, target, each)), None)
+
+
+def _traffic(partition: Partition) -> float:
+    return partition.bytes_in + partition.bytes_out
 
 
 def _amount(partition: Partition, goal: Goal) -> float:

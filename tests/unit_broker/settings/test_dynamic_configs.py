@@ -21,6 +21,7 @@ from fakes.metadata.meta_world import MetaWorld
 
 # The operator may be newer than its brokers: it changes a setting at run time one release after they take it.
 _FOR_THE_NEXT_OPERATOR = {
+    "autobalancer.controller.zone.distribution.enable",
     "group.consumer.assignment.interval.ms",
     "group.share.assignment.interval.ms",
     "group.streams.assignment.interval.ms",

@@ -82,7 +82,8 @@ Examples:
 def rebalance(client: AdminClient, as_json: bool, is_dry_run: bool) -> None:
     """Balance partitions between the brokers now.
 
-    Balances incoming bytes, outgoing bytes and leader counts. The controller also does this automatically.
+    Balances incoming bytes, outgoing bytes, leader counts and each topic's zones. The controller also does this
+    automatically.
     """
     question = admin.BalanceRequest(is_dry_run=is_dry_run)
     answer = client.at_controller().ask(admin.BALANCE, admin.Balanced, question)

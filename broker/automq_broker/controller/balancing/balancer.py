@@ -215,7 +215,9 @@ class Balancer:
                 stays = f"moved in the last {config.pacing.rest_s:.0f} s"
             name = f"{topic.name}-{stream.partition}"
             batches_in = batches.get(stream.stream_id, 0.0)
-            found.append(Partition(stream.stream_id, name, stream.assigned, bytes_in, bytes_out, stays, batches_in))
+            found.append(
+                Partition(stream.stream_id, name, stream.assigned, bytes_in, bytes_out, stays, batches_in, topic.name)
+            )
         return found
 
     # --- execution ---

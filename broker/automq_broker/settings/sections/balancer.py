@@ -56,6 +56,16 @@ class BalancerSettings(Group):
             "cluster before load arrives."
         ),
     )
+    autobalancer_controller_zone_distribution_enable: bool = boolean(
+        _PREFIX + "zone.distribution.enable",
+        True,
+        update=_CLUSTER,
+        meaning=(
+            "Whether the balancer spreads each topic's leaders over the zones, in proportion to their brokers. "
+            "This has a lower priority than all goals of autobalancer.controller.goals."
+        ),
+        why="On by default, because rack-aware clients need leaders in their own zone.",
+    )
     autobalancer_controller_anomaly_detect_interval_ms: int = long(
         _PREFIX + "anomaly.detect.interval.ms",
         60_000,
