@@ -150,14 +150,14 @@ def _subscribe(batch: ConsumerBatch, beat: ConsumerHeartbeat) -> bool:
 def _updated_subscriber(beat: ConsumerHeartbeat, former: Subscriber | None) -> Subscriber:
     was = Subscriber(client_id="", client_host="") if former is None else former
     if beat.epoch == JOINS:  # null means "none" here, not "unchanged": a static member may be back with other settings
-        was = replace(was, topics=frozenset(), pattern="", assignor=None)
+        was = replace(was, topics=frozenset(), pattern="", assignor=None, rack_id=beat.zone or was.rack_id)
     return Subscriber(
         client_id=beat.client_id,
         client_host=beat.client_host,
         topics=was.topics if beat.topics is None else beat.topics,
         pattern=was.pattern if beat.pattern is None else beat.pattern,
         instance_id=was.instance_id if beat.instance_id is None else beat.instance_id,
-        rack_id=was.rack_id if beat.rack_id is None else beat.rack_id,
+        rack_id=beat.rack_id or was.rack_id or beat.zone,
         rebalance_timeout_ms=was.rebalance_timeout_ms if beat.rebalance_timeout_ms < 0 else beat.rebalance_timeout_ms,
         assignor=was.assignor if beat.assignor is None else beat.assignor,
     )

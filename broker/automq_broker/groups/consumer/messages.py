@@ -21,6 +21,8 @@ class ConsumerHeartbeat:
     client_host: str = ""
     instance_id: str | None = None
     rack_id: str | None = None
+    zone: str | None = None
+    """The zone that the broker found for the client. It serves as the rack of a member that names none."""
     rebalance_timeout_ms: int = -1
     topics: frozenset[str] | None = None
     pattern: str | None = None

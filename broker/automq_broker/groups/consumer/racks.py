@@ -1,4 +1,4 @@
-"""Rack-aware assignment: swaps partitions so that members with a client.rack read from leaders in their own rack.
+"""Rack-aware assignment: swaps partitions so that members with a rack read from leaders in their own rack.
 
 Every member keeps its partition count, because balance takes priority over locality.
 """

@@ -3,11 +3,14 @@ changes.
 
 Topics with the same subscribers are assigned together. Each of their partitions gets ceil(members / partitions)
 members.
+
+If members have racks, the partitions that are led in a rack go to the members of that rack. A rack with too few members
+for that shares its partitions with all members, because balance takes priority over locality.
 """
 
 import heapq
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from automq_broker.groups.modern.partitions import Partitions
@@ -15,10 +18,26 @@ from automq_broker.groups.topic_metadata import Topic
 
 NAME: Final = "simple"
 
-_Holders = dict[tuple[UUID, int], set[str]]
+_RACK_LOAD_MAX: Final = 2
+"""A rack's members take its partitions alone if that is at most this many times the mean number per member."""
+
+_Place = tuple[UUID, int]
+_Holders = dict[_Place, set[str]]
 
 
-def assign(subscriptions: Mapping[str, Sequence[Topic]], former: Mapping[str, Partitions]) -> dict[str, Partitions]:
+class Racks(NamedTuple):
+    """The rack of each member that has one, and of each partition's leader by topic."""
+
+    members: Mapping[str, str]
+    leaders: Mapping[UUID, Sequence[str]]
+
+
+_NO_RACKS: Final = Racks({}, {})
+
+
+def assign(
+    subscriptions: Mapping[str, Sequence[Topic]], former: Mapping[str, Partitions], racks: Racks = _NO_RACKS
+) -> dict[str, Partitions]:
     """Return every member's target assignment, given the subscriptions and the previous targets."""
     subscribers: dict[Topic, list[str]] = {}
     for member_id in sorted(subscriptions):
@@ -29,20 +48,45 @@ def assign(subscriptions: Mapping[str, Sequence[Topic]], former: Mapping[str, Pa
         pools.setdefault(tuple(member_ids), []).append(topic)
     targets: dict[str, dict[UUID, set[int]]] = {member_id: {} for member_id in subscriptions}
     for members, topics in pools.items():
-        for (topic_id, index), holders in _deal(members, topics, former).items():
-            for member_id in holders:
-                targets[member_id].setdefault(topic_id, set()).add(index)
+        places = [(topic.topic_id, index) for topic in topics for index in range(topic.partitions)]
+        for its_members, its_places in _by_rack(members, places, racks):
+            for (topic_id, index), holders in _deal(its_members, its_places, former).items():
+                for member_id in holders:
+                    targets[member_id].setdefault(topic_id, set()).add(index)
     return {name: {key: frozenset(indexes) for key, indexes in target.items()} for name, target in targets.items()}
 
 
-def _deal(members: Sequence[str], topics: Sequence[Topic], former: Mapping[str, Partitions]) -> _Holders:
-    holders: _Holders = {(topic.topic_id, index): set() for topic in topics for index in range(topic.partitions)}
+def _by_rack(
+    members: Sequence[str], places: Sequence[_Place], racks: Racks
+) -> Iterator[tuple[Sequence[str], Sequence[_Place]]]:
+    """Yield sets of members, each with the partitions to divide among them. Every member and partition is in one."""
+    members_in: dict[str | None, list[str]] = {}
+    for member_id in members:
+        members_in.setdefault(racks.members.get(member_id), []).append(member_id)
+    places_in: dict[str, list[_Place]] = {}
+    for topic_id, index in places:
+        places_in.setdefault(racks.leaders[topic_id][index] if racks.members else "", []).append((topic_id, index))
+    shared: list[_Place] = []
+    for rack, led in places_in.items():
+        if len(led) * len(members) <= _RACK_LOAD_MAX * len(places) * len(members_in.get(rack, ())):
+            yield members_in.pop(rack), led
+        else:
+            shared += led
+    if shared:
+        yield members, shared
+    elif members_in:  # these members have no leader in their rack
+        yield sorted(member_id for rest in members_in.values() for member_id in rest), places
+
+
+def _deal(members: Sequence[str], places: Sequence[_Place], former: Mapping[str, Partitions]) -> _Holders:
+    holders: _Holders = {place: set() for place in places}
+    topic_ids = dict.fromkeys(topic_id for topic_id, _ in places)
     sharing = -(-len(members) // len(holders))
     quota, extras = divmod(sharing * len(holders), len(members))
     loads = []
     for member_id in members:
         before = former.get(member_id, {})
-        had = [(topic_id, index) for topic_id, _ in topics for index in sorted(before.get(topic_id, ()))]
+        had = [(topic_id, index) for topic_id in topic_ids for index in sorted(before.get(topic_id, ()))]
         kept = [each for each in had if each in holders and len(holders[each]) < sharing][: quota + (extras > 0)]
         extras -= len(kept) > quota
         for each in kept:

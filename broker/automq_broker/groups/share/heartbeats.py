@@ -88,14 +88,14 @@ def _identify(group: ShareGroup, beat: ShareHeartbeat, config: ShareGroupConfig)
 
 
 def _subscribe(batch: EventBatch[ShareGroup], beat: ShareHeartbeat) -> bool:
-    """Store the member's metadata; return whether its subscription changed."""
+    """Store the member's metadata; return whether its subscription or rack changed."""
     former = batch.group.members.get(beat.member_id)
     was = former or Member()
     topics = was.topics if beat.topics is None else beat.topics
-    member = Member(beat.client_id, beat.client_host, beat.rack_id or was.rack_id, topics)
+    member = Member(beat.client_id, beat.client_host, beat.rack_id or was.rack_id or beat.zone, topics)
     if member != former:
         batch.write(MemberRecord(beat.group_id, beat.member_id, member))
-    return topics != was.topics
+    return topics != was.topics or member.rack_id != was.rack_id
 
 
 def _update_epoch(batch: EventBatch[ShareGroup], *, is_changed: bool) -> None:
@@ -103,7 +103,7 @@ def _update_epoch(batch: EventBatch[ShareGroup], *, is_changed: bool) -> None:
     group, topics = batch.group, batch.context.topics
     if is_changed or group.seen_topics != topics.version:
         group.seen_topics = topics.version
-        seen = fingerprint(group.all_topics(), topics)
+        seen = fingerprint(group.all_topics(), topics, with_racks=any(each.rack_id for each in group.members.values()))
         if is_changed or group.epoch_info is None or seen != group.epoch_info.metadata_hash:
             batch.write(EpochRecord(group.group_id, GroupEpoch(group.epoch + 1, seen)))
 
@@ -119,7 +119,10 @@ def _compute_targets(batch: EventBatch[ShareGroup], config: ShareGroupConfig) ->
         member_id: [known[name] for name in sorted(member.topics) if name in known]
         for member_id, member in group.members.items()
     }
-    for member_id, partitions in assignor.assign(subscriptions, group.targets).items():
+    members = {member_id: member.rack_id for member_id, member in group.members.items() if member.rack_id}
+    leaders = {topic.topic_id: context.topics.racks(name) for name, topic in known.items()} if members else {}
+    racks = assignor.Racks(members, leaders)
+    for member_id, partitions in assignor.assign(subscriptions, group.targets, racks).items():
         if partitions != group.targets.get(member_id):
             batch.write(MemberTargetRecord(group.group_id, member_id, partitions))
     batch.write(TargetRecord(group.group_id, TargetEpoch(group.epoch, context.now.wall_ms)))

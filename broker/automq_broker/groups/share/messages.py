@@ -21,6 +21,8 @@ class ShareHeartbeat:
     client_id: str = ""
     client_host: str = ""
     rack_id: str | None = None
+    zone: str | None = None
+    """The zone that the broker found for the client. It serves as the rack of a member that names none."""
     topics: frozenset[str] | None = None
 
 

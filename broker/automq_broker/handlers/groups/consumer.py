@@ -8,6 +8,8 @@ Checks:
 - The client needs permission on the group, and DESCRIBE on every topic that is named. Topics that match a pattern but
   that the client may not describe are omitted.
 
+Unlike in Kafka, a member without a rack gets the zone of its client id or address as its rack.
+
 The group state machine checks everything else. A response waits until the state that it reports is durable.
 """
 
@@ -98,6 +100,7 @@ def _heartbeat(
         client_host=f"/{context.client_host}",  # Java's address format, which tools expect
         instance_id=request.instance_id,
         rack_id=request.rack_id,
+        zone=context.zone(),
         rebalance_timeout_ms=request.rebalance_timeout_ms,
         topics=None if names is None else frozenset(names),
         pattern=request.subscribed_topic_regex,

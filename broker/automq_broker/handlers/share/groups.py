@@ -67,6 +67,7 @@ def heartbeat(
         client_id=context.client_id,
         client_host=f"/{context.client_host}",  # Java's address format, which tools expect
         rack_id=request.rack_id,
+        zone=context.zone(),
         topics=None if names is None else frozenset(names),
     )
     try:

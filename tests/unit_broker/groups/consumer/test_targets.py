@@ -57,6 +57,18 @@ def test_partitions_follow_their_leaders_to_another_rack() -> None:
     assert join(bench, "two") == {"one": {A: {1, 2}}, "two": {A: {0, 3}}}
 
 
+def test_the_zone_is_the_rack_of_a_member_that_names_none() -> None:
+    bench = bench_of(a=4)
+    bench.topics.place("a", "xyxy")
+    join(bench, "one", rack_id="x", zone="y")
+    assert join(bench, "two", zone="y") == {"one": {A: {0, 2}}, "two": {A: {1, 3}}}
+    epoch = bench.coordinator.groups["g"].holding("one").epoch
+    assert not bench.ask("beat", ConsumerHeartbeat(group_id="g", member_id="one", epoch=epoch, zone="y")).error
+    assert bench.coordinator.groups["g"].subscribers["one"].rack_id == "x", "later heartbeats omit the rack"
+    join(bench, "two", zone="x")
+    assert bench.coordinator.groups["g"].subscribers["two"].rack_id == "x", "it rejoined from another zone"
+
+
 def test_a_group_without_racks_does_not_notice_moves() -> None:
     bench = bench_of(a=2)
     join(bench, "one")
