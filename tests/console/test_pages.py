@@ -345,7 +345,7 @@ def test_cost_is_what_the_command_says_and_opens_to_its_formula(page: Page, up: 
     command = [sys.executable, "-m", "automq_broker", "cost", "--ingest", "250MB/s", "--fan-out", "3", "--json"]
     bills = json.loads(run(command))["bills"]
     visit(page, up, "cost")
-    expect(page.get_by_role("link", name="orders")).to_be_visible()
+    expect(rows(page, "Topics").get_by_role("link", name="orders")).to_be_visible()
     expect(page.get_by_text("Published claims")).to_have_count(0)
     press(page, "Estimate a workload")
     page.get_by_label("Ingest").fill("250")
@@ -356,6 +356,23 @@ def test_cost_is_what_the_command_says_and_opens_to_its_formula(page: Page, up: 
     column(page, "Bills", 3).first.get_by_role("button").click()
     storage = next(line["per_month"] for line in bills[0]["lines"] if line["category"] == "storage")
     expect(page.get_by_role("dialog")).to_contain_text(storage["formula"])
+
+
+@thorough
+def test_cost_names_the_clients_that_cross_zones(page: Page, up: UpProcess) -> None:
+    reader = Consumer(
+        {**config(up), "group.id": "far", "client.id": HOSTILE, "client.rack": "elsewhere", "enable.auto.commit": False}
+    )
+    with contextlib.closing(reader):
+        reader.assign([TopicPartition("orders", 0, 0)])
+        assert reader.poll(30).error() is None
+    visit(page, up, "cost")
+    client = rows(page, "Clients that cross zones").filter(has_text="elsewhere (from client.rack)")
+    expect(client).to_contain_text(HOSTILE)
+    expect(client).to_contain_text("No broker is in its zone. Correct the name in client.rack, or run it in a, b.")
+    expect(column(page, "Cross-zone bytes by topic", 1)).to_have_text(["orders"])
+    expect(column(page, "Zone-aware set-ups", 1)).to_contain_text(["Rack-aware clients", "Relay", "Relay, S3 WAL"])
+    assert_accessible(page)
 
 
 @thorough

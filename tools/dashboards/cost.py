@@ -12,10 +12,15 @@ def _calls(kinds: tuple[str, ...]) -> str:
     return f'sum(rate(automq_bucket_requests_total{{$selector,kind=~"{pattern}"}}[$__rate_interval]))'
 
 
+def _largest(subject: str, labels: str) -> str:
+    return f"topk(10, sum by (direction, {labels}) (automq_cross_zone_{subject}_bytes_per_second{{$selector}}))"
+
+
 _PRICES = Prices()
 _COST = f"({_calls(BILLED_AS_PUT)} * $put_price + {_calls(BILLED_AS_GET)} * $get_price) / 1000"
 _DISKS = f"sum(automq_wal_capacity_bytes{{$selector}}) / 1e9 * $disk_price / {MONTH.value}"
 _MACHINES = "count(automq_build_info{$selector}) * $machine_price / 3600"
+_CROSSING = 'sum(rate(automq_zone_bytes_total{$selector,route="cross_zone"}[$__rate_interval])) / 1e9 * $zone_price'
 _GB = "(sum(rate(automq_wal_bytes_total{$selector}[$__rate_interval])) / 1e9)"
 
 COST_PAGE = Dashboard(
@@ -30,6 +35,7 @@ COST_PAGE = Dashboard(
         text_variable("get_price", "$ per 1000 GET", str(_PRICES.get_price.value)),
         text_variable("disk_price", "$ per GB-month of disk", str(_PRICES.disk_price.value)),
         text_variable("machine_price", "$ per broker-hour", str(_PRICES.machine_price.value)),
+        text_variable("zone_price", "$ per GB between zones", str(_PRICES.zone_price.value)),
     ),
     (
         (
@@ -53,6 +59,25 @@ COST_PAGE = Dashboard(
                     ((f"86400 * ({_COST} + {_DISKS} + {_MACHINES})", "$/day"),),
                 ),
                 Panel("GB written per day", "decgbytes", ((f"86400 * {_GB}", "GB/day"),)),
+            ),
+        ),
+        (
+            "Traffic between zones",
+            (
+                Panel("Daily cost of measured cross-zone bytes", "currencyUSD", ((f"86400 * {_CROSSING}", "$/day"),)),
+                Panel(
+                    "Client bytes by route",
+                    "Bps",
+                    ((rate("automq_zone_bytes_total", "direction, route"), "{{direction}} {{route}}"),),
+                ),
+                Panel(
+                    "Topics that cross zones most", "Bps", ((_largest("topic", "topic"), "{{direction}} {{topic}}"),)
+                ),
+                Panel(
+                    "Clients that cross zones most",
+                    "Bps",
+                    ((_largest("client", "client_id, client_zone"), "{{direction}} {{client_id}} in {{client_zone}}"),),
+                ),
             ),
         ),
         (

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from automq_broker.admin.usage import WINDOW_MS
+from automq_broker.admin.zone_usage import zone_traffic
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.contract import admin
 from automq_broker.cost import report
@@ -95,6 +96,7 @@ def _usage(nodes: Sequence[NodeRow], answers: dict[NodeId, DescribeUsageResponse
         wal_disk_bytes=disk_bytes,
         wal_puts_per_s=None if disk_bytes or not reported else per_s(lambda response: response.wal_puts),
         topics=_topics(reported, stored),
+        zone_traffic=zone_traffic(reported, (node.rack for node in nodes if node.rack)),
     )
 
 

@@ -1,11 +1,14 @@
-"""Records this broker's usage for each minute of the last hour: bytes by topic, and bucket requests."""
+"""Records this broker's usage for each minute of the last hour: bytes by topic and by zone, and bucket requests."""
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from automq_broker.admin.zone_usage import describe_zones, zone_samples
+from automq_broker.cluster.zone_traffic import ROWS_MAX, ZoneBytes, ZoneTrafficMeter
+from automq_broker.contract.metrics import Sample
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.ports import Clock
@@ -38,18 +41,26 @@ class _Minute:
     bytes_out: int = 0
     topics_in: Counter[str] = field(default_factory=Counter)
     topics_out: Counter[str] = field(default_factory=Counter)
+    zones: ZoneBytes = field(default_factory=ZoneBytes)
+    """Empty until the minute has ended."""
 
 
 class UsageMeter:
     """Records a broker's traffic and bucket requests for the cost report.
 
     It reads the partitions' own counters, so it adds no work to produce and fetch. `wal_disk_bytes` is 0 for a WAL in a
-    bucket.
+    bucket, and `zones` is None for a broker without a rack.
     """
 
     def __init__(
-        self, partitions: OpenPartitions, requests: Callable[[], Requests], wal_disk_bytes: int, clock: Clock
+        self,
+        partitions: OpenPartitions,
+        requests: Callable[[], Requests],
+        wal_disk_bytes: int,
+        clock: Clock,
+        zones: ZoneTrafficMeter | None = None,
     ) -> None:
+        self._zones = zones
         self._partitions = partitions
         self._requests = requests
         self._wal_disk_bytes = wal_disk_bytes
@@ -66,6 +77,8 @@ class UsageMeter:
             last = self._minutes[-1]
             last.topics_in = Counter(dict(last.topics_in.most_common(TOPICS_MAX)))
             last.topics_out = Counter(dict(last.topics_out.most_common(TOPICS_MAX)))
+            if self._zones is not None:
+                last.zones = self._zones.end_period()
             self._minutes.append(_Minute(self._clock.monotonic(), self._requests()))
 
     def describe(self, request: DescribeUsageRequest) -> DescribeUsageResponse:
@@ -78,7 +91,7 @@ class UsageMeter:
             if (now - minute.began_at) * 1000 >= request.window_ms:
                 break
         after, before = self._requests(), total.requests_before
-        return DescribeUsageResponse(
+        response = DescribeUsageResponse(
             window_ms=max(1, round((now - total.began_at) * 1000)),
             bytes_in=total.bytes_in,
             bytes_out=total.bytes_out,
@@ -91,6 +104,27 @@ class UsageMeter:
                 for name in total.topics_in | total.topics_out
             ],
         )
+        self._describe_zones(total.began_at, response)
+        return response
+
+    def samples(self) -> Iterator[Sample]:
+        """Yield the metrics of traffic between zones. Rates are those of the last full minute and the current one."""
+        if self._zones is not None:
+            began_at = self._minutes[-min(2, len(self._minutes))].began_at
+            recent = DescribeUsageResponse(window_ms=max(1, round((self._clock.monotonic() - began_at) * 1000)))
+            self._describe_zones(began_at, recent)
+            yield from zone_samples(self._zones, recent)
+
+    def _describe_zones(self, since: float, response: DescribeUsageResponse) -> None:
+        if self._zones is None:
+            return
+        total = ZoneBytes()
+        total.add(self._zones.period)
+        for minute in self._minutes:
+            if minute.began_at >= since:
+                total.add(minute.zones)
+        total.keep_largest(ROWS_MAX)
+        describe_zones(total, response)
 
     def _count_open(self) -> None:
         partitions = self._partitions.by_stream.values()

@@ -31,6 +31,7 @@ from automq_broker.admin.pages import build_routes
 from automq_broker.admin.request_meters import RequestMeters
 from automq_broker.admin.share_samples import share_samples
 from automq_broker.admin.token import Token
+from automq_broker.admin.usage import UsageMeter
 from automq_broker.admin.utilisation import Counters, UtilisationMeter
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.assembly.console import BrokerConsole
@@ -112,6 +113,10 @@ class AdminPages:
     def watch_clients(self, receiver: ClientMetricsReceiver) -> None:
         """Add the metrics that clients push to /metrics."""
         self._metrics.add_source(lambda: receiver.samples(self._clock.monotonic()))
+
+    def watch_usage(self, meter: UsageMeter) -> None:
+        """Add the traffic between zones to /metrics."""
+        self._metrics.add_source(meter.samples)
 
     def watch_secrets(self, secrets: SecretFiles) -> None:
         """Add the number of accepted inter-broker secrets to /metrics."""

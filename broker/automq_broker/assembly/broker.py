@@ -113,7 +113,9 @@ class Broker:
             self._device.start_zeroing(running.engine.zeroing_from)
         self._supervisor.start("memory", trim_memory_periodically(self._slabs))
         self._open_handlers(running)
-        cost = build_cost(self._settings, running.engine, self._bucket, self._inter_broker, self._supervisor)
+        cost = build_cost(
+            self._settings, self._services, self._bucket, self._inter_broker, self._supervisor, self._pages.watch_usage
+        )
         self._pages.serve_broker(
             running,
             self.control,

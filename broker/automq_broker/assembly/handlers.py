@@ -11,6 +11,7 @@ from automq_broker.assembly.client_metrics import build_receiver
 from automq_broker.assembly.security import build_authorizer, build_logins
 from automq_broker.assembly.topic_metadata import TopicMetadataView
 from automq_broker.cluster.client_zones import ZoneResolver
+from automq_broker.cluster.zone_traffic import ZoneTrafficMeter
 from automq_broker.controller.node import MetadataNode
 from automq_broker.coordinators.groups import GroupCoordinatorConfig, GroupCoordinators
 from automq_broker.engine.lifecycle.startup import RunningEngine
@@ -140,6 +141,7 @@ def build_services(
         quotas=quotas,
         client_metrics=build_receiver(settings, running.engine.metadata),
         zones=zones,
+        zone_traffic=ZoneTrafficMeter(settings.node.broker_rack) if settings.node.broker_rack else None,
         make_uuid=uuid.uuid4,
         ask_quorum=control.quorum,
     )

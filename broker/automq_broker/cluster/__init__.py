@@ -4,7 +4,8 @@
 - `placement` assigns new partitions to brokers.
 - `rates` turns the bytes and batches in heartbeats into rates. From those, `cluster.balancer_schedule` decides when the
   controller's balancer runs, and `balance` decides which partitions move and why.
-- `client_zones` finds a client's zone.
+- `zone_spread` says whether a topic's leaders are even across zones, for `balance`.
+- `client_zones` finds a client's zone, and `zone_traffic` counts the bytes that cross zones.
 - `utilisation` turns request waiting times into a utilisation figure.
 - `cluster.authentication` authenticates brokers with the shared secret.
 

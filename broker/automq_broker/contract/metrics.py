@@ -302,6 +302,28 @@ BALANCER_UNEVEN = _gauge(
     "goal",
 )
 
+# --- traffic between zones
+ZONE_BYTES = _counter(
+    "automq_zone_bytes_total",
+    "Record bytes exchanged with clients, if broker.rack is set. Directions: produce, fetch. "
+    "Routes: same_zone, cross_zone, relayed, unknown_zone.",
+    "direction",
+    "route",
+)
+CROSS_ZONE_TOPIC_RATE = _gauge(
+    "automq_cross_zone_topic_bytes_per_second",
+    "Record bytes that crossed zones in the last one to two minutes, for the 20 highest rates.",
+    "direction",
+    "topic",
+)
+CROSS_ZONE_CLIENT_RATE = _gauge(
+    "automq_cross_zone_client_bytes_per_second",
+    "Record bytes that crossed zones in the last one to two minutes, for the 20 highest rates.",
+    "direction",
+    "client_id",
+    "client_zone",
+)
+
 # --- recoveries
 RECOVERY_STAGES = Metric(
     "automq_recovery_stage_seconds",

@@ -1,10 +1,10 @@
 """Sizing and cost of an AutoMQ cluster for a workload, with the WAL on disk or in S3."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from automq_broker.contract.admin import Usage
 from automq_broker.contract.capacity import BROKER_CORES
-from automq_broker.cost import line_items
+from automq_broker.cost import line_items, relay
 from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.terms import Term, ceil, given, largest, smallest
@@ -48,9 +48,12 @@ def cores(load: Workload, prices: Prices) -> Term:
 def demands(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> dict[str, Term]:
     """Return, for each resource, how many fully utilised brokers the workload needs."""
     uploads = _UPLOADS + 1 if is_wal_in_bucket else _UPLOADS
-    sent = (load.egress + load.ingest * uploads).named("sent", "MB/s")
+    sent = load.egress + load.ingest * uploads
+    if load.relayed.value:
+        sent += load.relayed  # a relayed byte leaves one more machine, for the bucket
     return {
-        "network": sent / prices.machine_network,
+        **({"its relay": relay.demand(load)} if load.relayed.value else {}),
+        "network": sent.named("sent", "MB/s") / prices.machine_network,
         "WAL throughput": load.ingest / prices.broker_ingest,
         "processing": cores(load, prices) / _BROKER_CORES,
     }
@@ -64,6 +67,13 @@ def sized(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> 
         puts=largest(_IDLE_PUTS, load.ingest / 1000 * _PUTS_PER_GB).named("puts", "1/s"),
         gets=(load.ingest / 1000 * _GETS_PER_GB).named("gets", "1/s"),
     )
+
+
+def sized_by_zone(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> Deployment:
+    """Return a deployment like `sized`, with equally many brokers in every zone."""
+    deployment = sized(load, prices, is_wal_in_bucket=is_wal_in_bucket)
+    per_zone = ceil(deployment.brokers / load.zones).named("brokers_per_zone")
+    return replace(deployment, brokers=per_zone * load.zones)
 
 
 def running(usage: Usage) -> Deployment:
@@ -105,4 +115,5 @@ def _lines(load: Workload, deployment: Deployment, prices: Prices, *wal: Line) -
         *wal,
         line_items.machines(deployment.brokers, prices),
         *line_items.clients(load, prices),
+        *relay.lines(load, deployment.brokers, prices),
     )

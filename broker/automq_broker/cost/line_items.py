@@ -66,9 +66,12 @@ def machines(brokers: Term, prices: Prices) -> Line:
 
 
 def clients(load: Workload, prices: Prices) -> tuple[Line, Line]:
-    """Return the cost of cross-zone traffic of producers and consumers that are spread evenly over the zones."""
-    crossing = ((load.zones - 1) / load.zones).named("other_zone_share")
+    """Return the cost of the producers' and the consumers' traffic between zones."""
+
+    def dollars(crossing: Term | None, all_gb: Term) -> Term:
+        return (all_gb * load.other_zone_share if crossing is None else crossing * MONTH / 1000) * prices.zone_price
+
     return (
-        Line(CostCategory.ZONES, "producers", load.produced * crossing * prices.zone_price, Driver.PRODUCED),
-        Line(CostCategory.ZONES, "consumers", load.consumed * crossing * prices.zone_price, Driver.CONSUMED),
+        Line(CostCategory.ZONES, "producers", dollars(load.crossing_in, load.produced), Driver.PRODUCED),
+        Line(CostCategory.ZONES, "consumers", dollars(load.crossing_out, load.consumed), Driver.CONSUMED),
     )

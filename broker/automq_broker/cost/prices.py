@@ -31,6 +31,7 @@ class Prices:
     disk_speed_price: Term = given("disk_speed_price", 0.04, "$ per MB/s-month", f"EBS gp3; {_LIST}")
     zone_price: Term = given("zone_price", 0.02, "$ per GB", f"between zones, $0.01 at each end; {_LIST}")
     machine_price: Term = given("machine_price", 0.1632, "$ per hour", f"EC2 m7g.xlarge on demand; {_LIST}")
+    machine_cores: Term = given("machine_cores", 4, "", "EC2 m7g.xlarge")
     machine_network: Term = given("machine_network", 234, "MB/s", "baseline of EC2 m7g.xlarge, each direction")
     disk_free_speed: Term = given("disk_free_speed", 125, "MB/s", "what an EBS gp3 volume includes")
     utilisation: Term = given("utilisation", 0.7, "", "assumed: target utilisation of a machine at the mean load")

@@ -1,12 +1,12 @@
 """Builds the report that compares the monthly cloud bills of AutoMQ and Apache Kafka for one workload.
 
-The report also has each topic's share.
+The report also has each topic's share, the set-ups that avoid traffic between zones, and the clients that cause it.
 """
 
 from collections.abc import Iterator, Sequence
 
 from automq_broker.contract.admin import Bill, BillLine, Cost, CostCategory, Figure, TopicCost, TopicUsage, Usage
-from automq_broker.cost import automq, kafka, line_items
+from automq_broker.cost import automq, kafka, line_items, zones
 from automq_broker.cost.claims import claims
 from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
@@ -31,7 +31,9 @@ def of_cluster(usage: Usage, prices: Prices) -> Cost:
 
 
 def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage | None) -> Cost:
-    systems = [*ours, kafka.replicated(load, prices), kafka.tiered(load, prices)]
+    on_kafka = load if usage is None else counted(usage, has_relay=False)
+    systems = [*ours, kafka.replicated(on_kafka, prices), kafka.tiered(on_kafka, prices)]
+    traffic = None if usage is None else usage.zone_traffic
     bills = tuple(_bill(system, load) for system in systems)
     topics = [] if usage is None else [_topic_cost(topic, usage, systems) for topic in usage.topics]
     first = systems[0].name
@@ -42,7 +44,28 @@ def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage |
         unallocated_per_month=max(0.0, bills[0].per_month - sum(topic.per_month[first] for topic in topics)),
         claims=claims(prices),
         notes=tuple(_notes(load, prices, usage, bills)),
+        zone_bills=tuple(_bill(system, load) for system in _zone_systems(load, prices)),
+        zone_topics=() if traffic is None else zones.topic_costs(traffic, prices),
+        zone_clients=() if traffic is None else zones.client_costs(traffic, load, prices),
     )
+
+
+def _zone_systems(load: Workload, prices: Prices) -> list[System]:
+    """Return the set-ups that avoid traffic between zones, each sized for the workload."""
+    if load.zones.value == 1:
+        return []
+    local, relayed = load.with_local_consumers(), load.with_relay()
+    in_bucket = automq.sized_by_zone(relayed, prices, is_wal_in_bucket=True)
+    systems = {
+        ("automq-rack-aware", "Rack-aware clients"): automq.wal_on_disk(
+            local, automq.sized_by_zone(local, prices), prices
+        ),
+        ("automq-relay", "Relay"): automq.wal_on_disk(relayed, automq.sized_by_zone(relayed, prices), prices),
+        ("automq-relay-s3-wal", "Relay, S3 WAL"): automq.wal_in_bucket(relayed, in_bucket, prices),
+        ("kafka-rack-aware", "Kafka, follower fetching"): kafka.replicated(local, prices),
+        ("kafka-tiered-rack-aware", "Kafka, also tiered"): kafka.tiered(local, prices),
+    }
+    return [system._replace(name=name, title=title) for (name, title), system in systems.items()]
 
 
 def _bill(system: System, load: Workload) -> Bill:
@@ -126,14 +149,21 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
         yield "Storage is what the bucket holds now: it grows until retention deletes as much as is produced."
     elif load.ingest.value:
         yield _capacity_note(load, prices, bills[0].brokers)
-    if load.zones.value > 1:
-        yield "Traffic between zones is an estimate for clients that are spread evenly over the zones."
-    _, consumers = line_items.clients(load, prices)
-    if (saved := consumers.dollars.value) >= 1:
-        totals = "; ".join(f"${bill.per_month - saved:,.0f} ({bill.title})" for bill in bills)
+    if usage is not None and usage.zone_traffic is not None:
         yield (
-            f"Consumers that set client.rack save up to ${saved:,.0f} a month on every system: on Kafka by fetching from "
-            f"followers, on AutoMQ in groups with members in every zone. That leaves {totals}."
+            "Traffic between zones is measured, and estimated for clients whose zone is unknown. The first two Kafka "
+            "bills assume that the same bytes cross, including the relayed ones."
+        )
+        if load.relayed.value:
+            yield "The relays' requests, CPU and direct traffic are estimated from the relayed bytes."
+    elif load.zones.value > 1:
+        yield "Traffic between zones is an estimate for clients that are spread evenly over the zones."
+    producers, _ = line_items.clients(load.ignoring_zones(), prices)
+    if (saved := producers.dollars.value) >= 1:
+        yield (
+            "With rack-aware clients and with follower fetching, consumers read within their zone, and producers "
+            f"cross zones because their records have keys. Without keys, rack-aware producers save another ${saved:,.0f} "
+            "a month on these set-ups."
         )
 
 

@@ -1,9 +1,9 @@
 """The workload whose cost is estimated: either described by the user or measured on a cluster."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from automq_broker.contract.admin import Usage
+from automq_broker.contract.admin import Usage, ZoneRates
 from automq_broker.contract.capacity import DEFAULT_BATCH_BYTES
 from automq_broker.cost.terms import Term, given
 
@@ -12,6 +12,8 @@ GB: Final = 1e9
 MONTH_HOURS: Final = given("month_hours", 730, "h", "a twelfth of a year")
 MONTH: Final = given("month", MONTH_HOURS.value * 3600, "s", "730 hours")
 _DEFAULT_BATCH = given("batch_size", DEFAULT_BATCH_BYTES, "B", "assumed: a full batch at Java's default batch.size")
+_NOT_RELAYED = given("relayed", 0, "MB/s", "no relay")
+_LOCAL_CONSUMERS = given("consumed_crossing", 0, "MB/s", "assumed: consumers read within their zone")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +29,30 @@ class Workload:
     zones: Term
     batch_size: Term = _DEFAULT_BATCH
     """The mean size of a record batch in bytes."""
+    crossing_in: Term | None = None
+    crossing_out: Term | None = None
+    """The MB/s that cross zones directly. None for clients that are spread evenly and ignore zones."""
+    relayed: Term = _NOT_RELAYED
+    """The MB/s that relays carry between zones, in both directions."""
+
+    @property
+    def other_zone_share(self) -> Term:
+        """The share of bytes that cross zones if clients and leaders are spread evenly and ignore zones."""
+        return ((self.zones - 1) / self.zones).named("other_zone_share")
+
+    def ignoring_zones(self) -> "Workload":
+        """Return this workload for clients that ignore zones, without a relay."""
+        return replace(self, crossing_in=None, crossing_out=None, relayed=_NOT_RELAYED)
+
+    def with_local_consumers(self) -> "Workload":
+        """Return this workload for consumers that read within their zone. Producers ignore zones."""
+        return replace(self.ignoring_zones(), crossing_out=_LOCAL_CONSUMERS)
+
+    def with_relay(self) -> "Workload":
+        """Return this workload for clients that ignore zones and whose bytes between zones are all relayed."""
+        none = given("not_relayed", 0, "MB/s", "assumed: all clients use the relay")
+        relayed = ((self.ingest + self.egress) * self.other_zone_share).named("relayed", "MB/s")
+        return replace(self, crossing_in=none, crossing_out=none, relayed=relayed)
 
     @property
     def produced(self) -> Term:
@@ -53,13 +79,32 @@ def described(
     )
 
 
-def counted(usage: Usage) -> Workload:
-    """Return the workload of a running cluster: its current rates and stored size."""
-    return Workload(
+def counted(usage: Usage, *, has_relay: bool = True) -> Workload:
+    """Return the workload of a running cluster: its current rates and stored size.
+
+    Without `has_relay`, the relayed bytes count as crossing zones.
+    """
+    load = Workload(
         ingest=counter("ingest", usage.bytes_in_per_s / MB, "MB/s", usage),
         egress=counter("egress", usage.bytes_out_per_s / MB, "MB/s", usage),
         stored=given("stored", usage.stored_bytes / GB, "GB", "the records in the bucket now"),
         zones=given("zones", usage.zones, "", "different values of broker.rack"),
+    )
+    if (traffic := usage.zone_traffic) is None:
+        return load
+
+    def crossing(name: str, rates: ZoneRates) -> Term:
+        known = counter(f"{name}_cross_zone", rates.cross_zone / MB, "MB/s", usage)
+        if not has_relay and rates.relayed:
+            known += counter(f"{name}_relayed", rates.relayed / MB, "MB/s", usage)
+        return known + counter(f"{name}_unknown_zone", rates.unknown_zone / MB, "MB/s", usage) * load.other_zone_share
+
+    relayed = counter("relayed", (traffic.produced.relayed + traffic.consumed.relayed) / MB, "MB/s", usage)
+    return replace(
+        load,
+        crossing_in=crossing("produced", traffic.produced),
+        crossing_out=crossing("consumed", traffic.consumed),
+        relayed=relayed if has_relay else _NOT_RELAYED,
     )
 
 

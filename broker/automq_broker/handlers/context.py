@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from automq_broker.cluster.client_zones import ZoneResolver
+from automq_broker.cluster.zone_traffic import Direction, ZoneTrafficMeter
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.controller.config import Quorum
 from automq_broker.engine.engine import Engine
@@ -247,6 +248,8 @@ class Services:
     client_metrics: ClientMetricsReceiver = field(default_factory=ClientMetricsReceiver)
     zones: ZoneResolver = field(default_factory=ZoneResolver)
     relays: RelayRoutes = field(default_factory=RelayRoutes)
+    zone_traffic: ZoneTrafficMeter | None = None
+    """None if this broker has no broker.rack."""
     creations: dict[str, TopicCreation] = field(default_factory=dict)
     """The automatic topic creations in progress, by topic name."""
 
@@ -293,6 +296,8 @@ class RequestContext:
 
     services: Services
     peer: ClientConnection
+    client_rack: str = ""
+    """The `client.rack` of a Fetch request, for `count_zone_bytes`."""
 
     def zone(self, rack: str | None = None) -> str | None:
         """Return the client's zone, or None if it is unknown. `rack` is the `client.rack` of a request that has one.
@@ -312,6 +317,13 @@ class RequestContext:
         if leader is not None and (address := self.relay_address(leader.node_id)) is not None:
             return replace(leader, host=address[0], port=address[1])
         return leader
+    def count_zone_bytes(self, direction: Direction, topic: str, size_bytes: int) -> None:
+        """Count the record bytes of one topic of this request, by whether they cross a zone."""
+        meter = self.services.zone_traffic
+        if meter is not None and size_bytes:
+            client_id, host = self.client_id, self.client_host
+            zone = self.services.zones.resolve(self.client_rack, client_id, host)
+            meter.count(direction, topic, size_bytes, zone, client_id, self.principal, host, self.peer.is_relayed)
 
     def allows(self, operation: Operation, resource: Resource) -> bool:
         """Whether the client may perform the operation. A denial is written to the audit log.

@@ -35,7 +35,9 @@ Ignored: trailing bytes after the batch that are less than a whole batch, as in 
 from collections.abc import Iterator
 from functools import partial
 from itertools import starmap
+from operator import attrgetter
 
+from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.engine.produce.appender import Done
 from automq_broker.engine.txn_verification import TransactionalProducer
@@ -87,6 +89,7 @@ _COORDINATOR_ERRORS = {
     ErrorCode.CONCURRENT_TRANSACTIONS: ErrorCode.NOT_ENOUGH_REPLICAS,
 }
 _ADMIN_CLIENT_ID = "__admin_client"
+_RECORDS = attrgetter("records")
 
 
 class _PendingResponse(Deferred):
@@ -127,6 +130,9 @@ def handle(request: ProduceRequest, context: RequestContext) -> Deferred | Produ
         answered = response_topic(topic, rows)
         response.responses.append(answered)
         name = _permitted(topic, context)
+        if context.services.zone_traffic is not None:
+            size = sum(map(len, filter(None, map(_RECORDS, topic.partition_data))))  # COST: no Python code per batch
+            context.count_zone_bytes(Direction.PRODUCE, name if isinstance(name, str) else "", size)
         batches = iter(topic.partition_data)
         while (data := _append_usual(name, batches, pending, request, answered)) is not None:
             row = response_row(data.index)

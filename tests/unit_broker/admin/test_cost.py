@@ -6,6 +6,10 @@ from dataclasses import dataclass
 import pytest
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.usage import TOPICS_MAX, Requests, UsageMeter
+from automq_broker.admin.zone_usage import SERIES_MAX
+from automq_broker.cluster.client_zones import UNKNOWN_ZONE, ClientZone, ZoneSource
+from automq_broker.cluster.zone_traffic import ROWS_MAX, Direction, ZoneTrafficMeter
+from automq_broker.contract import metrics
 from automq_broker.cost.prices import Prices
 from fakes.metadata.meta_port import MetaPort
 from fakes.metadata.meta_world import MetaWorld
@@ -22,14 +26,19 @@ class Partition:
 class Broker:
     """Open partitions with their meter."""
 
-    def __init__(self):
+    def __init__(self, zone=None):
+        self.zones = zone and ZoneTrafficMeter(zone)
         self.by_stream = {}
         self.puts = 500
-        self.meter = UsageMeter(self, lambda: Requests(self.puts, 0, 0), 10**9, LoopClock())
+        self.meter = UsageMeter(self, lambda: Requests(self.puts, 0, 0), 10**9, LoopClock(), self.zones)
         self.task = asyncio.ensure_future(self.meter.run())
 
     def on_closed(self, callback):
         self.closed = callback
+
+    def receive(self, size, zone, client_id="app", topic="orders", *, is_relayed=False):
+        found = ClientZone(zone, ZoneSource.ADDRESS) if zone else UNKNOWN_ZONE
+        self.zones.count(Direction.PRODUCE, topic, size, found, client_id, "User:ann", "10.0.0.1", is_relayed)
 
     async def carry(self, seconds, topics=("orders",)):
         """1000 bytes a second into each topic, twice as many out, and a PUT."""
@@ -107,5 +116,45 @@ def test_a_frozen_broker_is_named_and_its_machine_is_paid():
         cost = await report(Broker(), None)
         assert (cost.usage.silent_brokers, cost.bills[0].brokers) == ((1,), 2)
         assert cost.notes[0].startswith("No response from broker 1")
+
+    run_virtual(scenario())
+
+
+def test_bytes_between_zones_are_summed_over_brokers_and_minutes():
+    async def scenario():
+        first, second, without_rack = Broker("zone0"), Broker("zone1"), Broker()
+        for _ in range(10):
+            for broker in (first, second):
+                broker.receive(10_000, "zone0")
+                broker.receive(20_000, "zone2")
+                broker.receive(40_000, "zone2", is_relayed=True)
+                broker.receive(80_000, None)
+            await without_rack.carry(10)
+        traffic = (await report(first, second, without_rack)).usage.zone_traffic
+        expected = {"same_zone": 1000, "cross_zone": 5000, "relayed": 8000, "unknown_zone": 17_000}
+        assert traffic.produced.model_dump() == pytest.approx(expected)
+        assert [(each.topic, round(each.bytes_in_per_s)) for each in traffic.topics] == [("orders", 5000)]
+        clients = [(each.zone, round(each.bytes_per_s)) for each in traffic.clients]
+        assert clients == [(None, 16_000), ("zone2", 4000), ("zone0", 1000)]
+        assert (await report(without_rack)).usage.zone_traffic is None
+
+    run_virtual(scenario())
+
+
+def test_short_lived_client_ids_neither_fill_the_memory_nor_hide_a_large_client():
+    async def scenario():
+        broker = Broker("zone0")
+        for number in range(30 * ROWS_MAX):
+            broker.receive(10, "zone1", "large")
+            broker.receive(100, "zone1", f"once-{number}", f"t{number}")
+        assert max(len(broker.zones.period.addresses), len(broker.zones.period.topics)) <= 10 * ROWS_MAX
+        await asyncio.sleep(100)
+        samples = list(broker.meter.samples())
+        totals = {each.labels: each.value for each in samples if each.metric is metrics.ZONE_BYTES}
+        assert totals["produce", "cross_zone"] == 30 * ROWS_MAX * 110
+        assert len(samples) == len(totals) + 2 * SERIES_MAX
+        assert (metrics.CROSS_ZONE_CLIENT_RATE, pytest.approx(600), ("produce", "large", "zone1")) in samples
+        await asyncio.sleep(100)
+        assert [each.value for each in broker.meter.samples()] == list(totals.values())
 
     run_virtual(scenario())

@@ -17,8 +17,9 @@ from fakes.processes.child_process import free_ports
 def test_the_table_in_the_docs_is_what_its_command_prints(capsys):
     page = (Path(__file__).parents[3] / "docs/operate/cost.md").read_text()
     assert run(re.search(r"automq (cost --ingest .*)", page)[1].split()) == OK
-    rows = [re.split(r" {2,}", line.strip()) for line in capsys.readouterr().out.split("\n\n")[0].splitlines()[2:]]
-    assert len(rows) == 9
+    tables = capsys.readouterr().out.split("\n\n")[:2]
+    rows = [re.split(r" {2,}", line.strip()) for table in tables for line in table.splitlines()[2:]]
+    assert len(rows) == 18
     assert [row for row in rows if f"| {' | '.join(row)} |" not in page] == []
 
 

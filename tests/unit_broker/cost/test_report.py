@@ -5,7 +5,7 @@ import random
 
 import pytest
 from automq_broker.adapters.wal.s3.device import SEGMENT_BYTES_MAX
-from automq_broker.contract.admin import TopicUsage, Usage
+from automq_broker.contract.admin import TopicUsage, Usage, ZoneClientUsage, ZoneRates, ZoneTopicUsage, ZoneTraffic
 from automq_broker.cost import report
 from automq_broker.cost.prices import Prices, parse_prices, prices_file, with_values
 from automq_broker.cost.workload import described
@@ -27,6 +27,30 @@ USAGE = Usage(
         TopicUsage(topic="archive", bytes_in_per_s=0, bytes_out_per_s=0, stored_bytes=3 * 10**12),
         TopicUsage(topic="clicks", bytes_in_per_s=10e6, bytes_out_per_s=30e6, stored_bytes=10**12),
     ),
+)
+
+
+def client(name, direction, zone, zone_source, mb_per_s):
+    who = {"client_id": name, "principal": "User:ann", "address": "10.0.0.1"}
+    return ZoneClientUsage(**who, zone=zone, zone_source=zone_source, direction=direction, bytes_per_s=mb_per_s * 1e6)
+
+
+MEASURED = USAGE.model_copy(
+    update={
+        "zone_traffic": ZoneTraffic(
+            broker_zones=("a", "b", "c"),
+            produced=ZoneRates(same_zone=5e6, cross_zone=5e6, relayed=0, unknown_zone=0),
+            consumed=ZoneRates(same_zone=8e6, cross_zone=6e6, relayed=10e6, unknown_zone=6e6),
+            topics=(ZoneTopicUsage(topic="clicks", bytes_in_per_s=5e6, bytes_out_per_s=6e6),),
+            clients=(
+                client("nameless", "fetch", None, "none", 6),
+                client("keyed", "produce", "a", "address", 5),
+                client("classic", "fetch", "b", "client.id", 3),
+                client("alone", "fetch", "b", "client.rack", 2),
+                client("misspelt", "fetch", "use1-az1", "client.rack", 1),
+            ),
+        )
+    }
 )
 
 
@@ -64,14 +88,24 @@ def test_a_busy_wal_in_the_bucket_pays_for_every_full_segment():
 
 
 def test_consumers_that_stay_in_their_zone_lower_every_bill():
-    assert (
-        cost_of()
-        .notes[-1]
-        .endswith(
-            "$5,658 (AutoMQ); $5,862 (AutoMQ, S3 WAL); $45,787 (Kafka, 3 replicas); $16,627 (Kafka, tiered storage)."
-        )
-    )
+    totals = {bill.system: round(bill.per_month) for bill in cost_of().zone_bills if "rack-aware" in bill.system}
+    assert totals == {"automq-rack-aware": 5899, "kafka-rack-aware": 45_787, "kafka-tiered-rack-aware": 16_627}
+    assert "rack-aware producers save another $3,504" in cost_of().notes[-1]
+    assert cost_of(zones=1).zone_bills == ()
     assert [note for note in cost_of(zones=1).notes if not note.startswith("With batches of")] == []
+
+
+def test_the_relay_costs_less_than_a_tenth_of_kafka_with_its_requests_and_machines():
+    _, relay, in_bucket, kafka, _ = cost_of().zone_bills
+    assert {"PUT for the relay", "GET for the relay", "relay CPU", "relay"} < dollars(relay).keys()
+    assert relay.per_month < in_bucket.per_month < kafka.per_month / 10
+
+
+def test_a_light_load_is_relayed_without_requests():
+    rack_aware, relay, *_ = cost_of(bytes_per_s=0.5e6).zone_bills
+    assert "PUT for the relay" not in dollars(relay)
+    assert dollars(relay)["relay"] == round(2 / 1000 * 730 * 3600 * 2 / 3 * 0.02)
+    assert rack_aware.per_month < relay.per_month
 
 
 @pytest.mark.parametrize(("zones", "expected"), [(1, 0), (2, 7008), (3, 10_512), (6, 10_512)])
@@ -101,7 +135,8 @@ def test_every_formula_gives_its_figure_from_the_inputs_that_are_shown(seed):
         retention_s=10 ** rng.uniform(2, 8),
         zones=rng.randint(1, 4),
     )
-    bills = (*cost.bills, *report.of_cluster(USAGE, Prices()).bills)
+    counted = [report.of_cluster(usage, Prices()) for usage in (USAGE, MEASURED)]
+    bills = [bill for each in (cost, *counted) for bill in (*each.bills, *each.zone_bills)]
     for figure in [
         *(line.per_month for bill in bills for line in bill.lines),
         *(each for bill in bills for each in (bill.per_month_figure, bill.per_gb_figure, *bill.topic_prices.values())),
@@ -129,6 +164,30 @@ def test_a_cluster_pays_what_it_counted_and_topics_what_they_cause():
     assert (archive.per_month["automq"], archive.per_month["kafka"], archive.per_gb) == (69, 1440, None)
     for bill in cost.bills:
         assert clicks.per_month[bill.system] + archive.per_month[bill.system] == pytest.approx(bill.per_month)
+
+
+def test_measured_bytes_between_zones_replace_the_estimate():
+    """1 MB/s between zones is $52.56 a month. Two thirds of the bytes of unknown zones count."""
+    cost = report.of_cluster(MEASURED, Prices())
+    ours, _, kafka, _ = map(dollars, cost.bills)
+    assert (ours["producers"], ours["consumers"], kafka["producers"], kafka["consumers"]) == (263, 526, 263, 1051)
+    assert "PUT for the relay" in ours
+    assert "PUT for the relay" not in {**kafka, **dollars(cost.zone_bills[0])}
+    assert [round(each.per_month) for each in cost.zone_topics] == [578]
+    assert sum(each.per_month for each in cost.zone_clients) == pytest.approx(15 * 52.56)
+
+
+def test_the_clients_that_cost_most_come_first_with_what_to_change():
+    expected = {
+        "keyed": "rack-aware partitioning",
+        "nameless": "Its zone is unknown: set client.rack, append &automq_az=ZONE",
+        "classic": "Set group.protocol=consumer or client.rack",
+        "alone": "Give its group equally many members in every zone",
+        "misspelt": "Correct the name in client.rack, or run it in a, b, c.",
+    }
+    clients = report.of_cluster(MEASURED, Prices()).zone_clients
+    assert [each.client_id for each in clients] == list(expected)
+    assert [each.advice for each in clients if expected[each.client_id] not in each.advice] == []
 
 
 def test_topic_prices_give_each_topics_share_on_every_system():

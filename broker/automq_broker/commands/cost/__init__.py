@@ -115,7 +115,7 @@ def command(
     """Estimate the monthly cost, compared with Apache Kafka.
 
     Shows dollars per month and per GB, by item and by topic, for a running cluster or for the workload given with
-    --ingest.
+    --ingest. Also compares the set-ups that avoid traffic between zones, and names the clients that cause it.
     """
     prices = read_prices(path)
     if print_prices:

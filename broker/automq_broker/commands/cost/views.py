@@ -1,6 +1,6 @@
-"""Formats the tables that `automq cost` prints: monthly bills, cost per topic, published cost claims and formulas."""
+"""Formats the tables that `automq cost` prints: bills, cost per topic and client, published claims and formulas."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import click
 
@@ -10,11 +10,13 @@ from automq_broker.cost.claims import claims
 from automq_broker.cost.prices import Prices
 
 _TOPICS_SHOWN = 20
+_CROSSING_SHOWN = 10
+_KAFKA_BY_ZONE = "kafka-rack-aware"
 _TITLES = {admin.CostCategory.ZONES: "between zones"}
 
 
 def show_cost(cost: admin.Cost, *, as_json: bool, explain: bool) -> None:
-    """Print the bills of all systems side by side, then the most expensive topics."""
+    """Print the bills of all systems side by side, then the most expensive topics and the traffic between zones."""
     if as_json:
         click.echo(cost.model_dump_json(indent=2))
         return
@@ -23,10 +25,20 @@ def show_cost(cost: admin.Cost, *, as_json: bool, explain: bool) -> None:
             f"Over the last {age_text(used.window_s * 1000)}: {size_text(used.bytes_in_per_s)}/s in, "
             f"{size_text(used.bytes_out_per_s)}/s out; stored: {size_text(used.stored_bytes)}; zones: {used.zones}\n"
         )
-    _show_bills(cost.bills)
+    first = cost.bills[0].per_month
+    _show_bills("$ a month", cost.bills, "against the first", lambda bill: _ratio(bill.per_month, first))
+    if kafka := next((bill for bill in cost.zone_bills if bill.system == _KAFKA_BY_ZONE), None):
+        _show_bills(
+            "$ a month, zone-aware",
+            cost.zone_bills,
+            "times below Kafka",
+            lambda bill: _ratio(kafka.per_month, bill.per_month),
+        )
     if cost.topics:
         _show_topics(cost)
-    for bill in cost.bills if explain else ():
+    if used is not None and used.zone_traffic is not None:
+        _show_zones(cost, used.zone_traffic)
+    for bill in (*cost.bills, *cost.zone_bills) if explain else ():
         _explain(bill.title, [(f"{line.category}, {line.title}", line.per_month) for line in bill.lines])
     for note in cost.notes:
         click.echo(note)
@@ -44,16 +56,15 @@ def show_claims(prices: Prices, *, as_json: bool, explain: bool) -> None:
         _explain(each.claim, [("computed", each.computed)])
 
 
-def _show_bills(bills: Sequence[admin.Bill]) -> None:
-    first = bills[0].per_month
+def _show_bills(title: str, bills: Sequence[admin.Bill], compared: str, ratio: Callable[[admin.Bill], str]) -> None:
     rows = [
         *([_TITLES.get(each, each), *(_dollars(_sum(bill, each)) for bill in bills)] for each in admin.CostCategory),
         ["total", *(_dollars(bill.per_month) for bill in bills)],
         ["$ per GB produced", *(_per_gb(bill.per_gb) for bill in bills)],
-        ["against the first", *(f"{bill.per_month / first:.1f}x" if first else "-" for bill in bills)],
+        [compared, *map(ratio, bills)],
         ["brokers", *(str(bill.brokers) for bill in bills)],
     ]
-    print_table("", ("$ a month", *(f"{bill.title} " for bill in bills)), rows)
+    print_table("", (title, *(f"{bill.title} " for bill in bills)), rows)
 
 
 def _show_topics(cost: admin.Cost) -> None:
@@ -75,6 +86,45 @@ def _show_topics(cost: admin.Cost) -> None:
         rows.append(("(others, idle)", "", "", "", "", _dollars(rest), *("" for _ in cost.bills[1:])))
     systems = (f"{bill.title} " for bill in cost.bills)
     print_table("", ("$ a month by topic", "in/s ", "out/s ", "stored ", "$ per GB ", *systems), rows)
+
+
+def _show_zones(cost: admin.Cost, traffic: admin.ZoneTraffic) -> None:
+    routes = (
+        (name, *map(size_text, (rates.same_zone, rates.cross_zone, rates.relayed, rates.unknown_zone)))
+        for name, rates in (("produced", traffic.produced), ("consumed", traffic.consumed))
+    )
+    print_table("", ("per second", "same zone ", "between zones ", "relayed ", "zone unknown "), routes)
+    if topics := cost.zone_topics[:_CROSSING_SHOWN]:
+        rows = (
+            (
+                _printable(each.topic),
+                *map(size_text, (each.bytes_in_per_s, each.bytes_out_per_s)),
+                _dollars(each.per_month),
+            )
+            for each in topics
+        )
+        print_table("", ("between zones, by topic", "in/s ", "out/s ", "$ a month "), rows)
+    if clients := cost.zone_clients[:_CROSSING_SHOWN]:
+        numbers = {advice: str(at) for at, advice in enumerate(dict.fromkeys(each.advice for each in clients), 1)}
+        header = ("between zones, by client", "user", "address", "zone", "direction", "per s ", "$ a month ", "advice ")
+        print_table("", header, ((*_client_row(each), numbers[each.advice]) for each in clients))
+        for advice, number in numbers.items():
+            click.echo(f"{number}. {advice}")
+        click.echo()
+
+
+def _client_row(client: admin.ZoneClientCost) -> tuple[str, ...]:
+    names = (client.client_id or "-", client.principal, client.address, client.zone or "unknown", client.direction)
+    return (*map(_printable, names), size_text(client.bytes_per_s), _dollars(client.per_month))
+
+
+def _printable(name: str) -> str:
+    """Return a name that a client chose, without characters that would control the terminal."""
+    return "".join(each if each.isprintable() else "?" for each in name)
+
+
+def _ratio(amount: float, other: float) -> str:
+    return f"{amount / other:.1f}x" if other else "-"
 
 
 def _explain(title: str, figures: Iterable[tuple[str, admin.Figure]]) -> None:

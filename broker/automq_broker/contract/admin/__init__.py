@@ -73,6 +73,12 @@ from automq_broker.contract.admin.cost import (
     TopicCost,
     TopicUsage,
     Usage,
+    ZoneClientCost,
+    ZoneClientUsage,
+    ZoneRates,
+    ZoneTopicCost,
+    ZoneTopicUsage,
+    ZoneTraffic,
 )
 from automq_broker.contract.admin.deaths import (
     AcceptWalLossRequest,
@@ -248,4 +254,10 @@ __all__ = [
     "UsersRequest",
     "WalLossAccepted",
     "WantedUser",
+    "ZoneClientCost",
+    "ZoneClientUsage",
+    "ZoneRates",
+    "ZoneTopicCost",
+    "ZoneTopicUsage",
+    "ZoneTraffic",
 ]

@@ -53,7 +53,10 @@ class BillLine(Answer):
 class Bill(Answer):
     """The estimated monthly cloud bill for running a workload on AutoMQ or on Apache Kafka."""
 
-    system: str = Field(description="automq, automq-s3-wal, kafka or kafka-tiered.")
+    system: str = Field(
+        description="In `bills`: automq, automq-s3-wal, kafka or kafka-tiered. In `zone_bills`: automq-rack-aware, "
+        "automq-relay, automq-relay-s3-wal, kafka-rack-aware or kafka-tiered-rack-aware."
+    )
     title: str
     brokers: int
     lines: tuple[BillLine, ...]
@@ -86,6 +89,60 @@ class TopicCost(TopicUsage):
     per_gb: float | None = Field(description="Cost per GB produced, in the first bill.")
 
 
+class ZoneRates(Answer):
+    """The record bytes per second between clients and brokers in one direction, by how they travel."""
+
+    same_zone: float = Field(description="With clients in the broker's zone.")
+    cross_zone: float = Field(description="With clients in another zone.")
+    relayed: float = Field(description="Through a relay, including what the relay sent directly.")
+    unknown_zone: float = Field(description="With clients whose zone is unknown, or at brokers that do not measure.")
+
+
+class ZoneTopicUsage(Answer):
+    """A topic's record bytes that cross zones."""
+
+    topic: str
+    bytes_in_per_s: float = Field(description="Produced from another zone.")
+    bytes_out_per_s: float = Field(description="Fetched from another zone.")
+
+
+class ZoneTopicCost(ZoneTopicUsage):
+    """The cost of a topic's record bytes that cross zones."""
+
+    per_month: float
+
+
+class ZoneClientUsage(Answer):
+    """The traffic in one direction of the connections with the same client id, principal and zone."""
+
+    client_id: str
+    principal: str
+    address: str = Field(description="The IP address of one of these connections.")
+    zone: str | None = Field(description="Null if the client's zone is unknown.")
+    zone_source: str = Field(description="client.rack, client.id, address or none.")
+    direction: str = Field(description="produce or fetch.")
+    bytes_per_s: float = Field(description="The record bytes that cross zones, or all of them if the zone is unknown.")
+
+
+class ZoneClientCost(ZoneClientUsage):
+    """The cost of a client's traffic between zones, and how to avoid it."""
+
+    per_month: float = Field(description="If the zone is unknown, an estimate for evenly spread leaders.")
+    advice: str = Field(description="What the client should change.")
+
+
+class ZoneTraffic(Answer):
+    """The measured traffic between clients and brokers, by whether it crosses zones."""
+
+    broker_zones: tuple[str, ...] = Field(description="The broker.rack values of the active brokers.")
+    produced: ZoneRates
+    consumed: ZoneRates
+    topics: tuple[ZoneTopicUsage, ...] = Field(description="The 100 topics with the most bytes between zones.")
+    clients: tuple[ZoneClientUsage, ...] = Field(
+        description="The 100 clients with the most bytes that cross zones or whose zone is unknown."
+    )
+
+
 class Usage(Answer):
     """The measured throughput, stored bytes and S3 request rates of a cluster, on which its cost estimates are based."""
 
@@ -107,6 +164,7 @@ class Usage(Answer):
         description="PUT requests per second for S3 WALs. Null if the WALs are on disks."
     )
     topics: tuple[TopicUsage, ...] = Field(description="The busiest and the largest topics.")
+    zone_traffic: ZoneTraffic | None = Field(default=None, description="Null if no broker has a broker.rack.")
 
 
 class CostClaim(Answer):
@@ -133,6 +191,16 @@ class Cost(Answer):
     )
     claims: tuple[CostClaim, ...]
     notes: tuple[str, ...]
+    zone_bills: tuple[Bill, ...] = Field(
+        default=(),
+        description="The same workload on set-ups that avoid traffic between zones, each sized for it. Empty for one zone.",
+    )
+    zone_topics: tuple[ZoneTopicCost, ...] = Field(
+        default=(), description="Measured cost between zones by topic, most expensive first."
+    )
+    zone_clients: tuple[ZoneClientCost, ...] = Field(
+        default=(), description="Cost between zones by client, most expensive first."
+    )
 
 
 __all__ = [
@@ -146,4 +214,10 @@ __all__ = [
     "TopicCost",
     "TopicUsage",
     "Usage",
+    "ZoneClientCost",
+    "ZoneClientUsage",
+    "ZoneRates",
+    "ZoneTopicCost",
+    "ZoneTopicUsage",
+    "ZoneTraffic",
 ]

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
+from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch.long_poll import LongPoll
@@ -34,13 +35,14 @@ _Topics = list[tuple[FetchTopic, list[Partition]]]
 
 @dataclass(slots=True)
 class _Read:
-    """A Fetch response that was served entirely from memory, with the number of bytes taken from each partition.
+    """A Fetch response that was served entirely from memory, with the number of bytes of each partition and topic.
 
-    Only partitions that have records are counted.
+    Only those that have records are counted.
     """
 
     response: FetchResponse
     sizes: list[tuple[Partition, int]]
+    topic_sizes: list[tuple[str, int]]
     size_bytes: int = 0
     has_open_transaction: bool = False
     """Whether an open transaction holds back a read_committed consumer in some partition."""
@@ -97,9 +99,9 @@ def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _R
     """Read everything that is readable now. Returns None if some partition needs the general path."""
     budget, views = budget_of(request, context), context.services.engine.cache.views
     is_committed = request.isolation_level == Isolation.READ_COMMITTED
-    read = _Read(FetchResponse(), [])
+    read = _Read(FetchResponse(), [], [])
     for topic, partitions in topics:
-        rows = PlainRows(is_read_committed=is_committed)
+        rows, size_before = PlainRows(is_read_committed=is_committed), read.size_bytes
         read.response.responses.append(
             FetchableTopicResponse(topic=topic.topic, topic_id=topic.topic_id, partitions=rows)
         )
@@ -135,6 +137,8 @@ def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _R
                 segments = [memoryview(b"".join(segments))]
             rows.tuples.append((requested.partition, high_watermark, stable, start, size, segments))
             read.sizes.append((partition, size))
+        if read.size_bytes > size_before:
+            read.topic_sizes.append((partitions[0].topic, read.size_bytes - size_before))
     return read
 
 
@@ -183,5 +187,7 @@ def _finished(request: FetchRequest, read: _Read, context: RequestContext) -> Fe
         context.services.fetch_pace.count(_row_count(request), asyncio.get_running_loop().time())
     for partition, size in read.sizes:
         partition.bytes_out += size
+    for topic, size in read.topic_sizes:
+        context.count_zone_bytes(Direction.FETCH, topic, size)
     context.services.engine.reader.tail_bytes_total += read.size_bytes
     return read.response

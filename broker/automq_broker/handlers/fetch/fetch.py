@@ -23,7 +23,7 @@ Differences from Kafka:
 Ignored:
 
 - Fetch sessions (KIP-227). Every response has session id 0, which Kafka allows, so clients send full requests.
-- `rack_id`, unless read replicas are enabled (`handlers.fetch.read_replica`).
+- `rack_id`, except to count traffic between zones and for read replicas (`handlers.fetch.read_replica`).
 - Replica ids, because there are no followers.
 """
 
@@ -32,6 +32,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
+from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.fetch.limits import RequestedRange, bucket_limits, wal_limits
 from automq_broker.engine.fetch.pending_reads import READS_S, HeldReads, wait_for_all
 from automq_broker.engine.partition import Partition
@@ -73,6 +74,7 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     """Return the response, or an awaitable of it if the fetch has to wait."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
+    context.client_rack = request.rack_id
     names = permitted_names(request, context)
     general = partial(fetch_from_anywhere, request, names, context)
     return fast_fetch.answer(request, names, context, poll_deadline(request, context), general)
@@ -121,9 +123,13 @@ def _rotated(entries: list[PartitionFetch], context: RequestContext) -> list[Par
 def _finished(
     response: FetchResponse, entries: list[PartitionFetch], budget: ResponseBudget, context: RequestContext
 ) -> FetchResponse:
+    topic_sizes: dict[str, int] = {}
     for entry in entries:
-        if entry.size_bytes and entry.partition is not None:
-            entry.partition.bytes_out += entry.size_bytes
+        if entry.size_bytes and (partition := entry.partition) is not None:
+            partition.bytes_out += entry.size_bytes
+            topic_sizes[partition.topic] = topic_sizes.get(partition.topic, 0) + entry.size_bytes
+    for topic, size in topic_sizes.items():
+        context.count_zone_bytes(Direction.FETCH, topic, size)
     left_out = next((entry.name for entry in entries[1:] if entry.is_short), None) if budget.is_cut else None
     context.peer.next_fetch_start = _BEHIND if left_out is None and budget.unfilled else left_out
     return response

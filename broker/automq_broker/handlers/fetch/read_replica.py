@@ -17,6 +17,7 @@ import inspect
 from collections import OrderedDict
 from typing import Any, NamedTuple
 
+from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.fetch.pending_reads import (
     READS_S,
     HeldReads,
@@ -325,6 +326,7 @@ async def _fill_all(
                     _fill(row, answer)
                     held.delivered(read)
     context.peer.reserve(taken)
+    context.count_zone_bytes(Direction.FETCH, "", taken - own)  # within the zone, so the topic is not recorded
 
 
 def _postpone(row: PartitionData) -> None:

@@ -45,6 +45,7 @@ def context_of(life: Life, *, is_same_host: bool = False, peer: Any = None) -> R
         authorizer=EverythingAllowed(),
         engine=life.running.engine,
         fetch_pace=FetchPacer(),
+        zone_traffic=None,
         settings=SimpleNamespace(fetch_max_bytes=1 << 30, fetch_max_wait_ms=500),
     )
     return RequestContext(

@@ -22,7 +22,7 @@ const linesOf = (bill, category) => bill.lines.filter((line) => line.category ==
 const amount = (bill, category) => sum(linesOf(bill, category), (line) => line.per_month.value);
 const colour = (at) => `var(--series-${at})`;
 
-export function Bills({ bills }) {
+export function Bills({ bills, title = "Cost of this workload by system", label = "Bills" }) {
   const top = Math.max(...bills.map((bill) => bill.per_month));
   const legend = CATEGORIES.map(
     ([, name], at) => html`<span class="swatch" style=${{ "--colour": colour(at) }}>${name}</span>`,
@@ -41,9 +41,9 @@ export function Bills({ bills }) {
       (_, bill) => perGb(bill),
     ),
   ];
-  return html`<${Card} title="Cost of this workload by system" aside=${legend}>
+  return html`<${Card} title=${title} aside=${legend}>
     ${bills.map((bill) => stackedBar(bill, top))}
-    <${Table} label="Bills" columns=${columns} rows=${bills} />
+    <${Table} label=${label} columns=${columns} rows=${bills} />
   <//>`;
 }
 

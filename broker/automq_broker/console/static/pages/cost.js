@@ -10,9 +10,11 @@ import { Field, Form } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 import { Bills, explained, perGb, perMonth } from "./bills.js";
 import { topicLink } from "./topics.js";
+import { ZoneTraffic } from "./zone-traffic.js";
 
 const [OWN, OTHER] = ["This cluster", "Estimate a workload"];
 const EXAMPLE = { ingest: 100, fanOut: 3, days: 7, zones: 3, batch: 16_384 };
+const BY_ZONE = "Cost of this workload on set-ups that avoid cross-zone traffic";
 const IDLE_BYTES_PER_S = 100_000;
 const IDLE = `This cluster is almost idle, so fixed costs dominate. Choose “${OTHER}” to see the cost under load.`;
 const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch }) => ({
@@ -59,6 +61,8 @@ function Report({ load }) {
       <${Note} text=${cost.usage?.bytes_in_per_s < IDLE_BYTES_PER_S && IDLE} />
       <${Stats} items=${headline(cost)} />
       <${Bills} bills=${cost.bills} />
+      <${ZoneTraffic} cost=${cost} />
+      ${cost.zone_bills?.length > 0 && html`<${Bills} bills=${cost.zone_bills} title=${BY_ZONE} label="Zone-aware set-ups" />`}
       ${cost.usage && byTopic(cost)}
       <${Card} title="Assumptions"><ul class="muted">${cost.notes.map((note) => html`<li>${note}</li>`)}</ul><//>`;
   return html`<${Loaded} poll=${poll} show=${show} />`;

@@ -1,0 +1,43 @@
+"""The cost of the relays, which carry client bytes between zones through the bucket. One runs beside each broker."""
+
+from automq_broker.contract.admin import CostCategory
+from automq_broker.cost import line_items
+from automq_broker.cost.line_items import Driver, Line
+from automq_broker.cost.prices import Prices
+from automq_broker.cost.terms import Term, given, largest, smallest
+from automq_broker.cost.workload import MB, MONTH, MONTH_HOURS, Workload
+
+# All figures of the relay. A source that starts with "assumed" follows from the design, not from a measurement.
+_CPU_PER_GB = given("relay_gb_cpu", 5, "s", "assumed: the design limit, for both relays of a connection together")
+_OBJECT_RATE = given("relay_objects", 5, "1/s", "assumed: a busy relay writes an object every 200 ms")
+_OBJECT_SIZE = given("relay_object_size", (8 << 20) / MB, "MB", "assumed: it writes earlier once 8 MiB are waiting")
+_DIRECT_RATE = given("relay_direct", (1 << 20) / MB, "MB/s", "assumed: a relay uses all that it may send directly")
+_RELAY_CORES = given("relay_cores", 1, "", "a relay has one event loop")
+
+
+def demand(load: Workload) -> Term:
+    """Return how many fully utilised relays the workload needs."""
+    return _cores(load.relayed) / _RELAY_CORES
+
+
+def lines(load: Workload, relays: Term, prices: Prices) -> tuple[Line, ...]:
+    """Return the relays' requests, CPU and direct traffic; nothing if the workload has no relayed bytes."""
+    carried = load.relayed
+    if not carried.value:
+        return ()
+    direct = smallest(carried, relays * _DIRECT_RATE).named("sent_directly", "MB/s")
+    stored = carried - direct
+    by_time = relays * _OBJECT_RATE if stored.value else 0
+    puts = largest(by_time, stored / _OBJECT_SIZE).named("relay_puts", "1/s")
+    readers = (relays * load.other_zone_share).named("relays_in_other_zones")
+    machines = _cores(carried) / prices.utilisation / prices.machine_cores
+    return (
+        line_items.requests("PUT for the relay", puts, prices.put_price)._replace(driver=Driver.TRAFFIC),
+        line_items.requests("GET for the relay", puts * readers, prices.get_price)._replace(driver=Driver.TRAFFIC),
+        Line(CostCategory.MACHINES, "relay CPU", machines * MONTH_HOURS * prices.machine_price, Driver.TRAFFIC),
+        Line(CostCategory.ZONES, "relay", direct * MONTH / 1000 * prices.zone_price, Driver.TRAFFIC),
+    )
+
+
+def _cores(carried: Term) -> Term:
+    return (carried * _CPU_PER_GB / 1000).named("cores_of_relays")

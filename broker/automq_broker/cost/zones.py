@@ -1,0 +1,59 @@
+"""Prices the measured traffic between zones by topic and by client, and says what each client should change."""
+
+from collections.abc import Sequence
+
+from automq_broker.contract.admin import ZoneClientCost, ZoneClientUsage, ZoneTopicCost, ZoneTraffic
+from automq_broker.contract.zones import ZONE_HINT_KEY, ZONE_MAP_CONFIG
+from automq_broker.cost.prices import Prices
+from automq_broker.cost.workload import GB, MONTH, Workload
+
+
+def topic_costs(traffic: ZoneTraffic, prices: Prices) -> tuple[ZoneTopicCost, ...]:
+    """Return the monthly cost of each topic's bytes between zones, the highest first."""
+    return tuple(
+        ZoneTopicCost(**each.model_dump(), per_month=_per_month(each.bytes_in_per_s + each.bytes_out_per_s, prices))
+        for each in traffic.topics
+    )
+
+
+def client_costs(traffic: ZoneTraffic, load: Workload, prices: Prices) -> tuple[ZoneClientCost, ...]:
+    """Return each client's monthly cost and advice, the highest cost first. Without a zone, the cost is an estimate."""
+    shares = ((each, load.other_zone_share.value if each.zone is None else 1.0) for each in traffic.clients)
+    found = [
+        ZoneClientCost(
+            **each.model_dump(),
+            per_month=_per_month(each.bytes_per_s * share, prices),
+            advice=_advice(each, traffic.broker_zones),
+        )
+        for each, share in shares
+        if share
+    ]
+    return tuple(sorted(found, key=lambda each: -each.per_month))
+
+
+def _per_month(bytes_per_s: float, prices: Prices) -> float:
+    return bytes_per_s * MONTH.value / GB * prices.zone_price.value
+
+
+def _advice(client: ZoneClientUsage, broker_zones: Sequence[str]) -> str:
+    is_producer = client.direction == "produce"
+    if client.zone is None:
+        rack = "" if is_producer else "set client.rack, "
+        return (
+            f"Its zone is unknown: {rack}append &{ZONE_HINT_KEY}=ZONE to client.id, or add its address to "
+            f"{ZONE_MAP_CONFIG}."
+        )
+    if client.zone not in broker_zones:
+        source = ZONE_MAP_CONFIG if client.zone_source == "address" else client.zone_source
+        return f"No broker is in its zone. Correct the name in {source}, or run it in {', '.join(broker_zones)}."
+    if is_producer:
+        return "For records without a key, turn on rack-aware partitioning (KIP-1123). With keys, use the relay."
+    if client.zone_source == "client.rack":
+        return (
+            "Give its group equally many members in every zone, with group.protocol=consumer or a rack-aware "
+            "assignor. If it must read all partitions, use the relay."
+        )
+    return (
+        "Set group.protocol=consumer or client.rack, and give its group equally many members in every zone. "
+        "If it must read all partitions, use the relay."
+    )
