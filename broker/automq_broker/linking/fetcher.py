@@ -48,6 +48,7 @@ _BURST_S: Final = 0.1
 _ROUND_S_PER_PARTITION: Final = 20e-6
 """COST: a fetch takes time for each partition, also an idle one, so small fetches of many partitions are spaced out."""
 
+_PARTITIONS_PER_SLICE: Final = 500
 _CORRUPT_READS_MAX: Final = 3
 
 
@@ -269,9 +270,11 @@ class LinkFetcher:
                 continue
             await written  # bounds the unwritten bytes, and overlaps a WAL write with the next fetch
             size = 0
-            for follower, generation in asked:
+            for number, (follower, generation) in enumerate(asked, 1):
                 if follower.generation == generation:
                     size += await self._take(follower, results[follower.key])
+                if not number % _PARTITIONS_PER_SLICE:
+                    await asyncio.sleep(0)
             del results
             written = self._engine.appender.wait_durable()
             self._counters.copied_bytes += size

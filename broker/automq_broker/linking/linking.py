@@ -9,6 +9,7 @@ from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
+from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.linking.copier import Copier
 from automq_broker.linking.fetcher import LinkCounters, LinkFetcher
@@ -22,7 +23,7 @@ from automq_broker.metadata.links import Link, LinkedTopic, TopicState
 from automq_broker.metadata.records import ConfigsChanged, PartitionsAdded, Record, TopicRemoved
 from automq_broker.metadata.rows import LINKS_RESOURCE, NodeStatus, ResourceType
 from automq_broker.ports import PeerDenied, PeerUnavailable
-from automq_broker.source import Source, Sources, TopicPartition
+from automq_broker.source import Source, SourceLoginFailed, Sources, TopicPartition
 from automq_broker.wire.apis.k20020_describe_link_progress import (
     DescribeLinkProgressRequest,
     DescribeLinkProgressResponse,
@@ -92,13 +93,19 @@ class Linking:
             client.close()
 
     def source_of(self, link: Link) -> Source:
-        """Return the shared client of a link's source, which checks the pinned cluster id. Do not keep or close it."""
+        """Return the shared client of a link's source, which checks the pinned cluster id. Do not keep or close it.
+
+        Raises SourceLoginFailed if the link's address or login name is malformed.
+        """
         link = links.link_named(self._engine.metadata.state, link.name) or link
         known, client = self._clients.get(link.name, (None, None))
         if known is None or client is None or _address(known) != _address(link):
-            if client is not None:
-                client.close()
-            client = self.sources.open(*_address(link))
+            try:
+                replaced, client = client, self.sources.open(*_address(link))
+            except Refused as malformed:
+                raise SourceLoginFailed(str(malformed)) from malformed
+            if replaced is not None:
+                replaced.close()
             self._clients[link.name] = link, client
         return client
 
