@@ -57,7 +57,7 @@ async def purged(
             for name, rows in wanted.items()
         ],
     )
-    services: Any = SimpleNamespace(authorizer=EverythingAllowed(), engine=life.running.engine)
+    services: Any = SimpleNamespace(authorizer=EverythingAllowed(), engine=life.running.engine, metadata=life.control)
     context = RequestContext(
         api_version=2,
         client_id="streams",
