@@ -2,11 +2,18 @@
 
 The views and actions do the work.
 
-Reads need the token if one is configured. Changes always need it, so nothing can be changed without a token file.
+Reads need the token if one is configured. Changes always need it, so nothing can be changed without a token file. The
+exception is a single broker's links: for those, a token that `automq link` puts into the data directory is enough.
 Errors are application/problem+json (RFC 9457), each with one line that says what to do.
 """
 
+import contextlib
 import json
+import re
+from pathlib import Path
+from automq_broker.contract.local import LINK_TOKEN_FILE
+from automq_broker.link_control.context import UnknownLink
+from automq_broker.link_control.service import LinkControl
 from collections.abc import Awaitable, Callable
 from functools import cache
 from http import HTTPStatus
@@ -38,7 +45,16 @@ Work = Callable[[Request], admin.Answer | Awaitable[admin.Answer]]
 class ClusterApi:
     """Serves the admin API under /v1 from this broker's metadata. Returns 503 until `serve` is called."""
 
-    def __init__(self, node_id: int, decisions: DecisionLog, token: Token | None, clock: Clock) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        decisions: DecisionLog,
+        token: Token | None,
+        clock: Clock,
+        link_token_file: Path | None = None,
+    ) -> None:
+        self._link_token_file = link_token_file
+        self._links: LinkControl | None = None
         self._node_id = node_id
         self._decisions = decisions
         self._token = token
@@ -67,6 +83,10 @@ class ClusterApi:
         self._actions = ClusterActions(
             metadata, self._decisions, balancer, sweeper, self._clock, configs, self._node_id, ask_quorum
         )
+
+    def serve_links(self, links: LinkControl) -> None:
+        """Start serving the calls about links."""
+        self._links = links
 
     def routes(self) -> Routes:
         """Return a route for every call in the contract, and for the OpenAPI document."""
@@ -97,6 +117,8 @@ class ClusterApi:
         if self._token is None:
             if call.method == "GET":
                 return None
+            if self._link_token_file is not None and call in admin.LINK_CALLS:
+                return _link_refusal(self._link_token_file, request)
             return problem(HTTPStatus.FORBIDDEN, "nothing can be changed: this broker has no automq.admin.token.file")
         if self._token.admits(request.headers.get("authorization", "")):
             return None
@@ -110,11 +132,26 @@ class ClusterApi:
         metadata, actions, cost = self._metadata, self._actions, self._cost
         if metadata is None or actions is None or cost is None:
             raise Retry("the broker is starting and has not loaded the cluster's metadata yet", 1.0)
+        if call in admin.LINK_CALLS:
+            return await self._link_work(call, request)
         if call.question is not None:
             question = call.question.model_validate_json(request.body or b"null")
             return await _act(actions, question)
         _check_query(call, request)
         return await cost.report() if call is admin.COST else self._read(call, request, metadata)
+
+    async def _link_work(self, call: admin.Call, request: Request) -> admin.Answer:
+        if self._links is None:
+            raise Retry("the broker is starting", 1.0)
+        if call.question is not None:
+            return await self._links.act(call.question.model_validate_json(request.body or b"null"))
+        _check_query(call, request)
+        if call is admin.LINKS:
+            return await self._links.views.links()
+        after, limit = request.query.get("after", ""), _limit(request.query.get("limit"))
+        if not re.fullmatch(call.query["after"]["pattern"], after):
+            raise _wrong("after: no topic has such a name")
+        return await self._links.views.status(request.query.get("link", ""), after, limit)
 
     def _read(self, call: admin.Call, request: Request, metadata: Metadata) -> admin.Answer:
         match call.name:
@@ -175,6 +212,17 @@ async def _act(actions: ClusterActions, question: admin.Question) -> admin.Answe
     return await work(actions, question)
 
 
+def _link_refusal(token_file: Path, request: Request) -> Response | None:
+    """Return the error response unless the request has the token in `token_file`, which may not exist."""
+    with contextlib.suppress(Refused):
+        if Token(token_file).admits(request.headers.get("authorization", "")):
+            return None
+    return problem(
+        HTTPStatus.FORBIDDEN,
+        f"this broker has no automq.admin.token.file, so links need the token in {LINK_TOKEN_FILE} in its data directory",
+    )
+
+
 @cache
 def _description_page() -> bytes:
     """Return the OpenAPI document. COST: built on the first request, not at every start."""
@@ -202,7 +250,7 @@ def _limit(value: str | None) -> int:
 def _problem_of(error: Exception) -> Response:
     """Return the HTTP error response for an expected error. Other errors are bugs and are raised again."""
     match error:
-        case UnknownBroker():
+        case UnknownBroker() | UnknownLink():
             return problem(HTTPStatus.NOT_FOUND, str(error))
         case ClientFault():
             return problem(HTTPStatus.BAD_REQUEST, str(error))

@@ -61,6 +61,8 @@ def _operation(call: admin.Call) -> dict[str, Any]:
         "responses": {"200": _response(call.answer.__doc__ or "", call.answer.__name__, "application/json")},
     }
     problems = _PROBLEMS if call.question is None else {**_PROBLEMS, **_PROBLEMS_OF_CHANGES}
+    if call in admin.LINK_CALLS:
+        problems = {**problems, "404": "No link has this name."}
     for status, meaning in problems.items():
         operation["responses"][status] = _response(meaning, "Problem", admin.PROBLEM_TYPE)
     if call.query:

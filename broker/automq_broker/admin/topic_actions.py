@@ -14,6 +14,7 @@ from uuid import UUID
 from automq_broker.contract import admin
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import Bug, ClientFault, Refused
+from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
 from automq_broker.metadata.control.topics import PARTITIONS_MAX
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
@@ -47,6 +48,7 @@ def _topic(state: State, topic: Topic) -> admin.Topic:
         topic_id=topic.topic_id,
         partitions=len(topic.streams),
         is_internal=topic.is_internal,
+        link=row.link if (row := links.unpromoted(configs)) else "",
         configs={name: value for name, value in configs.items() if not is_hidden_config(name)},
     )
 
@@ -88,6 +90,9 @@ class TopicActions:
     async def _create(self, wanted: admin.NewTopic) -> None:
         if wanted.name in INTERNAL_TOPICS:
             raise Refused(f"{wanted.name} is an internal topic: the brokers create it when they need it")
+        state = self._metadata.state
+        if wanted.name not in state.topic_ids and (link := links.link_covering_topic(state, wanted.name)):
+            raise Refused(f"link {link.name} copies topics with this name from its source")
         await self._metadata.submit(
             CreateTopic(
                 name=wanted.name,
@@ -105,6 +110,7 @@ class TopicActions:
         topic = self._metadata.state.topics_by_id.get(wanted.topic_id)
         if topic is None:
             raise Refused("there is no such topic any more")
+        self._refuse_linked(topic)
         if hidden := next(filter(is_hidden_config, (*wanted.set, *wanted.unset)), None):
             raise Refused(f"Unknown topic config name: {hidden}")
         if wanted.set or wanted.unset:
@@ -127,10 +133,15 @@ class TopicActions:
             return
         if topic.is_internal:
             raise Refused(f"{topic.name} is an internal topic and cannot be deleted")
+        self._refuse_linked(topic)
         if self._setting("delete.topic.enable") != "true":
             raise Refused("delete.topic.enable is false")
         await self._metadata.submit(DeleteTopic(topic_id=topic_id, now_ms=self._clock.now_ms()))
         _note("topic deleted", topic=topic.name, topic_id=topic_id)
+
+    def _refuse_linked(self, topic: Topic) -> None:
+        if (row := links.unpromoted(self._metadata.state.configs(ResourceType.TOPIC, topic.name))) is not None:
+            raise Refused(f"{topic.name} is a copy that link {row.link} maintains, until it is promoted")
 
     def _setting(self, name: str) -> str:
         row = self._configs.row(name)

@@ -51,6 +51,8 @@ from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.context import ShareServices
 from automq_broker.kernel.errors import Bug
+from automq_broker.contract.local import LINK_TOKEN_FILE
+from automq_broker.link_control.service import LinkControl
 from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.network.server import Server
 from automq_broker.ports import Clock
@@ -82,7 +84,9 @@ class AdminPages:
         token_file = settings.admin_token_file
         self._token = Token(token_file) if token_file else None
         self._console: BrokerConsole | None = None
-        self._api = ClusterApi(settings.node.node_id, self.decisions, self._token, clock)
+        link_token_file = None if settings.inter_broker_listener else settings.data_dir / LINK_TOKEN_FILE
+        self._api = ClusterApi(settings.node.node_id, self.decisions, self._token, clock, link_token_file)
+        self.links: LinkControl | None = None
 
     async def start(self, stack: contextlib.AsyncExitStack, supervisor: Supervisor) -> None:
         """Start listening, unless admin.listener is empty. Raises Refused if the port is in use."""
@@ -227,6 +231,12 @@ class AdminPages:
         if self._console is None:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, f"the broker is {self._not_ready}", {"Refresh": "1"})
         return await self._console.handle(request)
+
+    def serve_links(self, links: LinkControl) -> None:
+        """Add the calls about links to the admin API, and their gauges to /metrics."""
+        self.links = links
+        self._api.serve_links(links)
+        self._metrics.add_source(links.samples)
 
     def serve_shares(self, shares: ShareServices) -> None:
         """Add share groups to the pages."""

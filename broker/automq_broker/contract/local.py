@@ -9,6 +9,8 @@ CLUSTER_FILE: Final = "cluster.json"
 UP_LOCK_FILE: Final = "up/up.lock"
 """A file that is locked while `automq up` runs."""
 TOKEN_FILE: Final = "admin.token"
+LINK_TOKEN_FILE: Final = "link.token"
+"""The token that `automq link` creates in the data directory of a single broker that has no admin token."""
 DEFAULT_ADMIN_URL: Final = "http://127.0.0.1:9644"
 """Default admin URL of a standalone broker."""
 
@@ -44,6 +46,7 @@ class LocalCluster(BaseModel):
 __all__ = [
     "CLUSTER_FILE",
     "DEFAULT_ADMIN_URL",
+    "LINK_TOKEN_FILE",
     "TOKEN_FILE",
     "UP_LOCK_FILE",
     "LocalCluster",

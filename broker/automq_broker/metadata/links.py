@@ -115,15 +115,23 @@ class Link:
     """The rate limit of the whole link, which the brokers share by their number of partitions. 0 is no limit."""
     is_paused: bool = False
     created_ms: int = 0
+    adopts: bool = False
+    """Whether a selected topic that exists here already becomes a copy, if its last batches equal the source's."""
+    is_failed_over: bool = False
+    """Whether all topics were failed over. The link then selects no topic or group, so all of them work here."""
     managed_by: str = ""
     """The program that owns the link, such as the operator, or "" for a user."""
 
     def covers_topic(self, name: str) -> bool:
         """Whether the patterns select this topic. Internal topics are never selected."""
-        return name not in INTERNAL_TOPICS and _matches(self.topics, name) and not _matches(self.excluded_topics, name)
+        if self.is_failed_over or name in INTERNAL_TOPICS:
+            return False
+        return _matches(self.topics, name) and not _matches(self.excluded_topics, name)
 
     def covers_group(self, group_id: str) -> bool:
         """Whether the patterns select this consumer group."""
+        if self.is_failed_over:
+            return False
         return _matches(self.groups, group_id) and not _matches(self.excluded_groups, group_id)
 
 
@@ -140,13 +148,17 @@ class LinkedTopic:
     since_ms: int = 0
     """When the topic entered its state."""
     reason: str = ""
-    """A `Reason` while the topic is FAILED."""
+    """A `Reason` while the topic is FAILED; otherwise a word for why the last promotion was given up."""
     detail: str = ""
     """A sentence for users about the failure, or about why the last promotion was given up."""
     may_seal: bool = False
     """While DRAINING: writes to the source have stopped, so the leaders may seal."""
     has_fenced_source: bool = False
     """Whether the link may have added ACLs at the source that deny writes. It is set before they are added."""
+    has_opened_source: bool = False
+    """Whether those ACLs include an ALLOW rule, which keeps readers in at a source that allows by default."""
+    cutover_topics: int = 0
+    """While DRAINING: the number of topics with the same `since_ms` that are promoted together."""
     producers_stopped: bool = False
     """Whether the user has stated that no producer writes to the source."""
     deadline_ms: int = 0
@@ -304,6 +316,16 @@ def recording_acls(link_name: str, added: Iterable[str] = (), removed: Iterable[
     )
 
 
+def leaving_out(link_name: str, added: Iterable[str] = (), removed: Iterable[str] = ()) -> SetConfigs:
+    """Return the command that changes the set of `left_out_topics`."""
+    return SetConfigs(
+        resource_type=ResourceType.BROKER,
+        resource_name=left_out_resource(link_name),
+        upserts=dict.fromkeys(added, ""),
+        deletes=tuple(removed),
+    )
+
+
 # --- queries ---
 
 
@@ -355,8 +377,14 @@ def linked_topics(state: StateTables, link_name: str | None = None) -> list[tupl
 
 
 def link_covering_topic(state: StateTables, name: str) -> Link | None:
-    """Return the first link whose patterns select this topic name."""
-    return next((link for link in all_links(state) if link.covers_topic(name)), None)
+    """Return the first link whose patterns select this topic name, and that has not left it out."""
+    selecting = (link for link in all_links(state) if link.covers_topic(name))
+    return next((link for link in selecting if name not in left_out_topics(state, link.name)), None)
+
+
+def left_out_topics(state: StateTables, link_name: str) -> Mapping[str, str]:
+    """Return the names that the link does not copy again: those of dropped topics and of topics that it has promoted."""
+    return state.configs(ResourceType.BROKER, left_out_resource(link_name))
 
 
 def moved_groups(state: StateTables, link_name: str) -> Mapping[str, str]:
@@ -383,6 +411,16 @@ def groups_resource(link_name: str) -> str:
 def acls_resource(link_name: str) -> str:
     """Return the name of the config resource that holds the keys of the ACLs that a link has made."""
     return f"link-acls:{link_name}"
+
+
+def left_out_resource(link_name: str) -> str:
+    """Return the name of the config resource that holds a link's `left_out_topics`."""
+    return f"link-left-out:{link_name}"
+
+
+def dropped_configs_resource(link_name: str) -> str:
+    """Return the name of the config resource that lists, by topic, the source's configs that a link does not copy."""
+    return f"link-dropped-configs:{link_name}"
 
 
 @lru_cache(maxsize=256)

@@ -123,6 +123,12 @@ class AdminClient:
         )
         raise Refused(f"only the controller can answer this: {where}; give its address with --admin")
 
+    def with_timeout(self, timeout_s: float) -> "AdminClient":
+        """Return a client for the same brokers, for calls that take longer than reading the metadata."""
+        return AdminClient(
+            self._given, token=self._token, token_urls=self._token_urls, ca_file=self._ca_file, timeout_s=timeout_s
+        )
+
     def _at(self, url: str, timeout_s: float) -> "AdminClient":
         return AdminClient(
             [url], token=self._token, token_urls=self._token_urls, ca_file=self._ca_file, timeout_s=timeout_s

@@ -11,7 +11,7 @@ from pydantic import Field
 from automq_broker.contract.admin.values import TOPICS_MAX, Answer, CountField, Question, SecondsField
 
 LINK_FEATURE: Final = "link.version"
-"""The feature that must be at level 1 before a link can be created."""
+"""The feature that links need. Creating the first link raises it to level 1, which every broker must support."""
 
 LINK_NAME_PATTERN: Final = "^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
 LOGIN_NAME_PATTERN: Final = "^([a-zA-Z0-9][a-zA-Z0-9._-]{0,252})?$"
@@ -22,11 +22,12 @@ PATTERNS_MAX: Final = 100
 LINKED_PREFIX: Final = "Linked: "
 """The beginning of a refusal of POST /v1/apply-topics that is due to a link."""
 
-FOLLOWING, PAUSED, DRAINING, FAILING_OVER, PROMOTED, FAILED = TOPIC_STATES = (
+FOLLOWING, PAUSED, DRAINING, FAILING_OVER, DEMOTING, PROMOTED, FAILED = TOPIC_STATES = (
     "following",
     "paused",
     "draining",
     "failing-over",
+    "demoting",
     "promoted",
     "failed",
 )
@@ -55,7 +56,7 @@ class WantedLink(Question):
     exclude_topics: _Patterns = Field(default=(), description="Patterns of topics to leave out.")
     groups: _Patterns = Field(default=(), description="Patterns of the consumer groups whose offsets are copied.")
     exclude_groups: _Patterns = Field(default=(), description="Patterns of groups to leave out.")
-    acls: bool = Field(default=False, description="Whether to copy the ACLs of these topics and groups.")
+    acls: bool = Field(default=False, description="Whether to copy the ACLs of these topics and groups, and of transactional ids.")
     start_time_ms: CountField | None = Field(
         default=None, description="Begin each new copy at this record timestamp. Default: the source's earliest offset."
     )
@@ -129,6 +130,9 @@ class Link(Answer):
     source_problem: LinkProblem | None = Field(
         default=None, description="Why the source cannot be used now. Null if it answered the last measurement."
     )
+    measured_ms: int | None = Field(
+        default=None, description="When the source and the progress were measured. Null until the first result."
+    )
     topic_states: dict[str, int] = Field(description="Number of topics in each state.")
     group_states: dict[str, int] = Field(description="Number of groups in each state.")
     progress: LinkProgress | None = Field(
@@ -144,7 +148,7 @@ class Links(Answer):
     """All links, sorted by name."""
 
     links: tuple[Link, ...]
-    is_enabled: bool = Field(description="Whether link.version is raised, so that links can be created.")
+    is_enabled: bool = Field(description="Whether link.version is raised. Creating the first link raises it.")
 
 
 class LinkedTopic(Answer):
@@ -258,7 +262,8 @@ class FailoverRequest(_TopicSelection):
 class ReverseRequest(Question):
     """A request to the old primary: stop writes to these topics and make them copies of the link's source.
 
-    The link must exist here. Its topics follow as soon as the source has promoted them.
+    The link must exist here and be paused. Repeat the request until it is done, which means that all writes have ended.
+    Then promote the topics at the source, and resume the link.
     """
 
     link: LinkName
@@ -270,12 +275,16 @@ class ChangeLinkRequest(_TopicSelection):
 
     action: Literal["pause", "resume", "abort", "recopy", "drop", "move-group", "return"] = Field(
         description=(
-            "pause, resume: the selected topics, or the whole link if none are selected. abort: end a cut-over. "
+            "pause, resume: the selected topics, or the whole link if none are selected. abort: undo a cut-over or a demotion. "
             "recopy: delete the copy and begin again. drop: delete the copy and leave the topic out. "
             "move-group: let groups run here. return: commit moved groups' offsets at the source."
         )
     )
     groups: _Names = Field(default=(), description="Group ids, for move-group and return.")
+    all_groups: bool = Field(default=False, description="For move-group: all groups that the link still follows.")
+    force: bool = Field(
+        default=False, description="For move-group: do not ask the source, and keep the offsets that were last copied."
+    )
 
 
 class LinkActed(Answer):
@@ -289,6 +298,7 @@ class LinkActed(Answer):
 
 
 __all__ = [
+    "DEMOTING",
     "DRAINING",
     "FAILED",
     "FAILING_OVER",

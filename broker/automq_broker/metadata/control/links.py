@@ -73,7 +73,8 @@ def delete(state: StateTables, command: DeleteLink) -> Decision[None]:
                 resource_type=ResourceType.TOPIC, resource_name=topic.name, upserts=(), deletes=(LINK_CONFIG,)
             )
         )
-    for resource in (links.groups_resource(command.name), links.acls_resource(command.name)):
+    resources = links.groups_resource, links.acls_resource, links.left_out_resource, links.dropped_configs_resource
+    for resource in (name_of(command.name) for name_of in resources):
         if keys := tuple(state.configs(ResourceType.BROKER, resource)):
             records.append(_changed(resource, deletes=keys))
     return Decision((*records, _changed(LINKS_RESOURCE, deletes=(command.name,))), None)

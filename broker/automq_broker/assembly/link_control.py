@@ -1,0 +1,46 @@
+"""Sets up a broker's link control: the admin API's calls about links, and the active controller's loop."""
+
+import uuid
+
+from automq_broker.admin.cluster_actions import raise_levels
+from automq_broker.assembly.broker_configs import LiveConfigs
+from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.controller.node import MetadataNode
+from automq_broker.engine.engine import Engine
+from automq_broker.handlers.common.config_entries import effective
+from automq_broker.link_control.context import Context, Groups
+from automq_broker.link_control.header_reader import READ_BATCH_HEADERS, HeaderReader
+from automq_broker.link_control.service import LinkControl
+from automq_broker.linking.linking import Linking
+
+
+def build_link_control(
+    engine: Engine,
+    control: MetadataNode,
+    configs: LiveConfigs,
+    linking: Linking,
+    groups: Groups,
+    others: InterBroker | None,
+) -> LinkControl:
+    """Start link control, which stops with `linking`. `others` is None for a single broker."""
+
+    async def raise_feature(name: str, level: int) -> None:
+        await raise_levels(control, engine.node_id, await control.quorum(), {name: level})
+
+    headers = HeaderReader(engine, others.request if others else None)
+    if others is not None:
+        others.register_handler(headers.answer, READ_BATCH_HEADERS)
+    context = Context(
+        metadata=control,
+        clock=engine.outside.clock,
+        leaders=linking,
+        groups=groups,
+        read_headers=headers.read,
+        default_config=lambda name: effective({}, name, configs),
+        new_topic_id=uuid.uuid4,
+        raise_feature=raise_feature,
+        transactions_topic_partitions=configs.settings.transactions.PARTS,
+    )
+    link_control = LinkControl(context, engine.supervisor.start)
+    linking.add_loop("link control", link_control.loop.run)
+    return link_control

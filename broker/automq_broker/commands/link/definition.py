@@ -1,0 +1,154 @@
+"""`automq link check`, `create` and `delete`."""
+
+import time
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final
+
+import click
+
+from automq_broker.commands.common.output import age_text, print_json, print_table, size_text
+from automq_broker.commands.link import values
+from automq_broker.commands.link.client import (
+    POLL_S,
+    LinkClient,
+    counted,
+    link_name,
+    link_options,
+    named,
+    question,
+    show_problems,
+)
+from automq_broker.contract import admin
+from automq_broker.contract.admin import links as api
+from automq_broker.kernel.errors import Refused
+
+_LINKING_S: Final = 20.0
+"""How long `create` waits for the controller to link the topics."""
+
+
+def _settings(run: Callable[..., None]) -> Callable[..., None]:
+    """Add NAME and a link's settings to a command, which receives them as `wanted`."""
+
+    @link_name
+    @click.option("--source", "bootstrap", metavar="HOST:PORT", required=True, help="Source brokers, comma-separated.")
+    @click.option("--login", metavar="NAME", default="", help="Login for the source, in each broker's link.login.dir.")
+    @click.option(
+        "--topics", metavar="REGEX", multiple=True, required=True, help="Copy topics whose whole name matches."
+    )
+    @click.option("--exclude-topics", metavar="REGEX", multiple=True, help="Leave out topics that match.")
+    @click.option("--groups", metavar="REGEX", multiple=True, help="Copy the offsets of consumer groups that match.")
+    @click.option("--exclude-groups", metavar="REGEX", multiple=True, help="Leave out groups that match.")
+    @click.option("--acls", is_flag=True, help="Copy the ACLs of these topics and groups, and of transactional ids.")
+    @click.option(
+        "--from",
+        "start_time_ms",
+        metavar="TIME",
+        default="earliest",
+        show_default=True,
+        callback=values.start_time,
+        help="Begin at this record timestamp (ISO 8601).",
+    )
+    @click.option(
+        "--rate", "bytes_per_second", metavar="RATE", callback=values.rate, help="Bytes per second, such as 100MB."
+    )
+    @click.option("--adopt", is_flag=True, help="Continue local topics of the same name. They stop accepting writes.")
+    @wraps(run)
+    def with_settings(**options: Any) -> None:
+        fields = {name: options.pop(name) for name in api.WantedLink.model_fields if name in options}
+        run(wanted=question(api.WantedLink, **fields), **options)
+
+    return with_settings
+
+
+def wanted_of(link: api.Link) -> api.WantedLink:
+    """Return the settings of an existing link."""
+    return api.WantedLink(**{name: getattr(link, name) for name in api.WantedLink.model_fields})
+
+
+@click.command()
+@_settings
+@link_options
+def check(client: LinkClient, wanted: api.WantedLink, as_json: bool) -> None:
+    """Show what a link would copy, what it cannot copy, and how long it would take.
+
+    Nothing is changed. The exit code is 1 if something cannot be copied.
+    """
+    checked = client.ask(admin.CHECK_LINK, api.LinkChecked, api.CheckLinkRequest(link=wanted))
+    if as_json:
+        print_json(checked.model_dump(mode="json"))
+    else:
+        _show_checked(wanted, checked)
+    if checked.problems:
+        raise Refused(f"the check found {counted(len(checked.problems), 'problem')}")
+
+
+def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
+    click.echo(f"Source {wanted.bootstrap} is cluster {checked.source_cluster_id}.\n")
+    if checked.topics:
+        rows = (
+            (t.name, t.partitions, t.offsets, "?" if t.size_bytes is None else size_text(t.size_bytes), ", ".join(t.dropped_configs))
+            for t in checked.topics
+        )
+        print_table("", ("topic", "partitions ", "offsets ", "size ", "configs not copied"), rows)
+    partitions = counted(sum(each.partitions for each in checked.topics), "partition")
+    click.echo(f"Would copy {counted(len(checked.topics), 'topic')} with {partitions}, about {size_text(checked.size_bytes)}.")
+    if checked.bytes_per_second is not None and checked.seconds is not None:
+        duration = f"about {age_text(1000 * checked.seconds)}" if checked.seconds >= 1 else "under a second"
+        click.echo(f"That takes {duration} at {size_text(checked.bytes_per_second)}/s, {checked.rate_basis}.")
+    if wanted.groups:
+        click.echo(f"Would copy the offsets of {named(checked.groups, 'group')}.")
+    if checked.acls is not None:
+        click.echo(f"Would copy {counted(checked.acls, 'ACL')}.")
+    show_problems("Cannot be copied:", checked.problems)
+    show_problems("Warnings:", checked.warnings)
+
+
+@click.command()
+@_settings
+@click.option("--replace", is_flag=True, help="Replace all settings of the link if it exists.")
+@link_options
+def create(client: LinkClient, wanted: api.WantedLink, replace: bool, as_json: bool) -> None:
+    """Create a link, which begins to copy at once.
+
+    Topics that appear at the source later are copied too. The first link raises the feature link.version, after which
+    brokers of releases without links refuse to start.
+    """
+    before = client.ask(admin.LINKS, api.Links)
+    present = next((each for each in before.links if each.name == wanted.name), None)
+    if present is not None:
+        wanted = wanted.model_copy(update={"paused": present.paused})
+        if wanted_of(present).model_dump() != wanted.model_dump() and not replace:
+            raise Refused(f"link {wanted.name} exists with other settings: add --replace to change them")
+    client.apply(api.LinksRequest(apply=(wanted,)))
+    deadline = time.monotonic() + _LINKING_S
+    while _is_linking((status := client.status(wanted.name)).link) and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+    if as_json:
+        print_json(status.model_dump(mode="json"))
+        return
+    if not before.is_enabled:
+        click.echo(f"Raised {api.LINK_FEATURE} to 1.")
+    topics = named([each.name for each in status.topics])
+    click.echo(f"Link {wanted.name} copies {topics} from {wanted.bootstrap}. See `automq link status {wanted.name}`.")
+    show_problems("Not copied:", status.link.problems)
+
+
+def _is_linking(link: api.Link) -> bool:
+    return not link.paused and (link.measured_ms is None or any(each.reason == "Pending" for each in link.problems))
+
+
+@click.command()
+@link_name
+@link_options
+def delete(client: LinkClient, name: str, as_json: bool) -> None:
+    """Delete a link whose topics are all promoted or dropped.
+
+    The topics stay, and so do the ACLs that fence the source. The source is no longer watched for late writes.
+    """
+    client.status(name)
+    client.apply(api.LinksRequest(delete=(name,)))
+    if as_json:
+        print_json({"deleted": name})
+    else:
+        click.echo(f"Deleted link {name}.")

@@ -1,0 +1,150 @@
+"""`automq link list`, `status` and `verify`."""
+
+import time
+from collections.abc import Mapping
+from typing import Final
+
+import click
+
+from automq_broker.commands.common.output import age_text, print_json, print_table, progress, size_text
+from automq_broker.commands.link.client import (
+    POLL_S,
+    LinkClient,
+    counted,
+    link_name,
+    link_options,
+    question,
+    show_problems,
+)
+from automq_broker.contract import admin
+from automq_broker.contract.admin import links as api
+from automq_broker.kernel.errors import Refused
+
+NEEDS_ATTENTION: Final = 3
+"""The exit code of `status` if the source cannot be used, a topic has a problem, or the source got late writes."""
+
+_MEASURING_S: Final = 12.0
+
+
+@click.command("list")
+@link_options
+def list_links(client: LinkClient, as_json: bool) -> None:
+    """List the links."""
+    found = client.ask(admin.LINKS, api.Links)
+    if as_json:
+        print_json(found.model_dump(mode="json"))
+    elif not found.links:
+        click.echo("There are no links.")
+    else:
+        rows = (
+            (
+                each.name,
+                each.bootstrap + (f" ({each.source_problem.reason})" if each.source_problem else ""),
+                _counts(each.topic_states),
+                _counts(each.group_states),
+                *_progress_cells(each.progress)[1:],
+            )
+            for each in found.links
+        )
+        print_table("", ("link", "source", "topics", "groups", "lag ", "behind ", "time left "), rows)
+
+
+@click.command()
+@link_name
+@link_options
+def status(client: LinkClient, name: str, as_json: bool) -> None:
+    """Show each topic's state, progress, lag and estimated time, and the state of the groups.
+
+    The exit code is 3 if the source cannot be used, a topic has a problem, or the source got writes after a promotion.
+    """
+    deadline = time.monotonic() + _MEASURING_S
+    while (found := client.status(name)).link.measured_ms is None and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+    if as_json:
+        print_json(found.model_dump(mode="json"))
+    else:
+        _show_status(found)
+    link = found.link
+    if link.source_problem or link.stray_offsets or any(each.reason != "Pending" for each in link.problems):
+        raise click.exceptions.Exit(NEEDS_ATTENTION)
+
+
+def _show_status(found: api.LinkStatus) -> None:
+    link = found.link
+    paused = ", paused" if link.paused else ""
+    click.echo(f"Link {link.name} from {link.bootstrap} (cluster {link.source_cluster_id}){paused}")
+    click.echo(f"Topics: {_counts(link.topic_states)}. Groups: {_counts(link.group_states)}.\n")
+    if found.topics:
+        rows = ((t.name, t.state, t.partitions, *_progress_cells(t.progress), _note(t)) for t in found.topics)
+        print_table("", ("topic", "state", "partitions ", "copied ", "lag ", "behind ", "time left ", "note"), rows)
+    if found.groups:
+        print_table("", ("group", "state"), ((each.name, each.state) for each in found.groups))
+    show_problems("The source cannot be used:", [link.source_problem] if link.source_problem else [])
+    linked = {each.name for each in found.topics}
+    show_problems("Not copied:", [each for each in link.problems if each.subject not in linked])
+
+
+def _counts(states: Mapping[str, int]) -> str:
+    return ", ".join(f"{count} {state}" for state, count in states.items()) or "none"
+
+
+def _progress_cells(measured: api.LinkProgress | None) -> tuple[str, str, str, str]:
+    """Return the share that is copied, the lag in offsets, the lag in time, and the estimated time to catch up."""
+    if measured is None:
+        return "", "", "", ""
+    total, left_s = measured.copied_offsets + measured.lag_offsets, measured.remaining_seconds
+    return (
+        f"{100 * measured.copied_offsets // total if total else 100}%",
+        str(measured.lag_offsets),
+        _duration(measured.lag_seconds),
+        "?" if left_s is None else _duration(left_s),
+    )
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:.1f} s" if 0 < seconds < 10 else age_text(1000 * seconds)
+
+
+def _note(topic: api.LinkedTopic) -> str:
+    notes = [f"{topic.reason}: {topic.message}" if topic.reason else topic.message]
+    if topic.stray_offsets:
+        notes.append(f"{counted(topic.stray_offsets, 'offset')} at the source after the cut")
+    if topic.dropped_configs:
+        notes.append(f"configs not copied: {', '.join(topic.dropped_configs)}")
+    return "; ".join(filter(None, notes))
+
+
+@click.command()
+@link_name
+@click.argument("topics", metavar="[TOPIC]...", nargs=-1)
+@click.option("--quick", is_flag=True, help="Compare only the first and the last batches of each partition.")
+@link_options
+def verify(client: LinkClient, name: str, topics: tuple[str, ...], quick: bool, as_json: bool) -> None:
+    """Compare the copied batches with the source's, by offset and checksum.
+
+    This reads everything that both sides have, at both sides. The exit code is 1 if there is a difference.
+    """
+    parts: list[api.LinkVerified] = []
+    with progress("comparing", is_shown=not as_json) as bar:
+        while not parts or parts[-1].next is not None:
+            after = (parts[-1].next if parts else None) or ""
+            request = question(api.VerifyLinkRequest, link=name, topics=topics, full=not quick, after=after)
+            parts.append(client.ask(admin.VERIFY_LINK, api.LinkVerified, request))
+            bar.advance(parts[-1].size_bytes)
+    total = api.LinkVerified(
+        partitions=sum(each.partitions for each in parts),
+        batches=sum(each.batches for each in parts),
+        size_bytes=sum(each.size_bytes for each in parts),
+        skipped_batches=sum(each.skipped_batches for each in parts),
+        differences=tuple(difference for each in parts for difference in each.differences),
+    )
+    if as_json:
+        print_json(total.model_dump(mode="json"))
+    else:
+        equal = f"{counted(total.batches, 'batch')} ({size_text(total.size_bytes)})"
+        click.echo(f"Equal at both sides: {equal} in {counted(total.partitions, 'partition')}.")
+        if total.skipped_batches:
+            click.echo(f"Not compared, because one side has compacted them: {counted(total.skipped_batches, 'batch')}.")
+        show_problems("Different, or not compared:", total.differences)
+    if total.differences:
+        raise Refused(f"the comparison found {counted(len(total.differences), 'problem')}")
