@@ -12,6 +12,7 @@ from itertools import islice
 from uuid import UUID
 
 from automq_broker.contract import admin
+from automq_broker.contract.admin.links import LINKED_PREFIX
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import Bug, ClientFault, Refused
 from automq_broker.metadata import links
@@ -92,7 +93,7 @@ class TopicActions:
             raise Refused(f"{wanted.name} is an internal topic: the brokers create it when they need it")
         state = self._metadata.state
         if wanted.name not in state.topic_ids and (link := links.link_covering_topic(state, wanted.name)):
-            raise Refused(f"link {link.name} copies topics with this name from its source")
+            raise Refused(f"{LINKED_PREFIX}link {link.name} copies topics with this name from its source")
         await self._metadata.submit(
             CreateTopic(
                 name=wanted.name,
@@ -141,7 +142,7 @@ class TopicActions:
 
     def _refuse_linked(self, topic: Topic) -> None:
         if (row := links.unpromoted(self._metadata.state.configs(ResourceType.TOPIC, topic.name))) is not None:
-            raise Refused(f"{topic.name} is a copy that link {row.link} maintains, until it is promoted")
+            raise Refused(f"{LINKED_PREFIX}{topic.name} is a copy that link {row.link} maintains, until it is promoted")
 
     def _setting(self, name: str) -> str:
         row = self._configs.row(name)

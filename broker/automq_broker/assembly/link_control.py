@@ -39,7 +39,7 @@ def build_link_control(
         default_config=lambda name: effective({}, name, configs),
         new_topic_id=uuid.uuid4,
         raise_feature=raise_feature,
-        transactions_topic_partitions=configs.settings.transactions.PARTS,
+        transactions_topic_partitions=configs.settings.transactions.state_log_partitions,
     )
     link_control = LinkControl(context, engine.supervisor.start)
     linking.add_loop("link control", link_control.loop.run)

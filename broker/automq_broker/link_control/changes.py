@@ -120,28 +120,16 @@ async def _missing_at_source(context: Context, link: Link, names: Sequence[str])
 
 
 async def _move_groups(context: Context, link: Link, request: api.ChangeLinkRequest) -> api.LinkActed:
-    groups = list(dict.fromkeys(request.groups))
-    problems = [
-        problem(name, "NotLinked", f"the group patterns of link {link.name} do not select it")
-        for name in groups
-        if not link.covers_group(name)
-    ]
-    if problems:
-        return api.LinkActed(is_done=False, groups=tuple(groups), problems=tuple(problems))
-    refused: Mapping[str, str] = {}
-    try:
-        async with asyncio.timeout(definitions.SOURCE_TIMEOUT_S):
-            if request.all_groups and link.groups and not link.is_failed_over:
-                groups = sorted({*groups, *filter(link.covers_group, await context.leaders.source_of(link).list_groups())})
-            moved = links.moved_groups(context.metadata.state, link.name)
-            followed = [name for name in groups if name not in moved]
-            if request.action == "return":
-                refused = await context.groups.give_back(link, [name for name in groups if name in moved])
-            elif request.force:
-                await context.metadata.submit(links.moving_groups(link.name, followed, context.clock.now_ms()))
-            elif followed:
-                refused = await context.groups.move(link, followed)
-    except (SourceError, TimeoutError) as error:
-        problems.append(source_problem(error))
-    problems += [problem(name, "GroupNotReady", why) for name, why in sorted(refused.items())]
-    return api.LinkActed(is_done=not problems, groups=tuple(groups), problems=tuple(problems))
+    groups = set(request.groups)
+    if request.all_groups and link.groups:
+        try:
+            async with asyncio.timeout(definitions.SOURCE_TIMEOUT_S):
+                groups.update(filter(link.covers_group, await context.leaders.source_of(link).list_groups()))
+        except (SourceError, TimeoutError) as error:
+            return api.LinkActed(is_done=False, problems=(source_problem(error),))
+    if request.action == "return":
+        refused = await context.groups.move_back(link.name, sorted(groups))
+    else:
+        refused = await context.groups.move(link.name, sorted(groups), force=request.force)
+    problems = tuple(problem(name, "GroupNotReady", why) for name, why in sorted(refused.items()))
+    return api.LinkActed(is_done=not problems, groups=tuple(sorted(groups)), problems=problems)

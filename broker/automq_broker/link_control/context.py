@@ -1,6 +1,6 @@
 """What link control needs from the rest of the broker, and the errors and helpers that its modules share."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import UUID
@@ -10,6 +10,7 @@ from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
 from automq_broker.kernel.ids import StreamId
 from automq_broker.wire.apis.k20030_read_batch_headers import ReadBatchHeadersResponse
 from automq_broker.kernel.regex import compiled
+from automq_broker.links.groups import GroupStatus
 from automq_broker.links.progress import PartitionProgress
 from automq_broker.metadata import links
 from automq_broker.metadata.links import ChangeLinkedTopics, Link, LinkedTopic
@@ -57,13 +58,19 @@ class Leaders(Protocol):
 
 
 class Groups(Protocol):
-    """The interface for moving consumer groups. Each call returns a sentence for every group that it could not change."""
+    """The interface to a link's consumer groups. A move returns a sentence for each group that it could not change."""
 
-    async def move(self, link: Link, group_ids: Sequence[str]) -> Mapping[str, str]:
-        """Commit the groups' final offsets here, and let them run here."""
+    async def statuses(self, link_name: str) -> Sequence[GroupStatus]:
+        """Return the link's groups, by name."""
 
-    async def give_back(self, link: Link, group_ids: Sequence[str]) -> Mapping[str, str]:
+    async def move(self, link_name: str, group_ids: Collection[str], *, force: bool = False) -> Mapping[str, str]:
+        """Commit the groups' final offsets here, and let them run here. With `force`, the source is not asked."""
+
+    async def move_back(self, link_name: str, group_ids: Collection[str]) -> Mapping[str, str]:
         """Commit moved groups' offsets at the source, and follow them again."""
+
+    async def follow_again(self, link_name: str) -> None:
+        """Forget all moves of a link."""
 
 
 class Linked(NamedTuple):

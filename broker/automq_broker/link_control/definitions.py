@@ -146,11 +146,21 @@ async def _enable(context: Context) -> None:
 
 
 async def _delete(context: Context, name: str) -> None:
-    if links.link_named(context.metadata.state, name) is None:
+    if (link := links.link_named(context.metadata.state, name)) is None:
         return
     if waiting := [each.name for each in context.topics(name) if each.row.state is not TopicState.PROMOTED]:
         raise LinkRefused(
             "TopicsNotPromoted", f"link {name} still has {listed(waiting)}: promote, fail over or drop them first"
         )
+    if context.topics(name):
+        await _move_idle_groups(context, link)
     await context.metadata.submit(DeleteLink(name=name))
     audit.info("link deleted", extra={"link": name, "by": "(admin token)"})
+
+
+async def _move_idle_groups(context: Context, link: Link) -> None:
+    """Copy the final offsets of the groups that have not moved, if the source still answers."""
+    followed = [each.name for each in await context.groups.statuses(link.name) if each.state == api.FOLLOWED]
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(SOURCE_TIMEOUT_S):
+            await context.groups.move(link.name, followed)

@@ -12,6 +12,7 @@ from automq_broker.contract.admin.links import LinkProblem, LinkProgress
 from automq_broker.link_control.context import Context, Linked, error_name, partitions_of, problem, source_problem
 from automq_broker.link_control.discovery import discover, mismatch
 from automq_broker.link_control.topic_sync import TOPICS_PER_STEP
+from automq_broker.links.groups import GroupStatus
 from automq_broker.links.progress import UNKNOWN, PartitionProgress
 from automq_broker.metadata import links
 from automq_broker.metadata.links import Link, TopicState
@@ -57,8 +58,7 @@ class Measurement:
     source: SourceMetadata | None = None
     lags: dict[str, TopicLag] = field(default_factory=dict)
     strays: dict[str, int] = field(default_factory=dict)
-    groups: Sequence[str] = ()
-    """The source's groups that the link selects."""
+    groups: Sequence[GroupStatus] = ()
     unlinked: list[LinkProblem] = field(default_factory=list)
     """The selected topics that are not linked, with the reason `Pending` if nothing prevents it."""
 
@@ -106,7 +106,7 @@ class Monitor:
         topics = context.topics(link.name)
         result = Measurement(version=link.version, at_s=context.clock.monotonic(), at_ms=context.clock.now_ms())
         if earlier is not None:
-            result.strays, result.groups = dict(earlier.strays), earlier.groups
+            result.strays = dict(earlier.strays)
         starts: Mapping[TopicPartition, Listed] = {}
         ends: Mapping[TopicPartition, Listed] = {}
         try:
@@ -115,7 +115,9 @@ class Monitor:
         except (SourceError, TimeoutError) as error:
             result.source_problem = source_problem(error)
         # ORDER: the leaders are asked last, so a copy that keeps up has passed the ends that were just read.
-        progress = await context.leaders.cluster_progress(link.name)
+        progress, result.groups = await asyncio.gather(
+            context.leaders.cluster_progress(link.name), context.groups.statuses(link.name)
+        )
         reported = {TopicPartition(each.topic, each.partition): each for each in progress}
         for each in topics:
             if each.row.state not in (TopicState.PROMOTED, TopicState.DEMOTING):
@@ -142,8 +144,6 @@ class Monitor:
             cut = max(0, rows[partition.topic].cut_offset(partition.partition))
             result.strays[partition.topic] += max(0, ends[partition].offset - cut)
         await self._find_unlinked(link, metadata, result)
-        if link.groups:
-            result.groups = sorted(filter(link.covers_group, await source.list_groups()))
         return starts, ends
 
     async def _find_unlinked(self, link: Link, metadata: SourceMetadata, result: Measurement) -> None:

@@ -181,13 +181,9 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
     if batch and measured.source_problem is None:
         message = "the source answers, and its producers can still write: `automq link promote` loses nothing"
         warnings.append(problem("", "SourceReachable", message))
-    if link.groups and not link.is_failed_over:
-        message = (
-            "groups stay at the source, because the link has other topics: move them with `move-group --force`"
-            if others
-            else "groups continue from the offsets that were last copied, so consumers can read some records again"
-        )
-        warnings.append(problem("", "GroupsStay" if others else "GroupsReleased", message))
+    if batch and link.groups:
+        message = "releases their groups at the offsets that were last copied, so consumers can read some records again"
+        warnings.append(problem("", "GroupsReleased", message))
     is_done = request.accept_loss and not problems
     if is_done:
         now_ms = context.clock.now_ms()
@@ -256,6 +252,9 @@ async def demote(context: Context, request: api.ReverseRequest) -> api.LinkActed
             )
     if problems:
         return api.LinkActed(is_done=False, topics=request.topics, problems=tuple(problems))
+    if new or changes:
+        await context.groups.follow_again(link.name)
+        await definitions.store(context, replace(link, is_failed_over=False))
     await context.change(changes)
     if new:
         await link_topics(context, link, new)

@@ -37,11 +37,11 @@ class LinkViews:
         link, topics = self._context.link(name), self._context.topics(name)
         measured = self._monitor.last(link)
         rest = [each for each in topics if each.name > after]
-        groups = [] if after else sorted(self._group_states(link, measured).items())[:PAGE_ROWS_MAX]
+        groups = [] if after else self._groups(link, measured)[:PAGE_ROWS_MAX]
         return api.LinkStatus(
             link=self.summary(link, topics),
             topics=tuple(self._topic(link, each, measured) for each in rest[:limit]),
-            groups=tuple(api.LinkedGroup(name=group, state=state) for group, state in groups),
+            groups=tuple(groups),
             next=rest[limit - 1].name if len(rest) > limit else None,
         )
 
@@ -73,7 +73,7 @@ class LinkViews:
             source_problem=None if measured is None else measured.source_problem,
             measured_ms=None if measured is None else measured.at_ms,
             topic_states=Counter(_shown_state(link, each) for each in topics),
-            group_states=Counter(self._group_states(link, measured).values()),
+            group_states=Counter(each.state for each in self._groups(link, measured)),
             progress=progress,
             stray_offsets=0 if measured is None else sum(measured.strays.values()),
             problems=tuple(problems[:_PROBLEMS_MAX]),
@@ -96,10 +96,13 @@ class LinkViews:
             dropped_configs=dropped_configs(self._context, link.name, linked.name),
         )
 
-    def _group_states(self, link: Link, measured: Measurement | None) -> dict[str, str]:
-        followed = filter(link.covers_group, () if measured is None else measured.groups)
+    def _groups(self, link: Link, measured: Measurement | None) -> list[api.LinkedGroup]:
+        details = {each.name: each.detail for each in (measured.groups if measured else ())}
         moved = links.moved_groups(self._context.metadata.state, link.name)
-        return dict.fromkeys(followed, api.FOLLOWED) | dict.fromkeys(moved, api.MOVED)
+        return [
+            api.LinkedGroup(name=name, state=api.MOVED if name in moved else api.FOLLOWED, message=details.get(name, ""))
+            for name in sorted({*details, *moved})
+        ]
 
 
 def _shown_state(link: Link, linked: Linked) -> str:

@@ -118,7 +118,7 @@ class Link:
     adopts: bool = False
     """Whether a selected topic that exists here already becomes a copy, if its last batches equal the source's."""
     is_failed_over: bool = False
-    """Whether all topics were failed over. The link then selects no topic or group, so all of them work here."""
+    """Whether all topics were failed over. The link then selects no topic name, so clients can create topics here."""
     managed_by: str = ""
     """The program that owns the link, such as the operator, or "" for a user."""
 
@@ -130,8 +130,6 @@ class Link:
 
     def covers_group(self, group_id: str) -> bool:
         """Whether the patterns select this consumer group."""
-        if self.is_failed_over:
-            return False
         return _matches(self.groups, group_id) and not _matches(self.excluded_groups, group_id)
 
 

@@ -144,7 +144,8 @@ def _is_linking(link: api.Link) -> bool:
 def delete(client: LinkClient, name: str, as_json: bool) -> None:
     """Delete a link whose topics are all promoted or dropped.
 
-    The topics stay, and so do the ACLs that fence the source. The source is no longer watched for late writes.
+    The topics stay, and so do the ACLs that fence the source. Groups that have not moved get their last offsets. The
+    source is no longer watched for late writes.
     """
     client.status(name)
     client.apply(api.LinksRequest(delete=(name,)))

@@ -78,7 +78,7 @@ def _show_status(found: api.LinkStatus) -> None:
         rows = ((t.name, t.state, t.partitions, *_progress_cells(t.progress), _note(t)) for t in found.topics)
         print_table("", ("topic", "state", "partitions ", "copied ", "lag ", "behind ", "time left ", "note"), rows)
     if found.groups:
-        print_table("", ("group", "state"), ((each.name, each.state) for each in found.groups))
+        print_table("", ("group", "state", "note"), ((each.name, each.state, each.message) for each in found.groups))
     show_problems("The source cannot be used:", [link.source_problem] if link.source_problem else [])
     linked = {each.name for each in found.topics}
     show_problems("Not copied:", [each for each in link.problems if each.subject not in linked])

@@ -169,6 +169,7 @@ class LinkedGroup(Answer):
 
     name: str
     state: str = Field(description="followed: the group runs at the source. moved: it runs here.")
+    message: str = Field(default="", description="Why the group cannot move yet, or a warning.")
 
 
 class LinkStatus(Answer):
