@@ -15,7 +15,7 @@ BUILDER ?= $(firstword $(foreach p,docker podman buildah,$(shell $(p) info >/dev
 TAG     := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 IMAGES   = BUILDER='$(BUILDER)' REGISTRY='$(REGISTRY)' PLATFORMS='$(PLATFORMS)' TAG='$(TAG)' tools/images.sh
 
-.PHONY: help setup run test test-all quick lowest differential sim chaos soak lint fmt bench bench-cluster bench-scale bench-operator e2e e2e-smoke docs docs-site images push push-charts kind clean
+.PHONY: help setup run test test-all quick lowest differential sim chaos chaos-link soak lint fmt bench bench-cluster bench-scale bench-operator e2e e2e-smoke docs docs-site images push push-charts kind clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -75,6 +75,9 @@ chaos: $(STAMP) ## inject faults into a loaded cluster for MINUTES=3 and check t
 
 soak: $(STAMP) ## run one broker with mixed clients and a faulty bucket for MINUTES=2 and check every record (ARGS="--seed n")
 	@PYTHONPATH=tests $(BIN)/python -m soak.run --minutes $(or $(MINUTES),2) $(ARGS)
+
+chaos-link: $(STAMP) ## kill brokers and Apache Kafka at each step of a link's cut-over, and check the clients' history
+	@PYTHONPATH=tests $(BIN)/python -m chaos.link_cutover $(ARGS)
 
 bench: $(STAMP) ## measure against Apache Kafka 4.3 in the same run (ARGS="--help" lists the options)
 	@PYTHONPATH=tests $(BIN)/python -m bench.run $(ARGS)

@@ -29,6 +29,7 @@ from bench.rows import (
     backlog,
     baseline,
     cluster_links,
+    link_cutover,
     compaction,
     growth,
     logins,
@@ -101,6 +102,7 @@ ROWS: dict[str, Measure] = {
     "link_backfill": cluster_links.link_backfill,
     "link_lag": cluster_links.link_lag,
     "link_other_topics": cluster_links.link_other_topics,
+    "link_cutover": link_cutover.link_cutover,
 }
 
 CLUSTER_ROWS: dict[str, Measure] = {
@@ -129,6 +131,7 @@ _LATENCY_ROWS = {
     "login_flood_kafka",
     "link_lag",
     "link_other_topics",
+    "link_cutover",
 }
 """Rows that run with CPU idle states disabled, for all lanes alike."""
 

@@ -88,7 +88,7 @@ class Cutovers:
         except TimeoutError:
             raise SourceUnavailable("the source did not delete the ACLs of the fence in time") from None
         await self._context.change(each.changed(has_fenced_source=False, has_opened_source=False) for each in topics)
-        log.info("fence lifted", extra={"link": link.name, "topics": listed([each.name for each in topics])})
+        _log_step("fence lifted", link, topics)
 
     async def _advance(self, link: Link, batch: Sequence[Linked]) -> None:
         context, row = self._context, batch[0].row
@@ -112,10 +112,13 @@ class Cutovers:
         context, row = self._context, batch[0].row
         if not row.may_seal:
             await fence.create(context.leaders.source_of(link), batch)
+            _log_step("source fenced", link, batch)
             await context.change(each.changed(may_seal=True) for each in batch)
+            _log_step("leaders asked to seal", link, batch)
             return
         is_sealed = all(each.is_sealed for each in batch)
         if is_sealed:
+            _log_step("partitions sealed", link, batch)
             await asyncio.sleep(QUIET_S)
         elif context.clock.monotonic() - self._watched_at[row.since_ms] < _WATCH_S:
             return
@@ -126,8 +129,7 @@ class Cutovers:
             now_ms = context.clock.now_ms()
             await context.change(each.changed(state=TopicState.PROMOTED, since_ms=now_ms) for each in batch)
             self.last_duration_s, self._last_error = max(0, now_ms - row.since_ms) / 1000, ""
-            names = listed([each.name for each in batch])
-            log.info("topics promoted", extra={"link": link.name, "topics": names, "seconds": self.last_duration_s})
+            _log_step("topics promoted", link, batch)
 
     async def _difference(self, link: Link, batch: Sequence[Linked]) -> tuple[str, str] | None:
         """Return how the source differs from the sealed partitions. Raises SourceError if that is unknown."""
@@ -169,6 +171,10 @@ class Cutovers:
         await self._context.change(given_up(each, reason, detail, self._context.clock.now_ms()) for each in batch)
         self._last_error = ""
         log.warning("cut-over given up", extra={"link": link.name, "reason": str(reason), "detail": detail})
+
+
+def _log_step(event: str, link: Link, topics: Sequence[Linked]) -> None:
+    log.info(event, extra={"link": link.name, "topics": listed([each.name for each in topics])})
 
 
 def given_up(linked: Linked, reason: str, detail: str, now_ms: int) -> links.TopicChange:

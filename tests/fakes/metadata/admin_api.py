@@ -27,6 +27,7 @@ from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.metadata import features
 from automq_broker.settings import load_settings
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
+from fakes.metadata.link_control import Unconnected, link_control_of
 from fakes.metadata.meta_port import MetaPort
 from fakes.metadata.meta_world import MetaWorld
 from fakes.storage.memory_bucket import MemoryBucket, MemoryStore
@@ -91,6 +92,7 @@ def serving(
         api.serve(
             metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum
         )
+        api.serve_links(link_control_of(metadata, FixedClock(), Unconnected()))
     readiness = text("starting", 503) if world is None else text(*readyz)
     server = AdminServer(
         {

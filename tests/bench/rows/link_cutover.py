@@ -1,0 +1,122 @@
+"""The longest produce stall while a link promotes 100 topics with 1 000 partitions, with Kafka as the source."""
+
+import threading
+import time
+from collections import Counter
+
+from bench.comparison import Figures, bucket_in_memory, by_round, figure_row, new_broker, repeat, running
+from bench.lanes import Bench, wait_zeroed
+from bench.outcome import Demand, NotMeasured, Row
+from chaos.link_cutover import WITH_AUTHORIZER
+from confluent_kafka import Producer
+from confluent_kafka.admin import (
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    NewTopic,
+    ResourcePatternType,
+    ResourceType,
+)
+from fakes.processes.child_process import wait_until
+from fakes.processes.kafka_peer import KafkaPeer
+from fakes.processes.link_admin import LinkAdmin, token_settings
+
+_TOPICS = 100
+_PARTITIONS = 10
+_RECORDS_PER_S = 1000
+_VALUE = bytes(1000)
+_WARM_S = 8.0
+_AFTER_S = 2.0
+_ALL_ACLS = AclBindingFilter(
+    ResourceType.TOPIC, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
+)
+
+
+class _Load(threading.Thread):
+    """One idempotent producer that writes to all partitions in turn. `acks` has each record's send time and wait."""
+
+    def __init__(self, bootstrap: str, topics: list[str]) -> None:
+        super().__init__()
+        self._producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 2})
+        self._topics = topics
+        self.is_over = threading.Event()
+        self.acks: list[tuple[float, float]] = []
+        self.errors = Counter[str]()
+
+    def run(self) -> None:
+        began, sent = time.monotonic(), 0
+        while not self.is_over.is_set():
+            while sent < (time.monotonic() - began) * _RECORDS_PER_S:
+                partition, topic = divmod(sent, len(self._topics))
+                self._send(self._topics[topic], partition % _PARTITIONS)
+                sent += 1
+            self._producer.poll(0.005)
+        if left := self._producer.flush(60):
+            self.errors["no answer"] = left
+
+    def _send(self, topic: str, partition: int) -> None:
+        at = time.monotonic()
+
+        def delivered(error, _message) -> None:
+            self.acks.append((at, time.monotonic() - at))
+            if error is not None:
+                self.errors[error.name()] += 1
+
+        self._producer.produce(topic, _VALUE, partition=partition, on_delivery=delivered)
+
+
+def link_cutover(bench: Bench) -> list[Row]:
+    """A producer writes through the copy to every partition, while one call fences the source and promotes all topics."""
+    topics = [f"cut-{number}" for number in range(max(2, round(_TOPICS * min(1.0, bench.scale))))]
+    kafka = KafkaPeer(bench.new_directory(), settings=WITH_AUTHORIZER)
+
+    def measure() -> Figures:
+        with bucket_in_memory() as bucket:
+            broker = new_broker(bench, str(bucket), token_settings(bench.new_directory()))
+            with running(broker):
+                wait_zeroed(broker)
+                link = LinkAdmin(broker, kafka.bootstrap)
+                link.apply(*topics)
+                figures = _timed_cutover(link, _Load(broker.bootstrap, topics))
+        for deleted in admin.delete_acls([_ALL_ACLS]).values():
+            deleted.result(30)
+        return figures
+
+    try:
+        kafka.start()
+        admin = AdminClient({"bootstrap.servers": kafka.bootstrap, "log_level": 2})
+        for created in admin.create_topics([NewTopic(name, _PARTITIONS, 1) for name in topics]).values():
+            created.result(120)
+        rounds = repeat(bench, measure)
+    finally:
+        kafka.stop()
+    figure = f"cut-over of {len(topics)} topics with {len(topics) * _PARTITIONS} partitions"
+    demand = Demand(must=15, aim=3, is_least=False)
+    return [
+        figure_row(f"{figure}: longest produce stall", "s", rounds, "stall_s", demand, by_round(rounds, "stall_s")),
+        figure_row(f"{figure}: longest wait while forwarding before it", "s", rounds, "before_s"),
+    ]
+
+
+def _timed_cutover(link: LinkAdmin, load: _Load) -> Figures:
+    load.start()
+    try:
+        time.sleep(_WARM_S)
+        wait_until(lambda: bool(load.acks) and load.acks[-1][1] < 1, 60, "forwarding keeps up", every_s=0.5)
+        warm = time.monotonic()
+        time.sleep(_AFTER_S)
+        began = time.monotonic()
+        if problems := link.call("promote-link", link="old", pattern=".*")["problems"]:
+            raise NotMeasured(f"the cut-over did not start: {problems[0]}")
+        wait_until(lambda: "draining" not in link.states().values(), 90, "the cut-over ends", every_s=1)
+        time.sleep(_AFTER_S)
+    finally:
+        load.is_over.set()
+        load.join()
+    if (states := set(link.states().values())) != {"promoted"} or load.errors:
+        raise NotMeasured(f"the topics are {states}, and the producer's errors are {dict(load.errors)}")
+    return {
+        "stall_s": max(wait for at, wait in load.acks if at + wait >= began),
+        "before_s": max(wait for at, wait in load.acks if warm <= at and at + wait < began),
+    }

@@ -1,0 +1,159 @@
+"""Disaster recovery between two brokers, by `automq link` as users type it: reverse, failover, and back again."""
+
+import pytest
+from automq_broker import cli
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from fakes.processes.broker_process import BrokerProcess
+from fakes.processes.child_process import wait_until
+
+_SMALL = {
+    "s3.wal.capacity": "134217728",
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+}
+
+
+class Site:
+    """A single broker without an admin token, and the clients of the topic `orders`."""
+
+    def __init__(self, directory, capsys):
+        self.broker = BrokerProcess(directory, settings=_SMALL)
+        self.url, self.data = f"http://127.0.0.1:{self.broker.admin_port}", str(directory / "data")
+        self._capsys = capsys
+
+    def link(self, *words, code=0):
+        """Run `automq link`, and return what it printed."""
+        ended = cli.run(["link", *words, "--admin", self.url, "--data", self.data])
+        output = "".join(self._capsys.readouterr())
+        assert code in (None, ended), output
+        return output
+
+    def take_over_from(self, other):
+        source = ("--source-admin", other.url, "--source-data", other.data)
+        return self.link("reverse", "dr", *source, "--bootstrap", self.broker.bootstrap)
+
+    def producer(self, **settings):
+        return Producer({"bootstrap.servers": self.broker.bootstrap, "enable.idempotence": True, "log_level": 0, **settings})
+
+    def write(self, *values, timeout_ms=20_000):
+        """Return whether all values were acknowledged."""
+        producer, errors = self.producer(**{"message.timeout.ms": timeout_ms}), []
+        for value in values:
+            producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
+        assert producer.flush(30) == 0
+        return not any(errors)
+
+    def consumer(self):
+        settings = {"group.id": "billing", "enable.auto.commit": False, "enable.partition.eof": True, "log_level": 0}
+        return Consumer({"bootstrap.servers": self.broker.bootstrap, "fetch.wait.max.ms": 10, **settings})
+
+    def read(self, *, as_group=False):
+        """Return the committed records: all of them, or those that the group has not read, which it then commits."""
+        consumer, values = self.consumer(), []
+        if as_group:
+            consumer.subscribe(["orders"])
+        else:
+            consumer.assign([TopicPartition("orders", 0, 0)])
+        while (message := consumer.poll(30)).error() is None:
+            values.append(message.value())
+        assert message.error().code() == KafkaError._PARTITION_EOF
+        if as_group:
+            consumer.commit(asynchronous=False)
+        consumer.close()
+        return values
+
+    def commit(self, offset):
+        consumer = self.consumer()
+        consumer.commit(offsets=[TopicPartition("orders", 0, offset)], asynchronous=False)
+        consumer.close()
+
+    def committed(self):
+        consumer = self.consumer()
+        try:
+            return consumer.committed([TopicPartition("orders", 0)], timeout=1)[0].offset
+        except KafkaException:
+            return None
+        finally:
+            consumer.close()
+
+    def waits_for(self, values):
+        wait_until(lambda: self.read() == values, 30, f"the copy has {values}", every_s=0.2)
+
+
+@pytest.fixture
+def sites(tmp_path, capsys):
+    both = [Site(tmp_path / name, capsys) for name in ("east", "west")]
+    try:
+        for each in both:
+            each.broker.spawn()
+        for each in both:
+            each.broker.process.wait_ready(each.broker.is_ready, 60)
+        yield both
+    finally:
+        for each in both:
+            each.broker.kill()
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(240)
+def test_two_clusters_swap_roles_fail_over_and_swap_back(sites):
+    east, west = sites
+    kafka = AdminClient({"bootstrap.servers": east.broker.bootstrap, "log_level": 0})
+    kafka.create_topics([NewTopic("orders", 1, 1)])["orders"].result(30)
+    assert east.write(b"1", b"2")
+    east.commit(1)
+
+    settings = ("dr", "--source", east.broker.bootstrap, "--topics", "orders.*", "--groups", ".*")
+    assert "Would copy 1 topic with 1 partition" in west.link("check", *settings)
+    assert west.broker.post("/v1/apply-links") == 403
+    assert "Link dr copies orders" in west.link("create", *settings)
+    assert "add --replace" in west.link("create", *settings, "--rate", "1MB", code=1)
+    west.waits_for([b"1", b"2"])
+    assert "following" in west.link("status", "dr")
+    assert "Equal at both sides" in west.link("verify", "dr")
+    assert 'automq_link_topics{link="dr",state="following"} 1' in west.broker.metrics()
+    assert not west.write(b"refused", timeout_ms=500)
+
+    # A planned swap loses nothing, and the group continues where it was.
+    assert east.write(b"3")
+    west.take_over_from(east)
+    assert "There are no links" in west.link("list")
+    assert not east.write(b"refused", timeout_ms=500)
+    assert west.write(b"4")
+    assert west.read(as_group=True) == [b"2", b"3", b"4"]
+    east.waits_for([b"1", b"2", b"3", b"4"])
+    wait_until(lambda: east.committed() == 4, 30, "the group's offset is copied", every_s=0.5)
+
+    # The new primary dies with an open transaction that was copied, and with a record that was not.
+    transactional = west.producer(**{"transactional.id": "payments", "transaction.timeout.ms": 600_000})
+    transactional.init_transactions(30)
+    transactional.begin_transaction()
+    transactional.produce("orders", b"never committed")
+    assert transactional.flush(30) == 0
+    wait_until(lambda: "aborts 1 open" in east.link("failover", "dr", "--all", code=1), 30, "it is copied", every_s=0.2)
+    east.link("pause", "dr")
+    transactional.abort_transaction(30)
+    assert west.write(b"lost")
+    west.broker.kill()
+    assert "add --accept-loss" in east.link("failover", "dr", "--all", code=1)
+    assert not east.write(b"refused", timeout_ms=500)
+    assert "Failed over orders" in east.link("failover", "dr", "--all", "--accept-loss")
+    assert east.write(b"5", b"6")
+    assert east.read(as_group=True) == [b"5", b"6"]
+    survivors = [b"1", b"2", b"3", b"4", b"5", b"6"]
+
+    # It comes back with its own tail, which stays readable until the user gives it up.
+    west.broker.start()
+    east.take_over_from(west)
+    wait_until(lambda: "Diverged" in west.link("status", "dr", code=None), 30, "the tail is noticed", every_s=0.2)
+    assert west.read() == [b"1", b"2", b"3", b"4", b"lost"]
+    west.link("recopy", "dr", "orders", "--yes")
+    wait_until(lambda: "100%" in west.link("status", "dr", code=None), 30, "the topic is copied again", every_s=0.2)
+    west.waits_for(survivors)
+
+    west.take_over_from(east)
+    assert west.write(b"7")
+    assert west.read(as_group=True) == [b"7"]
+    east.waits_for([*survivors, b"7"])
+    assert "Equal at both sides" in east.link("verify", "dr")
