@@ -34,7 +34,9 @@ class Site:
         return self.link("reverse", "dr", *source, "--bootstrap", self.broker.bootstrap)
 
     def producer(self, **settings):
-        return Producer({"bootstrap.servers": self.broker.bootstrap, "enable.idempotence": True, "log_level": 0, **settings})
+        return Producer(
+            {"bootstrap.servers": self.broker.bootstrap, "enable.idempotence": True, "log_level": 0, **settings}
+        )
 
     def write(self, *values, timeout_ms=20_000):
         """Return whether all values were acknowledged."""

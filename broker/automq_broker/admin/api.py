@@ -10,13 +10,10 @@ Errors are application/problem+json (RFC 9457), each with one line that says wha
 import contextlib
 import json
 import re
-from pathlib import Path
-from automq_broker.contract.local import LINK_TOKEN_FILE
-from automq_broker.link_control.context import UnknownLink
-from automq_broker.link_control.service import LinkControl
 from collections.abc import Awaitable, Callable
 from functools import cache
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any
 
 from pydantic import ValidationError
@@ -29,6 +26,7 @@ from automq_broker.admin.openapi import description
 from automq_broker.admin.token import Token
 from automq_broker.admin.topic_actions import topics
 from automq_broker.contract import admin
+from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.config import Quorum
@@ -36,6 +34,8 @@ from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId
+from automq_broker.link_control.context import UnknownLink
+from automq_broker.link_control.service import LinkControl
 from automq_broker.ports import BucketDenied, BucketUnavailable, Clock, Metadata
 from automq_broker.wire.codes import ErrorCode
 

@@ -8,7 +8,7 @@ error.
 
 import asyncio
 import logging
-from collections.abc import Mapping, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from automq_broker.admin import user_actions
 from automq_broker.admin.topic_actions import TopicActions

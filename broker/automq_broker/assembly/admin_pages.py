@@ -39,6 +39,7 @@ from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.assembly.listeners import admin_tls
 from automq_broker.assembly.wal import wal_bandwidth
 from automq_broker.contract import admin, metrics, readiness
+from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.contract.metrics import Sample, Total
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
@@ -51,7 +52,6 @@ from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.context import ShareServices
 from automq_broker.kernel.errors import Bug
-from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.link_control.service import LinkControl
 from automq_broker.log.producer_budget import PRODUCER_BYTES
 from automq_broker.network.server import Server

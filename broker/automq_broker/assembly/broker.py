@@ -33,6 +33,7 @@ from automq_broker.assembly.bucket import checked_bucket
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.handlers import build_coordinators, build_services, serve_with
 from automq_broker.assembly.inter_broker import InterBroker, cluster_config
+from automq_broker.assembly.link_control import build_link_control
 from automq_broker.assembly.linking import build_linked_groups, build_linking
 from automq_broker.assembly.listeners import client_listeners, endpoints, limits
 from automq_broker.assembly.log_settings import topic_settings
@@ -234,6 +235,9 @@ class Broker:
         self._pages.watch_links(self.linking.samples)
         self.linked_groups = build_linked_groups(self.linking, self._services, others)
         self._pages.watch_links(self.linked_groups.samples)
+        self._pages.serve_links(
+            build_link_control(running.engine, self.control, self._configs, self.linking, self.linked_groups, others)
+        )
         self._serve_request = serve_with(self._services)
         self._pages.watch_clients(self._services.client_metrics)
         follow_quotas(self.control, self.server.quotas)

@@ -1,7 +1,7 @@
 """The actions of POST /v1/change-link: pause, resume, abort, recopy, drop, move-group and return."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 from automq_broker.contract.admin import links as api
@@ -51,12 +51,16 @@ async def _pause(context: Context, link: Link, request: api.ChangeLinkRequest) -
         topics = context.topics(link.name)
         selected = [] if is_paused else [each for each in topics if each.row.state is before]
         message = "its cut-over is running: wait for it, or abort it"
-        problems = [problem(t.name, "Draining", message) for t in topics if is_paused and t.row.state is TopicState.DRAINING]
+        problems = [
+            problem(t.name, "Draining", message) for t in topics if is_paused and t.row.state is TopicState.DRAINING
+        ]
         if not problems:
             await definitions.store(context, replace(link, is_paused=is_paused))
     if not problems:
         now_ms = context.clock.now_ms()
-        await context.change(each.changed(state=after, since_ms=now_ms) for each in selected if each.row.state is before)
+        await context.change(
+            each.changed(state=after, since_ms=now_ms) for each in selected if each.row.state is before
+        )
     return _acted(selected, problems)
 
 

@@ -151,7 +151,9 @@ async def _sample(context: Context, source: Source, metadata: SourceMetadata, su
             if result.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 survey.note(each.topic, "SourceRefused", "the login needs Read on this topic")
             elif old_offset is not None:
-                message = f"partition {each.partition} has format v0 or v1 at offset {old_offset}: begin later with --from"
+                message = (
+                    f"partition {each.partition} has format v0 or v1 at offset {old_offset}: begin later with --from"
+                )
                 survey.note(each.topic, "OldFormat", message)
             elif headers:
                 sampled_bytes[each.topic] += sum(header.size_bytes for header in headers)

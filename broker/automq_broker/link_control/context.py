@@ -8,7 +8,6 @@ from uuid import UUID
 from automq_broker.contract.admin.links import LinkProblem
 from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
 from automq_broker.kernel.ids import StreamId
-from automq_broker.wire.apis.k20030_read_batch_headers import ReadBatchHeadersResponse
 from automq_broker.kernel.regex import compiled
 from automq_broker.links.groups import GroupStatus
 from automq_broker.links.progress import PartitionProgress
@@ -26,6 +25,7 @@ from automq_broker.source import (
     TopicPartition,
     WrongCluster,
 )
+from automq_broker.wire.apis.k20030_read_batch_headers import ReadBatchHeadersResponse
 from automq_broker.wire.codes import ErrorCode
 
 TRANSIENT: Final = (SourceError, Retry, NotMine, Refused, ClientFault)
@@ -137,7 +137,9 @@ class Context:
         except ValueError as wrong:
             raise Refused(f"the pattern {pattern!r} is invalid: {wrong}") from wrong
         topics, named = self.topics(link_name), set(names)
-        selected = [t for t in topics if t.name in named or (matcher is not None and matcher.fullmatch(t.name.encode()))]
+        selected = [
+            t for t in topics if t.name in named or (matcher is not None and matcher.fullmatch(t.name.encode()))
+        ]
         missing = sorted(named.difference(each.name for each in topics))
         problems = [problem(name, "NotLinked", f"link {link_name} has no such topic") for name in missing]
         if not selected and not problems:

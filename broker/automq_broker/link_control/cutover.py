@@ -161,9 +161,13 @@ class Cutovers:
             return f"The source was not fenced in time: {self._last_error or 'no controller was active'}."
         if not waiting:
             return f"The source's ends were not confirmed in time: {self._last_error or 'no controller was active'}."
-        reported = {(each.topic, each.partition): each for each in await self._context.leaders.cluster_progress(link.name)}
+        reported = {
+            (each.topic, each.partition): each for each in await self._context.leaders.cluster_progress(link.name)
+        }
         first = reported.get(waiting[0])
-        why = "its leader does not answer" if first is None else first.error or f"it lags by {first.lag_offsets} offsets"
+        why = (
+            "its leader does not answer" if first is None else first.error or f"it lags by {first.lag_offsets} offsets"
+        )
         names = [f"{each.topic}-{each.partition}" for each in waiting]
         return f"Not copied to the end in time: {listed(names)}. {names[0]}: {why}."
 

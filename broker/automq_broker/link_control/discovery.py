@@ -8,7 +8,7 @@ from automq_broker.link_control.context import Linked, error_name, problem
 from automq_broker.metadata import links
 from automq_broker.metadata.control.topics import PARTITIONS_MAX
 from automq_broker.metadata.links import Link, Reason
-from automq_broker.metadata.rows import NO_UUID, collision_key
+from automq_broker.metadata.rows import NO_UUID, TopicRow, collision_key
 from automq_broker.metadata.state import State
 from automq_broker.source import SourceMetadata, SourceTopic
 from automq_broker.wire.codes import ErrorCode
@@ -43,12 +43,16 @@ def _obstacle(state: State, link: Link, topic: SourceTopic) -> tuple[str, str] |
     if len(topic.partitions) > PARTITIONS_MAX:
         return "TooManyPartitions", f"it has {len(topic.partitions)} partitions, and the limit is {PARTITIONS_MAX}"
     local = state.topic(topic.name)
-    if local is None:
-        key = collision_key(topic.name)
-        if key is not None and key in state.collisions:
-            other = state.topics_by_id[state.collisions[key]].name
-            return "NameCollision", f"its name collides with the local topic {other}"
-        return None
+    if local is not None:
+        return _adoption_obstacle(link, topic, local)
+    key = collision_key(topic.name)
+    if key is not None and key in state.collisions:
+        other = state.topics_by_id[state.collisions[key]].name
+        return "NameCollision", f"its name collides with the local topic {other}"
+    return None
+
+
+def _adoption_obstacle(link: Link, topic: SourceTopic, local: TopicRow) -> tuple[str, str] | None:
     if (row := links.unpromoted(local.configs)) is not None:
         return "OtherLink", f"link {row.link} copies a topic with this name"
     if not link.adopts:

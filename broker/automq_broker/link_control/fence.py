@@ -14,7 +14,7 @@ from typing import Final
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.link_control.context import Linked
 from automq_broker.security.acls import ALL, ANYBODY, ANYWHERE, Acl, Kind, Operation, Pattern, Permission
-from automq_broker.source import Source, SourceUnavailable
+from automq_broker.source import Source, SourceDenied, SourceUnavailable
 from automq_broker.wire.codes import ErrorCode
 
 _ALLOW_BY_DEFAULT: Final = "allow.everyone.if.no.acl.found"
@@ -50,9 +50,13 @@ async def create(source: Source, topics: Sequence[Linked]) -> None:
 async def lift(source: Source, topics: Sequence[Linked]) -> None:
     """Delete the rules that the link has made for these topics. Raises SourceError."""
     allows, denies = own_rules(topics)
-    await source.delete_acls(denies)
-    if allows:
-        await source.delete_acls(allows)
+    try:
+        await source.delete_acls(denies)
+        if allows:
+            await source.delete_acls(allows)
+    except SourceDenied:  # a login that may not delete rules has usually failed to create them
+        if set(await source.acls() or ()).intersection([*allows, *denies]):
+            raise
 
 
 async def allows_by_default(source: Source, *, may_probe: bool) -> bool | None:

@@ -47,7 +47,9 @@ async def promote(context: Context, monitor: Monitor, request: api.PromoteReques
     for each in batch:
         if each.row.state is not TopicState.FOLLOWING or link.is_paused:
             state = TopicState.PAUSED if each.row.state is TopicState.FOLLOWING else each.row.state
-            problems.append(problem(each.name, "NotFollowing", f"it is {state}, and only a following topic is promoted"))
+            problems.append(
+                problem(each.name, "NotFollowing", f"it is {state}, and only a following topic is promoted")
+            )
     if batch and not problems:
         try:
             async with asyncio.timeout(definitions.SOURCE_TIMEOUT_S):
@@ -85,7 +87,9 @@ def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | No
     assert measured.source is not None
     topic, lag = measured.source.topics.get(linked.name), measured.lags.get(linked.name)
     if topic is None:
-        return problem(linked.name, "SourceGone", "the source does not list it: it was deleted, or the login lacks an ACL")
+        return problem(
+            linked.name, "SourceGone", "the source does not list it: it was deleted, or the login lacks an ACL"
+        )
     if (found := mismatch(linked, topic)) is not None:
         return problem(linked.name, *found)
     if len(topic.partitions) > len(linked.topic.partitions):
@@ -264,7 +268,9 @@ async def demote(context: Context, request: api.ReverseRequest) -> api.LinkActed
     message = "an ACL of an earlier cut-over denies writes at the old primary: delete it before you reverse again"
     warnings = [problem(name, "Fenced", message) for name in request.topics if fence.deny_rule(name).text() in rules]
     named = set(request.topics)
-    is_done = all(t.is_sealed for t in context.topics(link.name) if t.name in named and t.row.state is TopicState.DEMOTING)
+    is_done = all(
+        t.is_sealed for t in context.topics(link.name) if t.name in named and t.row.state is TopicState.DEMOTING
+    )
     return api.LinkActed(is_done=is_done, topics=request.topics, warnings=tuple(warnings))
 
 

@@ -69,7 +69,9 @@ async def _verify(
                 if context.clock.monotonic() > ends_at:
                     return totals.answer(f"{partition.topic}/{partition.partition}/{offset}")
                 try:
-                    offset = await _step(context, source, linked, topic, partition, offset, totals, is_full=request.full)
+                    offset = await _step(
+                        context, source, linked, topic, partition, offset, totals, is_full=request.full
+                    )
                 except _Different as different:
                     reason, message = different.args
                     totals.differences.append(problem(f"{partition.topic}-{partition.partition}", reason, message))
@@ -93,7 +95,10 @@ async def _step(
     ours = await context.read_headers(linked.topic.partitions[partition.partition].stream_id, offset, _STEP_BYTES)
     leader = topic.partitions[partition.partition].leader
     if ours.error_code or leader < 0:
-        raise _Different("NotCompared", f"the copy answers {error_name(ours.error_code)}" if leader >= 0 else "no leader at the source")
+        raise _Different(
+            "NotCompared",
+            f"the copy answers {error_name(ours.error_code)}" if leader >= 0 else "no leader at the source",
+        )
     cut = linked.row.cut_offset(partition.partition)
     if linked.row.state is TopicState.PROMOTED and cut == NOT_SEALED:  # added here after the promotion
         return None

@@ -100,7 +100,9 @@ class LinkViews:
         details = {each.name: each.detail for each in (measured.groups if measured else ())}
         moved = links.moved_groups(self._context.metadata.state, link.name)
         return [
-            api.LinkedGroup(name=name, state=api.MOVED if name in moved else api.FOLLOWED, message=details.get(name, ""))
+            api.LinkedGroup(
+                name=name, state=api.MOVED if name in moved else api.FOLLOWED, message=details.get(name, "")
+            )
             for name in sorted({*details, *moved})
         ]
 

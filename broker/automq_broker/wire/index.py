@@ -144,6 +144,7 @@ PRIVATE_APIS: dict[int, ApiEntry] = {
     20011: ApiEntry(20011, "DescribeActivity", 0, 0, 0, False, "k20011_describe_activity"),
     20020: ApiEntry(20020, "DescribeLinkProgress", 0, 0, 0, False, "k20020_describe_link_progress"),
     20021: ApiEntry(20021, "LinkedGroups", 0, 0, 0, False, "k20021_linked_groups"),
+    20030: ApiEntry(20030, "ReadBatchHeaders", 0, 0, 0, False, "k20030_read_batch_headers"),
 }
 """The private APIs between the brokers of a cluster. Only the inter-broker listener serves them."""
 

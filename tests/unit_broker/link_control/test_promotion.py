@@ -214,7 +214,12 @@ def test_the_leaders_seal_only_when_every_source_broker_applies_the_fence():
 def test_the_fence_neither_locks_readers_out_nor_lets_new_ones_in(allows, reported, super_users, is_opened):
     async def scenario(world):
         source = world.source
-        source.acls, source.allows_by_default, source.broker_configs, source.super_users = [], allows, reported, super_users
+        source.acls, source.allows_by_default, source.broker_configs, source.super_users = (
+            [],
+            allows,
+            reported,
+            super_users,
+        )
         await world.create()
         readers = set()
         source.on_call = lambda _: readers.add(source.allows("User:reader", Operation.READ, "t"))
@@ -230,7 +235,10 @@ def test_the_fence_is_not_copied_and_a_users_own_rule_is_not_lifted():
     async def scenario(world):
         world.source.create_topic("t2").logs[0].write([b"open"], producer_id=7, is_transactional=True)
         await fenceable(world, acls=True)
-        own = [Acl(Kind.TOPIC, "t2", Pattern.LITERAL, "User:link", "*", Operation.READ, Permission.ALLOW), deny_rule("t2")]
+        own = [
+            Acl(Kind.TOPIC, "t2", Pattern.LITERAL, "User:link", "*", Operation.READ, Permission.ALLOW),
+            deny_rule("t2"),
+        ]
         world.source.acls = list(own)
         await world.start_promotion("t", "t2")
         await asyncio.sleep(12)

@@ -31,14 +31,20 @@ def configs_of(world, name="t"):
 
 async def create_local(world, name):
     topic_id = world.source.rng.randbytes(16)
-    await world.cluster.control.submit(CreateTopic(name=name, topic_id=UUID(bytes=topic_id), partitions=1, created_ms=0))
+    await world.cluster.control.submit(
+        CreateTopic(name=name, topic_id=UUID(bytes=topic_id), partitions=1, created_ms=0)
+    )
 
 
 def test_new_topics_partitions_and_configs_follow():
     async def scenario(world):
         source = world.source
         source.topic_defaults["retention.ms"] = "-1"
-        source.topics["t"].configs |= {"confluent.tier.enable": "true", "remote.storage.enable": "true", "segment.ms": "7"}
+        source.topics["t"].configs |= {
+            "confluent.tier.enable": "true",
+            "remote.storage.enable": "true",
+            "segment.ms": "7",
+        }
         for name in ("t-excluded", "other", "__t"):
             source.create_topic(name)
         await world.create(topics=("t.*", "__.*"), exclude_topics=(".*excluded",))
@@ -189,7 +195,11 @@ def test_acls_are_copied_on_request_and_only_the_links_own_are_removed():
         def local():
             return set(world.state.configs(ResourceType.BROKER, STORED_AS))
 
-        shared, promoted, revoked = rule(Kind.TOPIC, "t", Pattern.PREFIXED), rule(Kind.TOPIC, "t"), rule(Kind.TOPIC, "t2")
+        shared, promoted, revoked = (
+            rule(Kind.TOPIC, "t", Pattern.PREFIXED),
+            rule(Kind.TOPIC, "t"),
+            rule(Kind.TOPIC, "t2"),
+        )
         denial = rule(Kind.TOPIC, "t2", permission=Permission.DENY, operation=Operation.WRITE)
         copied = [shared, promoted, revoked, denial, rule(Kind.GROUP, "billing")]
         unrelated = [rule(Kind.TOPIC, "other"), rule(Kind.GROUP, "other"), rule(Kind.CLUSTER, "kafka-cluster")]

@@ -52,7 +52,9 @@ class LinkClient:
             if LINK_TOKEN_FILE not in str(refusal):
                 raise
             if not (self._may_create_token and self._data.is_dir()):
-                raise Refused(f"{refusal}: run this on the broker's host, and name that directory with --data") from None
+                raise Refused(
+                    f"{refusal}: run this on the broker's host, and name that directory with --data"
+                ) from None
         self._may_create_token = False
         self._connect(_created_token(self._data / LINK_TOKEN_FILE))
         return self.ask(call, model, question, **query)

@@ -106,7 +106,11 @@ def _start(client: LinkClient, request: api.PromoteRequest, wait_s: float) -> ap
 def _outcome(client: LinkClient, name: str, started: api.LinkActed, timeout_s: float) -> api.LinkActed:
     """Wait for the end of a cut-over or failover, and add a problem for each way in which topics were not promoted."""
     topics = _wait(client, name, started.topics, (api.DRAINING, api.FAILING_OVER), timeout_s + _GRACE_S)
-    reasons = {(each.reason or each.state, each.message or f"still {each.state}") for each in topics if each.state != api.PROMOTED}
+    reasons = {
+        (each.reason or each.state, each.message or f"still {each.state}")
+        for each in topics
+        if each.state != api.PROMOTED
+    }
     if len(topics) < len(started.topics):
         reasons.add(("NotLinked", "a topic was deleted meanwhile"))
     problems = tuple(api.LinkProblem(subject="", reason=reason, message=message) for reason, message in sorted(reasons))
@@ -178,7 +182,9 @@ def failover(client: LinkClient, name: str, selection: Mapping[str, Any], accept
     default=Path("data"),
     help="Data directory of the source, if `automq up` or `automq serve` runs it on this host.",
 )
-@click.option("--bootstrap", metavar="HOST:PORT", required=True, help="This cluster's brokers, as the source reaches them.")
+@click.option(
+    "--bootstrap", metavar="HOST:PORT", required=True, help="This cluster's brokers, as the source reaches them."
+)
 @click.option("--login", metavar="NAME", default="", help="Login for this cluster, at the source's brokers.")
 @_timeout
 @link_options
@@ -244,7 +250,9 @@ def _demote(old: LinkClient, name: str, names: Sequence[str], timeout_s: float) 
     chunks = [tuple(names[start : start + _NAMES_PER_REQUEST]) for start in range(0, len(names), _NAMES_PER_REQUEST)]
     deadline = time.monotonic() + timeout_s
     while True:
-        parts = [old.ask(admin.REVERSE_LINK, api.LinkActed, api.ReverseRequest(link=name, topics=each)) for each in chunks]
+        parts = [
+            old.ask(admin.REVERSE_LINK, api.LinkActed, api.ReverseRequest(link=name, topics=each)) for each in chunks
+        ]
         problems = [problem for each in parts for problem in each.problems]
         is_done = all(each.is_done for each in parts)
         if not is_done and not problems and time.monotonic() >= deadline:

@@ -87,12 +87,20 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
     click.echo(f"Source {wanted.bootstrap} is cluster {checked.source_cluster_id}.\n")
     if checked.topics:
         rows = (
-            (t.name, t.partitions, t.offsets, "?" if t.size_bytes is None else size_text(t.size_bytes), ", ".join(t.dropped_configs))
+            (
+                t.name,
+                t.partitions,
+                t.offsets,
+                "?" if t.size_bytes is None else size_text(t.size_bytes),
+                ", ".join(t.dropped_configs),
+            )
             for t in checked.topics
         )
         print_table("", ("topic", "partitions ", "offsets ", "size ", "configs not copied"), rows)
     partitions = counted(sum(each.partitions for each in checked.topics), "partition")
-    click.echo(f"Would copy {counted(len(checked.topics), 'topic')} with {partitions}, about {size_text(checked.size_bytes)}.")
+    click.echo(
+        f"Would copy {counted(len(checked.topics), 'topic')} with {partitions}, about {size_text(checked.size_bytes)}."
+    )
     if checked.bytes_per_second is not None and checked.seconds is not None:
         duration = f"about {age_text(1000 * checked.seconds)}" if checked.seconds >= 1 else "under a second"
         click.echo(f"That takes {duration} at {size_text(checked.bytes_per_second)}/s, {checked.rate_basis}.")

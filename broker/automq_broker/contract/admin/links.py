@@ -56,7 +56,9 @@ class WantedLink(Question):
     exclude_topics: _Patterns = Field(default=(), description="Patterns of topics to leave out.")
     groups: _Patterns = Field(default=(), description="Patterns of the consumer groups whose offsets are copied.")
     exclude_groups: _Patterns = Field(default=(), description="Patterns of groups to leave out.")
-    acls: bool = Field(default=False, description="Whether to copy the ACLs of these topics and groups, and of transactional ids.")
+    acls: bool = Field(
+        default=False, description="Whether to copy the ACLs of these topics and groups, and of transactional ids."
+    )
     start_time_ms: CountField | None = Field(
         default=None, description="Begin each new copy at this record timestamp. Default: the source's earliest offset."
     )
