@@ -44,18 +44,22 @@ class LinkWorld:
         self.log = self.source.log("t")
         self.sources = FakeSources({"old:9092": self.source})
         self.node = None
+        self.nodes = {}
 
     async def start(self, node_id=1, fate=None, config=ENGINE_CONFIG):
         """Start a process, which becomes `node`."""
-        node = self.node = self.cluster.node(node_id, fate, config=config)
+        node = self.node = self.nodes[node_id] = self.cluster.node(node_id, fate, config=config)
         node.topics = _TOPICS
 
         async def start():
             await node.start()
-            node.linking = Linking(node.running.engine, self.sources)
+            node.linking = Linking(node.running.engine, self.sources, self._ask)
 
         await node.run(start())
         return node
+
+    async def _ask(self, node_id, request):
+        return self.nodes[node_id].linking.describe(request)
 
     async def link(self, configs=None, state=TopicState.FOLLOWING, **settings):
         """Create the link, and create or adopt its topic."""

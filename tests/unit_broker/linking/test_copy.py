@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from automq_broker.metadata.commands import AcceptWalLoss, FenceNode
 from automq_broker.metadata.links import TopicState
+from automq_broker.wire.batches import empty_batch
 from automq_broker.wire.records import Record
 from fakes.engine.link_world import run
 from fakes.engine.moves_world import one_batch
@@ -247,3 +248,49 @@ def test_lag_grows_while_the_source_is_away():
         assert (world.progress.lag_seconds, world.progress.error) == (0, "")
 
     run(scenario)
+
+
+def test_two_brokers_share_the_rate_limit_and_report_each_others_progress():
+    async def scenario(world):
+        for log in world.source_topic.logs:
+            for _ in range(100):
+                log.write([bytes(10_000)])
+        await world.link(bytes_per_second=100_000)
+        await world.start(2)
+        await world.cluster.assign(world.streams[1:], 2)
+        await asyncio.sleep(8)
+        reports = await world.node.linking.cluster_progress("old")
+        assert [(each.partition, each.source_end) for each in reports] == [(1, 100), (0, 100)]
+        assert 70 <= sum(each.copied_end for each in reports) <= 100
+
+    run(scenario, partitions=2)
+
+
+def test_a_copy_that_has_failed_over_can_be_the_source_of_another_link():
+    stored = []
+
+    async def first(world):
+        world.log.delete_before(1 << 32)
+        world.log.write([b"committed"], producer_id=1, is_transactional=True)
+        world.log.end_transaction(1, commit=True)
+        world.log.write([b"open"], producer_id=1, is_transactional=True)
+        await world.link()
+        await world.caught_up()
+        await world.change(TopicState.FAILING_OVER)
+        await world.sealed()
+        await world.change(TopicState.PROMOTED)
+        await world.send(one_batch(b"local", producer=1, sequence=0))
+        stored.extend(await world.batches())
+
+    async def second(world):
+        world.log.append(empty_batch(0, 1 << 31, 0, -1))  # the largest empty batch that the log cleaner writes
+        world.log.skip(1 << 31)
+        for batch in stored:
+            world.log.append(batch)
+        await world.link()
+        await world.assert_equal()
+        read = await world.read(committed=True)
+        assert [(each.offset - (1 << 32), each.value) for each in read] == [(0, b"committed"), (4, b"local")]
+
+    run(first)
+    run(second)

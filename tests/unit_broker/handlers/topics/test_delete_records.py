@@ -57,7 +57,8 @@ async def purged(
             for name, rows in wanted.items()
         ],
     )
-    services: Any = SimpleNamespace(authorizer=EverythingAllowed(), engine=life.running.engine, metadata=life.control)
+    engine = life.running.engine
+    services: Any = SimpleNamespace(authorizer=EverythingAllowed(), engine=engine, metadata=engine.metadata)
     context = RequestContext(
         api_version=2,
         client_id="streams",
