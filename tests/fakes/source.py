@@ -382,7 +382,9 @@ class FakeSource:
         found = {}
         for name in cluster.topics if topics is None else topics:
             if (topic := cluster.topics.get(name)) is None:
-                found[name] = SourceTopic(name, NO_TOPIC_ID, (), error=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+                is_denied = not cluster.allows(cluster.principal, Operation.DESCRIBE, name)
+                error = ErrorCode.TOPIC_AUTHORIZATION_FAILED if is_denied else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                found[name] = SourceTopic(name, NO_TOPIC_ID, (), error=error)
             else:
                 partitions = tuple(SourcePartition(log.leader, log.leader_epoch) for log in topic.logs)
                 found[name] = SourceTopic(name, topic.topic_id, partitions, topic.is_internal)

@@ -2,7 +2,7 @@
 
 import pytest
 from automq_broker import cli
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
@@ -71,13 +71,9 @@ class Site:
         consumer.close()
 
     def committed(self):
-        consumer = self.consumer()
-        try:
-            return consumer.committed([TopicPartition("orders", 0)], timeout=1)[0].offset
-        except KafkaException:
-            return None
-        finally:
-            consumer.close()
+        kafka = AdminClient({"bootstrap.servers": self.broker.bootstrap, "log_level": 0})
+        found = kafka.list_consumer_group_offsets([ConsumerGroupTopicPartitions("billing")])["billing"].result(30)
+        return found.topic_partitions[0].offset
 
     def waits_for(self, values):
         wait_until(lambda: self.read() == values, 30, f"the copy has {values}", every_s=0.2)

@@ -32,7 +32,9 @@ QUIET_S: Final = 0.5
 _WATCH_S: Final = 2.0
 """How often the partitions that are sealed already are checked while others are not."""
 
-_LIFT_TIMEOUT_S: Final = 10.0
+_STEP_TIMEOUT_S: Final = 10.0
+"""The longest time for which a source that hangs delays the link's other steps, such as a failover."""
+
 _UNFENCED: Final = (TopicState.FOLLOWING, TopicState.PAUSED, TopicState.FAILED)
 
 
@@ -83,7 +85,7 @@ class Cutovers:
 
     async def _lift(self, link: Link, topics: Sequence[Linked]) -> None:
         try:
-            async with asyncio.timeout(_LIFT_TIMEOUT_S):
+            async with asyncio.timeout(_STEP_TIMEOUT_S):
                 await fence.lift(self._context.leaders.source_of(link), topics)
         except TimeoutError:
             raise SourceUnavailable("the source did not delete the ACLs of the fence in time") from None
@@ -99,7 +101,7 @@ class Cutovers:
             await self._give_up(link, batch, "Timeout", await self._why_late(link, batch))
         else:
             try:
-                async with asyncio.timeout(left_s):
+                async with asyncio.timeout(min(left_s, _STEP_TIMEOUT_S)):
                     await self._take_step(link, batch)
             except TimeoutError:
                 self._last_error = "the source did not answer"

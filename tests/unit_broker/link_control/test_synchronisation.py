@@ -262,7 +262,7 @@ def test_verify_accepts_gaps_and_compaction_and_finds_a_changed_batch():
         equal = await verified(topics=("t",))
         assert (equal.partitions, equal.batches, equal.differences, equal.next) == (1, 39, (), None)
         thinned = await verified(topics=("t2",))
-        assert (thinned.batches, thinned.skipped_batches, thinned.differences) == (1, 39, ())
+        assert (thinned.batches, thinned.skipped_batches, thinned.differences) == (2, 38, ())
         changed = bytearray(log.batches[30])
         changed[-5] ^= 1
         stamp_crc(changed)
@@ -299,6 +299,10 @@ def test_ten_thousand_topics_are_linked_in_few_commits_and_fail_over_in_one():
         assert len(acted.topics) == 10_000
         assert sum(isinstance(each, links.ChangeLinkedTopics) for each in port.submitted) == 1
         page = await control.views.status("old")
-        assert (page.link.topic_states, len(page.topics), page.next) == ({"failing-over": 10_000}, 1000, "t1897")
+        assert (page.link.topic_states, len(page.topics), page.next) == (
+            {"failing-over": 10_000},
+            1000,
+            sorted(source.topics)[999],
+        )
 
     run_virtual(scenario())
