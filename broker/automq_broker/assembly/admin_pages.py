@@ -189,7 +189,7 @@ class AdminPages:
         A broker whose own console is off still reports to the others' consoles.
         """
         control = self._control
-        if not (self._running and self._server and self._bucket and self._groups and control):
+        if not (self._running and self._server and self._bucket and self._groups and self.links and control):
             raise Bug("the console was started before the broker")
         utilisation = self._measure_utilisation(self._running.engine, self._server, supervisor)
         self._console = BrokerConsole(
@@ -201,6 +201,7 @@ class AdminPages:
             utilisation=utilisation,
             bucket=self._bucket,
             groups=self._groups,
+            links=self.links.views,
             decisions=self.decisions,
             balancer=self._balancer,
             cost=cost,

@@ -28,6 +28,7 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.controller_rpc import DESCRIBE_ACTIVITY
 from automq_broker.kernel.errors import Refused
+from automq_broker.link_control.views import LinkViews
 from automq_broker.network.server import Server
 from automq_broker.ports import Clock
 from automq_broker.settings import Settings
@@ -53,6 +54,7 @@ class BrokerConsole:
     utilisation: UtilisationMeter
     bucket: MeteredBucket
     groups: GroupCoordinators
+    links: LinkViews
     decisions: DecisionLog
     balancer: Balancer | None
     cost: ClusterCost
@@ -117,6 +119,7 @@ class BrokerConsole:
             cost=self.cost,
             controller=self.controller,
             ask_peer=self.others.request if self.others else None,
+            links=self.links,
         )
         given = self.settings.schema_registry
         registry = Registry(given.url, given.credentials_file, given.ca_file) if given.url else None

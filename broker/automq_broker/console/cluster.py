@@ -11,13 +11,15 @@ from typing import Any, Final
 
 from automq_broker.admin import cluster_views
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.console.problems import problems
+from automq_broker.console.links import link_view
+from automq_broker.console.problems import link_problems, problems
 from automq_broker.console.report import Reporter
 from automq_broker.console.values import Json, View
 from automq_broker.contract import admin
 from automq_broker.cost.workload import described
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.kernel.ids import NodeId
+from automq_broker.link_control.views import LinkViews
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.ports import PeerDenied, PeerUnavailable
@@ -41,6 +43,7 @@ class ClusterViews:
     cost: ClusterCost
     controller: Callable[[], admin.Controller]
     ask_peer: Callable[[NodeId, Message], Awaitable[Any]] | None
+    links: LinkViews
 
     async def view(self, asked: View) -> Json:
         """Return the requested view. The caller must have checked that the user may describe the cluster."""
@@ -50,13 +53,13 @@ class ClusterViews:
             case "sizes":
                 reports = await self._reports(DescribeActivityRequest(subject="sizes", topic=asked.topic))
                 return {"reports": reports, "partitions": len(self._state.streams)}
-            case "decisions":
-                return await self._decisions()
-            case "dry-run":
-                return await self._dry_run()
+            case "decisions" | "dry-run":
+                return await (self._decisions() if asked.view == "decisions" else self._dry_run())
             case "cost":
                 cost = self.cost.estimate(described(**dict(asked.load))) if asked.load else await self.cost.report()
                 return cost.model_dump(mode="json")
+            case "links" | "link" | "topic-link":
+                return await link_view(self.links, self._state, asked)
             case "managed-users":
                 # Kafka's APIs do not say which users the operator, or another caller of POST /v1/users, manages.
                 return {"users": sorted(self._state.configs(ResourceType.BROKER, managed_users.STORED_AS))}
@@ -69,12 +72,13 @@ class ClusterViews:
         reports = await self._reports(DescribeActivityRequest(subject="load", since_seconds=since_s))
         cluster = cluster_views.cluster(self._state, self.own.engine.node_id, self.controller())
         brokers = cluster_views.brokers(self._state, lambda _: None).brokers
+        found = [*problems(cluster, brokers, reports), *link_problems((await self.links.links()).links)]
         shown = {"node_id", "status", "rack", "is_cordoned", "partitions_open"}
         return {
             # Configs need a separate permission, DESCRIBE_CONFIGS.
             "cluster": cluster.model_dump(mode="json", exclude={"configs"}),
             "brokers": [{**each.model_dump(include=shown), "load": reports.get(each.node_id)} for each in brokers],
-            "problems": [each._asdict() for each in problems(cluster, brokers, reports)],
+            "problems": [each._asdict() for each in found],
         }
 
     async def _decisions(self) -> Json:

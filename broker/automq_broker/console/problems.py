@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from automq_broker.console.values import Json
 from automq_broker.contract import metrics
 from automq_broker.contract.admin import Broker, BrokerStatus, Cluster
+from automq_broker.contract.admin.links import FAILED, Link
 
 ADVICE: Final = {
     "AutoMQNoController": "Check that the brokers can reach the bucket. One of them will then become the controller.",
@@ -18,6 +19,9 @@ ADVICE: Final = {
     "AutoMQBrokerSaturated": "Clients are waiting for this broker. Add brokers, or give it more of that resource.",
     "AutoMQBucketTrouble": "Check the bucket's endpoint and the broker's credentials.",
     "AutoMQGroupsNotLoaded": "The broker's logs name the partition that cannot be loaded.",
+    "AutoMQLinkTopicFailed": "The Links page has the reasons. The link's other topics are still copied.",
+    "AutoMQLinkSourceUnreachable": "Check the source and the link's login. The link continues when the source answers.",
+    "AutoMQLinkStrayWrites": "Find the producer that still writes to the source. Its records are not copied.",
 }
 """Advice by runbook name."""
 
@@ -46,6 +50,19 @@ def problems(cluster: Cluster, brokers: Sequence[Broker], loads: Mapping[int, Js
         found.append(("AutoMQNoController", "No controller is active"))
     if unserved := cluster.partitions - (cluster.partitions_served or 0):
         found.append(("AutoMQMovesStuck", f"No leader for {unserved} of {cluster.partitions} partitions"))
+    return [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
+
+
+def link_problems(links: Sequence[Link]) -> list[Problem]:
+    """Return the current problems of links. A paused link does not need its source."""
+    found = []
+    for link in links:
+        if failed := link.topic_states.get(FAILED):
+            found.append(("AutoMQLinkTopicFailed", f"Link {link.name} has stopped copying {failed} of its topics"))
+        if link.source_problem is not None and not link.paused:
+            found.append(("AutoMQLinkSourceUnreachable", f"Link {link.name} cannot use its source"))
+        if link.stray_offsets:
+            found.append(("AutoMQLinkStrayWrites", f"The source of link {link.name} has records beyond the cut-over"))
     return [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
 
 

@@ -53,11 +53,14 @@ class Load(Question):
 class View(Question):
     """A web console request for cluster-wide data, such as the overview, topic sizes or cost.
 
-    `topic` restricts the sizes view, and `since_s` the throughput history.
+    `topic` restricts the sizes view, and `since_s` the throughput history. `link` and `after` select a page of a
+    link's topics.
     """
 
-    view: Literal["overview", "sizes", "decisions", "dry-run", "cost", "managed-users"]
+    view: Literal["overview", "sizes", "decisions", "dry-run", "cost", "managed-users", "links", "link", "topic-link"]
     topic: Name = ""
+    link: Name = ""
+    after: Name = ""
     since_s: Offset = 0
     load: Load | None = None
 

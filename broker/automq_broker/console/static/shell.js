@@ -8,6 +8,8 @@ import { Brokers } from "./pages/brokers.js";
 import { Cost } from "./pages/cost.js";
 import { Group } from "./pages/group.js";
 import { Groups } from "./pages/groups.js";
+import { Link } from "./pages/link.js";
+import { Links } from "./pages/links.js";
 import { Overview } from "./pages/overview.js";
 import { Runbook } from "./pages/runbook.js";
 import { Topic } from "./pages/topic.js";
@@ -52,6 +54,14 @@ const PAGES = [
     icon: "M12 4a4 4 0 100 8 4 4 0 000-8zM4 21a8 6 0 0116 0",
   },
   { path: "user", section: "Users", view: User, needsName: true, blockedBy: "why_no_kafka" },
+  {
+    path: "links",
+    section: "Links",
+    view: Links,
+    blockedBy: "why_no_cluster",
+    icon: "M9 7H7a5 5 0 000 10h2M15 7h2a5 5 0 010 10h-2M8 12h8",
+  },
+  { path: "link", section: "Links", view: Link, needsName: true, blockedBy: "why_no_cluster" },
   { path: "decisions", section: "Activity", view: Activity, blockedBy: "why_no_cluster" }, // for existing bookmarks
   {
     path: "activity",

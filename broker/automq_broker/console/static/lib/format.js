@@ -1,5 +1,10 @@
 // Formats numbers and times. An unknown value is shown as a dash, never as zero.
 const UNITS = ["B", "kB", "MB", "GB", "TB", "PB"];
+const TIMES = [
+  [86_400, "days"],
+  [3600, "h"],
+  [60, "min"],
+];
 const known = (format) => (value) => (value == null || Number.isNaN(value) ? "–" : format(value));
 
 export const count = known((value) => Math.round(value).toLocaleString("en-US"));
@@ -8,6 +13,11 @@ export const compact = known((value) =>
 );
 export const percent = known((share) => `${Math.round(share * 100)}%`);
 export const seconds = known((ms) => `${(ms / 1000).toFixed(1)} s`);
+/** Formats seconds in the largest unit of which there are at least two. */
+export const duration = known((value) => {
+  const [size, unit] = TIMES.find(([each]) => value >= 2 * each) ?? [1, "s"];
+  return `${(value / size).toFixed(value < 10 * size ? 1 : 0)} ${unit}`;
+});
 export const bytes = known((value) => {
   const rounded = Number(Math.round(value).toPrecision(3));
   const power = Math.min(UNITS.length - 1, Math.floor(Math.log10(Math.max(1, rounded)) / 3));

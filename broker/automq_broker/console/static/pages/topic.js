@@ -11,6 +11,7 @@ import { number, Table, text } from "../parts/table.js";
 import { brokerLink } from "./brokers.js";
 import { Configs } from "./configs.js";
 import { TopicGroups } from "./groups.js";
+import { LinkedTopicNote } from "./links.js";
 import { Records } from "./records.js";
 import { DeleteTopic, GrowTopic, SendRecord } from "./topic-actions.js";
 import { sizeColumns } from "./topics.js";
@@ -37,6 +38,7 @@ export function Topic({ name, tab: requested }) {
       <${Action} label="Add partitions" content=${GrowTopic} present=${partitions?.length} onDone=${poll.refresh} ...${given} />
       <${Action} label="Produce a record" tone="primary" content=${SendRecord} onDone=${setSent} ...${given} />
     <//>
+    <${LinkedTopicNote} topic=${name} />
     <${Tabs} label="Topic" tabs=${TABS} current=${tab} href=${(each) => link("topic", { name, tab: each })} />
     <${Loaded} poll=${poll} show=${show} />`;
 }
