@@ -277,6 +277,8 @@ class AutoMQLinkStatus(_Part):
     """Generation of the spec that was last reconciled."""
     applied_generation: int | None = None
     """Generation of the spec that the brokers last accepted."""
+    cluster_id: str | None = None
+    """Id of the Kafka cluster in which the link was created."""
     source_cluster_id: str | None = None
     """The source's cluster id, recorded when the link was created."""
     topics: LinkTopicCounts | None = None

@@ -43,10 +43,10 @@ class LinkApi:
         changed = await self.brokers.change((self.node_id,), admin.APPLY_LINKS, links.LinksChanged, request)
         return changed.refused.get(wanted.name)
 
-    async def pause(self, link: str) -> None:
-        """Pause a whole link."""
+    async def pause(self, link: str) -> bool:
+        """Pause a whole link. Return False if a running cut-over prevents that."""
         request = links.ChangeLinkRequest(link=link, action="pause")
-        await self.brokers.change((self.node_id,), admin.CHANGE_LINK, links.LinkActed, request)
+        return (await self.brokers.change((self.node_id,), admin.CHANGE_LINK, links.LinkActed, request)).is_done
 
     async def promote(self, request: links.PromoteRequest) -> links.LinkActed:
         """Start a cut-over, without waiting for its end."""

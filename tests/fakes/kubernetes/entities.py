@@ -1,7 +1,7 @@
 """A test fixture for AutoMQTopics or AutoMQUsers: a serving cluster and the operator's reconciler for that kind."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -44,10 +44,14 @@ class EntityFixture:
             shared=SharedCaches(api, lambda: api.now, views or PollingReader(api, lambda: api.now, ())),
             namespace="shop",
             cluster=cluster,
-            connect=lambda addresses, _: Brokers(self.world, tuple(addresses)),
+            connect=self.connect,
             now=lambda: api.now,
             random=seed,
         )
+
+    def connect(self, addresses: Mapping[int, tuple[str, int]], token: str) -> Brokers:
+        """Return the admin client that the reconciler uses."""
+        return Brokers(self.world, tuple(addresses))
 
     def apply(self, name: str, *, cluster: str = "orders", **spec: Any) -> Object:
         """Create or update a resource, like `kubectl apply`."""

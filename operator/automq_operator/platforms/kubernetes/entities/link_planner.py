@@ -13,6 +13,7 @@ from automq_operator.spec import AutoMQLinkSpec
 CAUGHT_UP_S: Final = 10.0
 """The largest lag at which the condition CaughtUp is true."""
 LOGIN_PENDING: Final = "LoginPending"
+_NOT_MEASURED: Final = ReadyCondition(False, "NotMeasured", "the brokers have not measured the link yet")
 _NAMES_SHOWN: Final = 5
 
 
@@ -39,9 +40,9 @@ def differs(wanted: links.WantedLink, link: links.Link | None) -> bool:
     return link is None or any(getattr(link, field) != getattr(wanted, field) for field in wanted.model_fields_set)
 
 
-def is_changing_over(link: links.Link) -> bool:
-    """Whether a cut-over is under way. Its end needs the login, to remove or keep the deny rules at the source."""
-    return bool(link.topic_states.get(links.DRAINING))
+def failures(link: links.Link) -> list[links.LinkProblem]:
+    """Return the link's problems, without the topics that are only waiting to be linked."""
+    return [each for each in link.problems if each.reason != "Pending"]
 
 
 def condition_of(problem: links.LinkProblem, link_name: str) -> ReadyCondition:
@@ -57,6 +58,8 @@ def link_conditions(link: links.Link, refusal: ReadyCondition | None) -> dict[st
     source = ReadyCondition(True, "Answering", f"the source is cluster {link.source_cluster_id}")
     if link.source_problem is not None:
         source = condition_of(link.source_problem, link.name)
+    elif link.measured_ms is None:
+        source = _NOT_MEASURED
     found = {"Ready": refusal or _ready(link, source), "SourceReachable": source, "CaughtUp": _caught_up(link, source)}
     if link.stray_offsets:
         message = f"{link.stray_offsets} offsets were written at the source after the cut-over, and are not copied"
@@ -65,12 +68,12 @@ def link_conditions(link: links.Link, refusal: ReadyCondition | None) -> dict[st
 
 
 def _is_finished(link: links.Link) -> bool:
-    return 0 < link.topic_states.get(links.PROMOTED, 0) == sum(link.topic_states.values())
+    return not link.problems and 0 < link.topic_states.get(links.PROMOTED, 0) == sum(link.topic_states.values())
 
 
 def _ready(link: links.Link, source: ReadyCondition) -> ReadyCondition:
-    if link.problems:
-        first, more = link.problems[0], len(link.problems) - 1
+    if failed := failures(link):
+        first, more = failed[0], len(failed) - 1
         return ReadyCondition(
             False, "TopicsFailed", f"{first.reason}: {_described(first)}" + f" (and {more} more)" * bool(more)
         )
@@ -87,7 +90,7 @@ def _ready(link: links.Link, source: ReadyCondition) -> ReadyCondition:
 def _caught_up(link: links.Link, source: ReadyCondition) -> ReadyCondition:
     if _is_finished(link):
         return ReadyCondition(True, "AllPromoted", "no topic is left to copy")
-    if link.problems:
+    if failures(link):
         return ReadyCondition(False, "TopicsFailed", "the topics in status.failed are not copied")
     if link.paused or link.topic_states.get(links.PAUSED):
         return ReadyCondition(False, "LinkPaused", "the link or some of its topics are paused")
@@ -95,10 +98,12 @@ def _caught_up(link: links.Link, source: ReadyCondition) -> ReadyCondition:
 
 
 def _measured(link: links.Link) -> ReadyCondition:
+    if link.problems:
+        return ReadyCondition(False, "Pending", "new topics of the source are not linked yet")
     if not any(link.topic_states.values()):
         return ReadyCondition(False, "NoTopics", "no topic of the source matches spec.topics yet")
     if link.progress is None:
-        return ReadyCondition(False, "NotMeasured", "the brokers have not measured the lag yet")
+        return _NOT_MEASURED
     if link.progress.lag_seconds > CAUGHT_UP_S:
         return ReadyCondition(False, "Copying", f"the copy is more than {CAUGHT_UP_S:.0f} s behind the source")
     return ReadyCondition(True, "InStep", f"the copy is at most {CAUGHT_UP_S:.0f} s behind the source")

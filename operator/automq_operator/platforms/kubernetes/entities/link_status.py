@@ -1,43 +1,48 @@
 """Builds the status of an AutoMQLink, and the Events for its changes."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from automq_broker.contract.admin import links
 
 from automq_operator.decide.topics.conditions import ReadyCondition
 from automq_operator.kube import Object
+from automq_operator.platforms.kubernetes.entities.link_planner import failures
 from automq_operator.report.conditions import ConditionValue, merged
 from automq_operator.report.status import stamp
 from automq_operator.status import AutoMQLinkStatus, LinkGroupCounts, LinkProblemStatus, LinkTopicCounts
 
-_NO_WARNING: Final = frozenset({"LoginPending", "Making", "Draining", "LinkPaused", "Lagging"})
+_NO_WARNING: Final = frozenset({"LoginPending", "Making", "NotMeasured", "Draining", "LinkPaused", "Lagging"})
 """Reasons of false conditions that are part of a link's normal course."""
+_KEPT: Final = ("appliedGeneration", "clusterId", "sourceClusterId", "promoted")
+"""The fields that record history, and so stay while the link cannot be read."""
 
 
-def status_of(
-    resource: Object,
-    conditions: Mapping[str, ReadyCondition],
-    link: links.Link | None,
-    now: float,
-    *,
-    is_applied: bool,
-    promoted: Sequence[str] | None,
-) -> Object:
-    """Return the new status. Without `link` it has no figures, and without `promoted` it keeps that list."""
+class Observed(NamedTuple):
+    """What one reconcile has learned about an existing link."""
+
+    link: links.Link
+    cluster_id: str
+    is_applied: bool
+    """Whether the link has the settings of the spec."""
+    promoted: Sequence[str]
+
+
+def status_of(resource: Object, conditions: Mapping[str, ReadyCondition], seen: Observed | None, now: float) -> Object:
+    """Return the resource's new status. Without `seen` it has no figures."""
     before = resource.get("status") or {}
     generation = int(resource["metadata"].get("generation", 0))
-    status = AutoMQLinkStatus(
-        observed_generation=generation,
-        applied_generation=generation if is_applied else before.get("appliedGeneration"),
-        source_cluster_id=link.source_cluster_id if link else before.get("sourceClusterId"),
-        promoted=list(before.get("promoted") or () if promoted is None else promoted),
-        **(_figures(link) if link else {}),
-    )
+    status = {key: before[key] for key in _KEPT if key in before} | {"observedGeneration": generation}
+    if seen is not None:
+        status |= AutoMQLinkStatus(
+            applied_generation=generation if seen.is_applied else None,
+            cluster_id=seen.cluster_id,
+            source_cluster_id=seen.link.source_cluster_id,
+            promoted=list(seen.promoted),
+            **_figures(seen.link),
+        ).model_dump(mode="json", by_alias=True, exclude_none=True)
     values = [ConditionValue(kind, each.is_ready, each.reason, each.message) for kind, each in conditions.items()]
-    return status.model_dump(mode="json", by_alias=True, exclude_none=True) | {
-        "conditions": merged(values, list(before.get("conditions") or ()), generation, stamp(now))
-    }
+    return status | {"conditions": merged(values, list(before.get("conditions") or ()), generation, stamp(now))}
 
 
 def _figures(link: links.Link) -> dict[str, Any]:
@@ -46,7 +51,7 @@ def _figures(link: links.Link) -> dict[str, Any]:
         "topics": LinkTopicCounts.model_validate(topics),
         "groups": LinkGroupCounts.model_validate(link.group_states),
         "failed": [
-            LinkProblemStatus(topic=each.subject, reason=each.reason, message=each.message) for each in link.problems
+            LinkProblemStatus(topic=each.subject, reason=each.reason, message=each.message) for each in failures(link)
         ],
     }
     if (progress := link.progress) is not None:

@@ -1,7 +1,7 @@
 """Reconciles one cluster's AutoMQLinks: delivers their logins, applies their settings and starts their cut-overs."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from automq_operator.decide.topics.conditions import ReadyCondition
 from automq_operator.kube import Object
 from automq_operator.platforms.kubernetes.entities import link_planner as planner
 from automq_operator.platforms.kubernetes.entities.link_logins import LinkLogins, LoginError
-from automq_operator.platforms.kubernetes.entities.link_status import events_of, status_of
+from automq_operator.platforms.kubernetes.entities.link_status import Observed, events_of, status_of
 from automq_operator.platforms.kubernetes.entities.namespace_policy import OwnNamespaceOnly
 from automq_operator.platforms.kubernetes.entities.reconciler import IDLE_S, EntityReconciler
 from automq_operator.platforms.kubernetes.entities.resources import each_of
@@ -26,14 +26,14 @@ from automq_operator.spec import AutoMQLinkSpec
 _LOG: Final = logging.getLogger("automq_operator")
 _REFRESH_S: Final = 10.0
 _BUSY_S: Final = 2.0
-_BUSY_REASONS: Final = frozenset({planner.LOGIN_PENDING, "Draining", "NotMeasured"})
+_BUSY_REASONS: Final = frozenset({planner.LOGIN_PENDING, "Draining", "NotMeasured", "Pending"})
 _RETRY_S: Final = 300.0
 """Seconds between the timeout of a cut-over and its next attempt. Each attempt stalls the topics' producers."""
 _TOO_OLD: Final = ReadyCondition(False, "BrokersTooOld", "the brokers' release has no links; upgrade the cluster")
-_FEATURE_DISABLED: Final = ReadyCondition(
+_DELETED: Final = ReadyCondition(
     False,
-    "FeatureDisabled",
-    f"the cluster has featureUpgrades: Manual, and {links.LINK_FEATURE} is 0; raise it to 1 with kafka-features",
+    "LinkDeleted",
+    "`automq link delete` or `automq link reverse` has removed the link; delete this resource",
 )
 
 
@@ -91,32 +91,29 @@ class LinkReconciler(EntityReconciler):
             await self.set_status_if_outdated(list(live.values()), _TOO_OLD)
             return IDLE_S
         present = {each.name: each for each in found.links}
-        await self._retire(api, {name: present.get(name) for name in orphans})
-        entries = await self._read(live)
-        if not found.is_enabled and owner["spec"].get("featureUpgrades") == "Manual":
-            await self.set_status_if_outdated([each.resource for each in entries], _FEATURE_DISABLED)
-            return _REFRESH_S
+        await self._retire(api, orphans, present)
+        entries, cluster_id = await self._read(live), str(owner["status"]["clusterId"])
+        # SAFETY: a deleted link is not created again. It would take over the groups that now run in this cluster.
+        for each in entries:
+            if each.wanted.name not in present and (each.resource.get("status") or {}).get("clusterId") == cluster_id:
+                each.refusal = _DELETED
+        kept = [each for each in entries if each.refusal is None]
         # ORDER: the login is stored before the link is created, so that no deletion of the resource is missed.
-        ready = [each for each in entries if await self._deliver_login(each) or each.wanted.name in with_login]
+        ready = [each for each in kept if await self._deliver_login(each) or each.wanted.name in with_login]
         if changed := [each for each in ready if planner.differs(each.wanted, present.get(each.wanted.name))]:
             await each_of(changed, lambda each: self._apply(api, each))
             present = {each.name: each for each in (await api.all_links()).links}
-        await each_of(entries, lambda each: self._observe(api, each, present.get(each.wanted.name)))
+        await each_of(entries, lambda each: self._observe(api, each, present.get(each.wanted.name), cluster_id))
         reasons = {one["reason"] for each in live.values() for one in (each.get("status") or {}).get("conditions", ())}
         return _BUSY_S if reasons & _BUSY_REASONS else _REFRESH_S
 
-    async def _retire(self, api: LinkApi, orphans: dict[str, links.Link | None]) -> None:
-        """Pause the links whose resources are gone, and then remove their logins."""
-        for name, link in orphans.items():
-            if link is not None and planner.is_changing_over(link):
-                continue
+    async def _retire(self, api: LinkApi, orphans: set[str], present: Container[str]) -> None:
+        """Pause the links whose resources are gone, and remove their logins. A running cut-over ends first."""
+        for name in sorted(orphans):
             try:
-                if link is not None and not link.paused:
-                    await api.pause(name)
-                    _LOG.info(
-                        "%s/%s: link %s is paused, because its resource is gone", self.namespace, self.cluster, name
-                    )
-                await self._logins.remove(name)
+                if name not in present or await api.pause(name):
+                    await self._logins.remove(name)
+                    _LOG.info("%s/%s: link %s is stopped: its resource is gone", self.namespace, self.cluster, name)
             except (LoginError, NoAnswerError, RefusedError) as error:
                 _LOG.warning("%s/%s: link %s has no resource: %s", self.namespace, self.cluster, name, error)
 
@@ -155,14 +152,15 @@ class LinkReconciler(EntityReconciler):
             refusal = _failed_call(error)
         entry.refusal = entry.refusal or refusal
 
-    async def _observe(self, api: LinkApi, entry: _Entry, link: links.Link | None) -> None:
+    async def _observe(self, api: LinkApi, entry: _Entry, link: links.Link | None, cluster_id: str) -> None:
         """Start a cut-over if one is due, and write the resource's status."""
         if link is None:
             await self.set_status(entry.resource, entry.refusal or ReadyCondition(False, "Making", "the link is new"))
             return
         conditions = planner.link_conditions(link, entry.refusal)
         is_applied = not planner.differs(entry.wanted, link)
-        promoted: Sequence[str] = (entry.resource.get("status") or {}).get("promoted") or ()
+        before = entry.resource.get("status") or {}
+        promoted: Sequence[str] = before.get("promoted") or () if before.get("clusterId") == cluster_id else ()
         if entry.spec.promote:
             try:
                 topics = await api.topics(link.name) if set(entry.spec.promote) - set(promoted) else {}
@@ -171,7 +169,7 @@ class LinkReconciler(EntityReconciler):
                 conditions["Promoted"] = await self._promote(api, entry, plan, is_applied=is_applied)
             except (NoAnswerError, RefusedError) as error:
                 conditions["Promoted"] = _failed_call(error)
-        await self._report(entry.resource, conditions, link, is_applied=is_applied, promoted=promoted)
+        await self._report(entry.resource, conditions, Observed(link, cluster_id, is_applied, promoted))
 
     async def _promote(
         self, api: LinkApi, entry: _Entry, plan: planner.Promotion, *, is_applied: bool
@@ -198,16 +196,10 @@ class LinkReconciler(EntityReconciler):
         return planner.draining(plan.due)
 
     async def _report(
-        self,
-        resource: Object,
-        conditions: dict[str, ReadyCondition],
-        link: links.Link | None = None,
-        *,
-        is_applied: bool = False,
-        promoted: Sequence[str] | None = None,
+        self, resource: Object, conditions: dict[str, ReadyCondition], seen: Observed | None = None
     ) -> None:
         before = resource.get("status") or {}
-        status = status_of(resource, conditions, link, self.now(), is_applied=is_applied, promoted=promoted)
+        status = status_of(resource, conditions, seen, self.now())
         await self.entities.set_status(resource, status)
         await self.entities.announce((resource, *each) for each in events_of(before, resource.get("status") or {}))
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from automq_broker.contract import admin
+from automq_broker.contract.admin.links import LINKED_PREFIX
 from pydantic import ValidationError
 
 from automq_operator import kube, names
@@ -20,6 +21,7 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.topics.conditions import ReadyCondition, first_of
 from automq_operator.decide.topics.planner import (
     CONFLICT,
+    LINKED,
     LOST,
     DeleteTopic,
     Topic,
@@ -129,6 +131,8 @@ class TopicReconciler(EntityReconciler):
                 return
             topic = topics.get(entity.topic)
             verdict = judge(entity, first, topic, refusal)
+            if verdict.message.startswith(LINKED_PREFIX):
+                verdict = ReadyCondition(False, LINKED, verdict.message.removeprefix(LINKED_PREFIX))
             if verdict.is_ready and entity.uid in retained:
                 verdict = ReadyCondition(False, NOT_ALLOWED, _RETAINED)
             own = topic if first.get(entity.topic, entity) is entity else None
@@ -386,6 +390,8 @@ def _change_events(
     for entity in entities:
         resource, step = dict(by_uid[entity.uid]), steps.get(entity.uid)
         why = refused.get(step.topic_id, "") if step is not None else ""
+        if why.startswith(LINKED_PREFIX):
+            continue
         if why:
             # A condition holds only the beginning of a long message.
             reported = (resource.get("status") or {}).get("conditions") or ()
