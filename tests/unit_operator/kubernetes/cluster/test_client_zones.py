@@ -102,7 +102,8 @@ def test_too_many_pod_ranges_are_reported_and_the_subnets_still_apply() -> None:
     world.run(reconciler, 2, seconds=REFRESH_S)
     assert world.condition("ConfigNotApplied")["reason"] == "PodRangesUnusable"
     assert zones_of(world, "10.1.1.9", "172.16.0.1") == [None, "a"]
-    world.change(clientZones=None)
+    del world.resource["spec"]["clientZones"]
+    world.change()
     world.run(reconciler, 2)
     assert (world.configs, world.condition("ConfigNotApplied")) == ({}, {}), "the resource no longer asks for a map"
 
