@@ -119,7 +119,7 @@ class UsageMeter:
         if self._zones is None:
             return
         total = ZoneBytes()
-        total.add(self._zones.period)
+        total.add(self._zones.period())
         for minute in self._minutes:
             if minute.began_at >= since:
                 total.add(minute.zones)

@@ -123,8 +123,7 @@ def build_services(
     rng: random.Random,
 ) -> Services:
     """Return the services that request handlers use."""
-    zones = ZoneResolver()
-    configs.follow(lambda current: zones.use(current.cluster.zone_map))
+    zones, zone_traffic = _follow_zones(configs)
     return Services(
         engine=running.engine,
         metadata=running.engine.metadata,
@@ -141,10 +140,24 @@ def build_services(
         quotas=quotas,
         client_metrics=build_receiver(settings, running.engine.metadata),
         zones=zones,
-        zone_traffic=ZoneTrafficMeter(settings.node.broker_rack) if settings.node.broker_rack else None,
+        zone_traffic=zone_traffic,
         make_uuid=uuid.uuid4,
         ask_quorum=control.quorum,
     )
+
+
+def _follow_zones(configs: LiveConfigs) -> tuple[ZoneResolver, ZoneTrafficMeter | None]:
+    """Return a zone resolver that follows the CIDR map, and the traffic meter if this broker has a rack."""
+    zones, rack = ZoneResolver(), configs.settings.node.broker_rack
+    meter = ZoneTrafficMeter(rack, zones) if rack else None
+
+    def follow(settings: Settings) -> None:
+        if meter is not None:
+            meter.classify()
+        zones.use(settings.cluster.zone_map)
+
+    configs.follow(follow)
+    return zones, meter
 
 
 def _handler(key: int, services: Services) -> index.Handle:

@@ -5,13 +5,15 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from automq_broker.cluster.client_zones import ClientZone
+from automq_broker.cluster.client_zones import ClientZone, ZoneResolver
 
 ROWS_MAX: Final = 200
 """The number of topics, and of clients, that a period keeps. Totals include all of them."""
-_ROWS_OPEN_MAX: Final = 10 * ROWS_MAX
-"""The number of rows at which the current period drops its smaller half."""
+_ROWS_OPEN_MAX: Final = 5 * ROWS_MAX
+"""The same number for a period that has not ended."""
 _NAME_MAX: Final = 255
+_PENDING_WEIGHT_MAX: Final = 400_000
+"""The characters in the flows that may wait to be classified, counting 128 more for each flow."""
 
 
 class Direction(StrEnum):
@@ -67,50 +69,66 @@ class ZoneBytes:
             self.addresses = {client: self.addresses[client] for client in self.clients}
 
 
+Flow = tuple[Direction, str, str, str, str, str, bool]
+"""The direction, topic, client.rack, client id, principal and address of some bytes, and whether they are relayed.
+
+An empty topic counts for the client and the totals only.
+"""
+
+
 class ZoneTrafficMeter:
-    """Counts the record bytes of a broker in zone `zone`. Request handlers call it once for each topic of a request."""
+    """Counts the record bytes of a broker in zone `zone`. Request handlers call it once for each topic of a request.
 
-    def __init__(self, zone: str) -> None:
+    COST: a request only adds to the sum of its flow. The flows' zones are looked up when the counts are read.
+    """
+
+    def __init__(self, zone: str, resolver: ZoneResolver) -> None:
         self._zone = zone
+        self._resolver = resolver
+        self._pending: dict[Flow, int] = {}
+        self._pending_weight = 0
+        self._period = ZoneBytes()
         self._before: Counter[tuple[Direction, Route]] = Counter()
-        self.period = ZoneBytes()
-        """The bytes since the last `end_period`."""
 
-    def count(
-        self,
-        direction: Direction,
-        topic: str,
-        size_bytes: int,
-        zone: ClientZone,
-        client_id: str,
-        principal: str,
-        address: str,
-        is_relayed: bool,
-    ) -> None:
-        """Count the bytes of one topic. An empty `topic` counts for the client and the totals only."""
-        period = self.period
-        if is_relayed or zone.name == self._zone:
-            period.routes[direction, Route.RELAYED if is_relayed else Route.SAME_ZONE] += size_bytes
-            return
-        if zone.name is None:
-            period.routes[direction, Route.UNKNOWN_ZONE] += size_bytes
-        else:
-            period.routes[direction, Route.CROSS_ZONE] += size_bytes
-            if topic:
-                period.topics[direction, topic[:_NAME_MAX]] += size_bytes
-        client = Client(direction, client_id[:_NAME_MAX], principal[:_NAME_MAX], zone)
-        period.clients[client] += size_bytes
-        period.addresses[client] = address
-        if len(period.clients) > _ROWS_OPEN_MAX or len(period.topics) > _ROWS_OPEN_MAX:
-            period.keep_largest(_ROWS_OPEN_MAX // 2)
+    def count(self, flow: Flow, size_bytes: int) -> None:
+        """Count the bytes of one topic of a request."""
+        try:
+            self._pending[flow] += size_bytes
+        except KeyError:
+            self._pending[flow] = size_bytes
+            self._pending_weight += 128 + sum(map(len, flow[:-1]))
+            if self._pending_weight > _PENDING_WEIGHT_MAX:
+                self.classify()
+
+    def classify(self) -> None:
+        """Look up the zones of the bytes counted so far. Call this before the resolver gets another map."""
+        period = self._period
+        for (direction, topic, rack, client_id, principal, address, is_relayed), size in self._pending.items():
+            zone = self._resolver.resolve(rack, client_id, address)
+            if is_relayed or zone.name == self._zone:
+                period.routes[direction, Route.RELAYED if is_relayed else Route.SAME_ZONE] += size
+                continue
+            period.routes[direction, Route.UNKNOWN_ZONE if zone.name is None else Route.CROSS_ZONE] += size
+            if topic and zone.name is not None:
+                period.topics[direction, topic[:_NAME_MAX]] += size
+            client = Client(direction, client_id[:_NAME_MAX], principal[:_NAME_MAX], zone)
+            period.clients[client] += size
+            period.addresses[client] = address
+        self._pending, self._pending_weight = {}, 0
+        period.keep_largest(_ROWS_OPEN_MAX)
+
+    def period(self) -> ZoneBytes:
+        """Return the bytes since the last `end_period`."""
+        self.classify()
+        return self._period
 
     def end_period(self) -> ZoneBytes:
         """Return the current period with its largest rows, and start the next."""
-        ended, self.period = self.period, ZoneBytes()
+        ended, self._period = self.period(), ZoneBytes()
         self._before.update(ended.routes)
         ended.keep_largest(ROWS_MAX)
         return ended
 
     def totals(self) -> Counter[tuple[Direction, Route]]:
         """Return the bytes since the broker started."""
-        return self._before + self.period.routes
+        return self._before + self.period().routes

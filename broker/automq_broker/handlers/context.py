@@ -317,13 +317,21 @@ class RequestContext:
         if leader is not None and (address := self.relay_address(leader.node_id)) is not None:
             return replace(leader, host=address[0], port=address[1])
         return leader
+
     def count_zone_bytes(self, direction: Direction, topic: str, size_bytes: int) -> None:
         """Count the record bytes of one topic of this request, by whether they cross a zone."""
         meter = self.services.zone_traffic
         if meter is not None and size_bytes:
-            client_id, host = self.client_id, self.client_host
-            zone = self.services.zones.resolve(self.client_rack, client_id, host)
-            meter.count(direction, topic, size_bytes, zone, client_id, self.principal, host, self.peer.is_relayed)
+            flow = (
+                direction,
+                topic,
+                self.client_rack,
+                self.client_id,
+                self.principal,
+                self.client_host,
+                self.peer.is_relayed,
+            )
+            meter.count(flow, size_bytes)
 
     def allows(self, operation: Operation, resource: Resource) -> bool:
         """Whether the client may perform the operation. A denial is written to the audit log.

@@ -7,7 +7,7 @@ import pytest
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.usage import TOPICS_MAX, Requests, UsageMeter
 from automq_broker.admin.zone_usage import SERIES_MAX
-from automq_broker.cluster.client_zones import UNKNOWN_ZONE, ClientZone, ZoneSource
+from automq_broker.cluster.client_zones import ZoneResolver
 from automq_broker.cluster.zone_traffic import ROWS_MAX, Direction, ZoneTrafficMeter
 from automq_broker.contract import metrics
 from automq_broker.cost.prices import Prices
@@ -27,7 +27,7 @@ class Broker:
     """Open partitions with their meter."""
 
     def __init__(self, zone=None):
-        self.zones = zone and ZoneTrafficMeter(zone)
+        self.zones = zone and ZoneTrafficMeter(zone, ZoneResolver())
         self.by_stream = {}
         self.puts = 500
         self.meter = UsageMeter(self, lambda: Requests(self.puts, 0, 0), 10**9, LoopClock(), self.zones)
@@ -37,8 +37,7 @@ class Broker:
         self.closed = callback
 
     def receive(self, size, zone, client_id="app", topic="orders", *, is_relayed=False):
-        found = ClientZone(zone, ZoneSource.ADDRESS) if zone else UNKNOWN_ZONE
-        self.zones.count(Direction.PRODUCE, topic, size, found, client_id, "User:ann", "10.0.0.1", is_relayed)
+        self.zones.count((Direction.PRODUCE, topic, zone or "", client_id, "User:ann", "10.0.0.1", is_relayed), size)
 
     async def carry(self, seconds, topics=("orders",)):
         """1000 bytes a second into each topic, twice as many out, and a PUT."""
@@ -147,7 +146,7 @@ def test_short_lived_client_ids_neither_fill_the_memory_nor_hide_a_large_client(
         for number in range(30 * ROWS_MAX):
             broker.receive(10, "zone1", "large")
             broker.receive(100, "zone1", f"once-{number}", f"t{number}")
-        assert max(len(broker.zones.period.addresses), len(broker.zones.period.topics)) <= 10 * ROWS_MAX
+        assert max(len(broker.zones.period().addresses), len(broker.zones.period().topics)) <= 5 * ROWS_MAX
         await asyncio.sleep(100)
         samples = list(broker.meter.samples())
         totals = {each.labels: each.value for each in samples if each.metric is metrics.ZONE_BYTES}
