@@ -1,9 +1,10 @@
-"""A fake OAuth issuer on loopback, like Keycloak: it signs tokens and publishes its keys over HTTPS."""
+"""A fake OAuth issuer on loopback, like Keycloak: it signs and issues tokens and publishes its keys over HTTPS."""
 
 import json
 import ssl
 import threading
 import time
+from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -25,6 +26,9 @@ class Issuer:
         self.url = ""
         self.status = 200
         self.asked = 0
+        self.client = "link:issuer-hunter2"
+        """The id and secret of the client that may POST for a token."""
+        self.forms: list[str] = []
         self.keys: dict[str, ECKey] = {}
         self.body = b""
         self.rotate("first")
@@ -57,6 +61,15 @@ def issuing(directory: Path) -> Iterator[Issuer]:
             self.send_header("Location", f"{issuer.url}?again")
             self.end_headers()
             self.wfile.write(issuer.body)
+
+        def do_POST(self) -> None:
+            issuer.forms.append(self.rfile.read(int(self.headers["Content-Length"])).decode())
+            shown = b64decode(self.headers["Authorization"].removeprefix("Basic ")).decode()
+            granted = {"access_token": issuer.token(), "expires_in": 300}
+            refusal = {"error": "invalid_client", "error_description": f"{shown} is unknown"}
+            self.send_response(200 if shown == issuer.client else 401)
+            self.end_headers()
+            self.wfile.write(json.dumps(granted if shown == issuer.client else refusal).encode())
 
         def log_message(self, *_: Any) -> None:
             pass
