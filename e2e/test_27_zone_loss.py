@@ -105,6 +105,7 @@ def test_wals_in_s3_are_taken_over_although_the_zone_has_the_controller_and_reac
         every_seconds=3.0,
     )
     took = max(clients.first_acks(cut).values()) - cut
+    print(f"writable after {took:.1f} s")
     waiting.until(lambda: outage(kubectl)["reason"] == "PartitionsServed", "the takeover is reported", seconds=30)
     assert (condition(kubectl, "Available"), condition(kubectl, "FencingPending")) == ("True", "")
 
@@ -113,8 +114,8 @@ def test_wals_in_s3_are_taken_over_although_the_zone_has_the_controller_and_reac
     waiting.until(lambda: has_ready(kubectl, count), "the zone's brokers are back", seconds=budgets.ZONE_BACK)
     figure("zone back -> all brokers healthy", time.monotonic() - healed)
     assert outage(kubectl) == {}
-    figure("WALs in S3: zone cut off -> everything is writable", took, most=budgets.ZONE_TAKEN_OVER)
     clients.judge()
+    figure("WALs in S3: zone cut off -> everything is writable", took, most=budgets.ZONE_TAKEN_OVER)
     late = [each for each in acks(clients.histories("producer-inside")) if cut + 10 < each.at < healed]
     assert late, "the cut-off brokers acknowledged records, and the check above found those too"
 
@@ -199,7 +200,7 @@ def replace_volumes_and_export(kubectl: Kubectl, pods: list[str], server: tuple[
         command = [str(ROOT / "examples" / "export-wal.sh"), str(kubectl.namespace), WITNESS, volume, "recovered"]
         exports.append(subprocess.Popen(command, env=os.environ | environment))
     try:
-        assert [each.wait(budgets.VOLUME_MOVED + budgets.POD_RUNS) for each in exports] == [0] * len(exports)
+        assert [each.wait(budgets.ZONE_BACK + budgets.POD_RUNS) for each in exports] == [0] * len(exports)
     finally:
         for each in exports:
             each.kill()

@@ -27,6 +27,7 @@ if [[ $(jq -r .spec.claimRef.name <<<"$disk") != "$name" ]]; then
   fi
   kube patch pv "$volume" --type merge --patch "$(jq -n --arg name "$name" --arg namespace "$namespace" \
     '{spec: {claimRef: {name: $name, namespace: $namespace, uid: null, resourceVersion: null}}}')"
+  kube wait "pv/$volume" --for 'jsonpath={.status.phase}=Available' --timeout 2m
 fi
 jq --arg name "$name" '{
   apiVersion: "v1", kind: "PersistentVolumeClaim", metadata: {name: $name},
@@ -35,6 +36,7 @@ jq --arg name "$name" '{
     accessModes: .spec.accessModes, resources: {requests: {storage: .spec.capacity.storage}}
   }
 }' <<<"$disk" | kube apply -f -
+kube wait "pvc/$name" --for 'jsonpath={.status.phase}=Bound' --timeout 2m
 
 # The copy has no labels, so no Service sends it clients. The volume decides its zone.
 kube delete pod "$name" --ignore-not-found

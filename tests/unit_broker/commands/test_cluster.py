@@ -253,8 +253,39 @@ def test_wal_loss_is_accepted_only_after_it_was_shown_and_confirmed(shell: Shell
     assert world.state.nodes[NodeId(2)].status is NodeStatus.FENCED
     agreed = shell.cluster("accept-wal-loss", "2", "--yes", "--json")
     assert [each["committed_end"] for each in json.loads(agreed.out)["lost"]] == [0, 0]
+    assert "may still acknowledge" in agreed.err
     assert "given up" in shell.cluster("brokers").out
     assert world.state.open_streams_of(NodeId(2)) == []
+
+
+def test_a_zone_is_given_up_after_one_list_one_warning_and_one_question(
+    shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.start(3, rack="b")
+    for partition in (*world.topic("bills", 3).partitions, *world.topic("__consumer_offsets", 3).partitions):
+        world.open(partition.stream_id)
+    shell.cluster("fence", "2")
+    assert "still has ACTIVE brokers (3)" in shell.cluster("accept-wal-loss", "--zone", "b", "--yes").err
+    assert "the zones are a, b" in shell.cluster("accept-wal-loss", "--zone", "c", "--yes").err
+    assert "either NODE or --zone" in shell.cluster("accept-wal-loss", "2", "--zone", "b").err
+    assert "either NODE or --zone" in shell.cluster("accept-wal-loss").err
+    assert world.state.open_streams_of(NodeId(2))
+    shell.cluster("fence", "3")
+    coordinators = [
+        each["internal_partitions"] for each in json.loads(shell.cluster("brokers", "--json").out)["brokers"]
+    ]
+    assert sum(each.get("__consumer_offsets", 0) for each in coordinators) == 3
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+    ended = shell.cluster("accept-wal-loss", "--zone", "b")
+    assert ended.code == OK
+    assert [ended.err.count(each) for each in ("Lost from offset", "may still acknowledge", "[y/N]")] == [1, 1, 1]
+    assert "the WALs of brokers 2, 3" in ended.out
+    (search,) = [line for line in ended.out.splitlines() if "automq group ahead" in line]
+    assert " bills:" in search
+    assert "__consumer_offsets" not in search
+    assert world.state.open_streams_of(NodeId(2)) == world.state.open_streams_of(NodeId(3)) == []
+    assert world.state.open_streams_of(NodeId(1))
+    assert "no partition depends on a WAL in zone b" in shell.cluster("accept-wal-loss", "--zone", "b", "--yes").err
 
 
 @pytest.mark.parametrize("words", [("accept-wal-loss", "2"), ("sweep-orphans",)])

@@ -1,11 +1,15 @@
 """Gathers the observed facts about one broker that failover decisions need, and finds its recovery in progress."""
 
 from dataclasses import dataclass
+from typing import Final
 
 from automq_operator.decide.death_proof import is_alive, is_usable, proof_of_death
 from automq_operator.decide.elapsed import elapsed
 from automq_operator.persisted_state import Recovery, RecoveryKey, Stage
 from automq_operator.world import Adopter, AdopterState, Broker, Instance, InstanceState, Proof, Status, Volume, World
+
+_SESSION_S: Final = 9.0
+"""The default broker.session.timeout.ms. A broker has been silent for this long before anybody is fenced."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,9 +83,9 @@ class BrokerState:
 
     @property
     def failed_at(self) -> float:
-        """When this failure was first seen."""
+        """When this failure was first seen, or for a cut-off broker when its silence began."""
         if self.silent_since is not None:
-            return self.silent_since
+            return self.silent_since - _SESSION_S
         since = self.instance.since if self.instance else 0.0
         return min(since, self.recovery.began_at) if self.recovery else since
 

@@ -115,6 +115,11 @@ def _is_cut_off(case: BrokerState) -> bool:
     return case.silent_since is not None and not _is_starting_again(case)
 
 
+def _is_wrongly_fenced(case: BrokerState) -> bool:
+    """Whether the broker is healthy, and only fenced because the controller is cut off."""
+    return is_alive(case.world, case.instance) and is_controller_cut_off(case.world)
+
+
 def _is_relieved(case: BrokerState) -> bool:
     """Whether a desired broker is silent, while other brokers serve its partitions without proof of its death."""
     broker, instance = case.broker, case.instance
@@ -164,6 +169,11 @@ def _await_return(_: BrokerState, __: FailoverPass) -> Outcome:
     return Outcome(gate="unreachable", reason=reason)
 
 
+def _await_controller(case: BrokerState, _: FailoverPass) -> Outcome:
+    reason = f"it is healthy, but fenced because the controller, broker {case.world.controller}, is cut off"
+    return Outcome(gate="controller cut off", reason=reason)
+
+
 def _keep_pod(_: BrokerState, __: FailoverPass) -> Outcome:
     kept = "it has exited, and its pod is kept: its volume was deleted and may hold the only copy of records"
     way_out = "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new PVC of the same name"
@@ -189,6 +199,7 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
     (Stage.DONE, _is_serving, _nothing),
     (Stage.REPLACEMENT, _is_starting, _watch_start),
     (Stage.REPLACEMENT, _is_starting_again, wait_for_proof),
+    (Stage.SUSPECT, _is_wrongly_fenced, _await_controller),
     (Stage.SUSPECT, _always, wait_for_proof),
 )
 """Rows of stage, condition and action. A stage of None means that the stage is unknown."""

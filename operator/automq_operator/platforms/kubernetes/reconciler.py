@@ -25,6 +25,8 @@ _BUSY_S: Final = 1.0
 """Seconds between reconciles while work or a recovery is in progress. It is short because a failover takes only seconds."""
 _IDLE_S: Final = 30.0
 """Seconds between reconciles of an idle cluster that needs no broker metrics."""
+_BUCKET_WAL_S: Final = 5.0
+"""The most seconds between reconciles of a cluster whose WALs are in a bucket."""
 _RECONCILE_MAX_S: Final = 300.0
 """Timeout of one reconcile in seconds. Steps are safe to interrupt at any point."""
 _TRANSIENT_MAX: Final = 3
@@ -104,8 +106,9 @@ class Reconciler:
         Changes wake the reconciler; only broker metrics and the causes of failed starts need polling. So do WALs in a
         bucket: no watch reports that their broker was fenced, and the time until its takeover counts from then.
         """
-        has_bucket_wals = self._last is not None and any(each.is_in_bucket for each in self._last[0].volumes)
-        is_calm = self._is_served and not self._platform.is_measuring and not has_bucket_wals
+        if self._last is not None and any(each.is_in_bucket for each in self._last[0].volumes):
+            return min(self._interval_s, _BUCKET_WAL_S)
+        is_calm = self._is_served and not self._platform.is_measuring
         return max(self._interval_s, _IDLE_S) if is_calm else self._interval_s
 
     async def _pause(self, seconds: float) -> None:
