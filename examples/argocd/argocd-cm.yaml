@@ -61,7 +61,7 @@ data:
     return health("Healthy", ready)
 
   resource.customizations.health.automq.io_AutoMQTopic: |
-    local waiting = {NoCluster = "Progressing", NoBrokerAnswers = "Progressing", Making = "Progressing", Paused = "Suspended"}
+    local waiting = {NoCluster = "Progressing", NoBrokerAnswers = "Progressing", Making = "Progressing", Linked = "Progressing", Paused = "Suspended"}
     for _, each in ipairs((obj.status or {}).conditions or {}) do
       if each.type == "Ready" and each.observedGeneration == obj.metadata.generation then
         local status = each.status == "True" and "Healthy" or waiting[each.reason] or "Degraded"

@@ -6,6 +6,7 @@ import pytest
 import yaml
 from automq_operator import names
 from automq_operator.kube import Object
+from fakes.kubernetes.links import Links
 from fakes.kubernetes.world import KubeWorld
 from lupa.lua51 import LuaRuntime
 from unit_operator.kubernetes.cluster.support import until_gone
@@ -114,9 +115,14 @@ def test_unresponsive_node_is_degraded_until_its_broker_is_replaced() -> None:
 
 
 @pytest.mark.parametrize(
-    ("made", "good", "bad"), [(Topics, {"partitions": 3}, {"partitions": 2}), (Users, {}, {"listener": "other"})]
+    ("made", "good", "bad"),
+    [
+        (Topics, {"partitions": 3}, {"partitions": 2}),
+        (Users, {}, {"listener": "other"}),
+        (Links, {}, {"topics": {"include": ["("]}}),
+    ],
 )
-def test_topics_and_users(made, good: Object, bad: Object) -> None:
+def test_topics_users_and_links(made, good: Object, bad: Object) -> None:
     kafka = made()
 
     def after_apply(name: str, **spec: object) -> str:
