@@ -102,21 +102,23 @@ class Fetcher:
 
     def _in_turn(self, partitions: Mapping[TopicPartition, FetchFrom]) -> list[tuple[TopicPartition, FetchFrom]]:
         """Return the partitions, beginning after the last one that got data, so that none starves without a session."""
-        items = list(partitions.items())
-        start = list(partitions).index(self._last_served) + 1 if self._last_served in partitions else 0
+        items, last = list(partitions.items()), self._last_served
+        start = list(partitions).index(last) + 1 if last is not None and last in partitions else 0
         return items[start:] + items[:start]
 
     def _results(self, response: Any) -> dict[TopicPartition, Fetched]:
-        known, with_records = self._known, {}
+        known, news = self._known, {}
         for topic in response.responses:
             name = self._names.get(topic.topic_id.bytes, "") if self._version >= _BY_TOPIC_ID else topic.topic
             for row in topic.partitions:
                 if (key := TopicPartition(name, row.partition_index)) in known:
                     state = (row.error_code, row.log_start_offset, row.high_watermark, row.last_stable_offset)
-                    known[key] = Fetched(*state, _NO_RECORDS)
+                    news[key] = Fetched(*state, row.records or _NO_RECORDS)
+                    # SAFETY: an error belongs to one request, and must not be repeated for another offset.
+                    known[key] = _UNANSWERED if row.error_code else Fetched(*state, _NO_RECORDS)
                     if row.records:
-                        with_records[key], self._last_served = Fetched(*state, row.records), key
-        return known | with_records
+                        self._last_served = key
+        return known | news
 
 
 def _by_topic(

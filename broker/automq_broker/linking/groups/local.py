@@ -51,7 +51,7 @@ class LocalGroups:
         """Return the link's topics with the ends that their leaders report."""
         before = {topic.name: topic.topic_id for topic, _ in links.linked_topics(self.metadata.state, self.name)}
         progress = await self.linking.cluster_progress(self.name)
-        # SAFETY: a topic that is being copied anew has not reached the end that its predecessor reported.
+        # SAFETY: a topic that is being copied again has not reached the end that its predecessor reported.
         current = (each for each in progress if self.metadata.state.topic_ids.get(each.topic) == before.get(each.topic))
         return CopiedTopics(self.metadata.state, self.link, current)
 
