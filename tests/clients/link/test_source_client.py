@@ -98,6 +98,8 @@ def test_a_fetch_session_reports_every_partition_and_follows_changes(case):
         assert sorted(served) == [0, 1, 2], "one partition fills each response, so they take turns"
         wanted = {case.keys[0]: FetchFrom(1, topic_id=topic_id), case.keys[1]: FetchFrom(9, topic_id=topic_id)}
         assert await fetch() == {0: (0, 1, False), 1: (ErrorCode.OFFSET_OUT_OF_RANGE, -1, False)}
+        wanted[case.keys[1]] = wanted[case.keys[0]]
+        assert await fetch() == dict.fromkeys(range(2), (0, 1, False))
         del wanted[case.keys[1]]
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(fetch(500), 0.05)
