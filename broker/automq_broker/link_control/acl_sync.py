@@ -1,7 +1,7 @@
 """Copies the ACLs of a link's topics and groups, and those that producers need, from the source.
 
 The link removes only rules that it made. It keeps those that protect what already runs here, so cleaning up the source
-after a migration locks nobody out. The rules of a fence are never copied.
+after a migration locks no client out. The rules of a fence are never copied.
 """
 
 import logging

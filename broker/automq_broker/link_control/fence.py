@@ -60,7 +60,7 @@ async def lift(source: Source, topics: Sequence[Linked]) -> None:
 
 
 async def allows_by_default(source: Source, *, may_probe: bool) -> bool | None:
-    """Return whether the source lets everybody use a topic that no ACL covers, or None if that cannot be told.
+    """Return whether the source lets everybody use a topic that no ACL covers, or None if that is unknown.
 
     Call it only if the login can describe such a topic. Apache Kafka reports that the setting is set, but hides its
     value. The probe then covers an unused name with a rule: if that locks the login out, it is no super user, so the

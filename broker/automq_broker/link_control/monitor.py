@@ -40,7 +40,7 @@ class TopicLag(NamedTuple):
     gain_per_second: float
     """The rate at which the lag shrinks."""
     open_transactions: int
-    trouble: str
+    leader_error: str
     """The first error of a leader, or the first partition whose leader did not report."""
     is_reported: bool
     """Whether every leader reported."""
@@ -72,6 +72,11 @@ def progress_of(lags: Sequence[TopicLag]) -> LinkProgress:
         lag_seconds=round(max((each.lag_seconds for each in lags), default=0.0), 3),
         remaining_seconds=0.0 if not lag else round(lag / gain, 1) if gain > 0 else None,
     )
+
+
+def _has_cut(linked: Linked) -> bool:
+    """Whether a promoted topic has cut offsets. One whose demotion was aborted has none."""
+    return bool(linked.row.cut_offsets) and links.NOT_SEALED not in linked.row.cut_offsets
 
 
 class Monitor:
@@ -133,7 +138,7 @@ class Monitor:
         result.source = metadata = await source.metadata()
         present = [each for each in topics if not mismatch(each, metadata.topics.get(each.name))]
         copied = partitions_of(each for each in present if each.row.state is not TopicState.PROMOTED)
-        promoted = [each for each in present if each.row.state is TopicState.PROMOTED]
+        promoted = [each for each in present if each.row.state is TopicState.PROMOTED and _has_cut(each)]
         # Partitions that were added at the source after the cut count too.
         watched = [TopicPartition(t.name, i) for t in promoted for i in range(len(metadata.topics[t.name].partitions))]
         starts = await source.list_offsets(copied, Position.START)
@@ -168,7 +173,7 @@ class Monitor:
     ) -> TopicLag:
         copied = lag = source_end = open_transactions = 0
         lag_seconds = rate = 0.0
-        trouble, is_reported = "", True
+        leader_error, is_reported = "", True
         for partition in linked.partitions:
             progress = reported.get(partition)
             if progress is None:
@@ -184,11 +189,11 @@ class Monitor:
             open_transactions += progress.open_transactions
             if behind or ends.get(partition, _NO_OFFSET).error:
                 lag_seconds = max(lag_seconds, progress.lag_seconds)
-            if progress.error and not trouble:
-                trouble = f"partition {partition.partition}: {progress.error}"
+            if progress.error and not leader_error:
+                leader_error = f"partition {partition.partition}: {progress.error}"
         if earlier is not None and (before := earlier.lags.get(linked.name)) and (age_s := self._age_s(earlier)) > 0:
             rate -= max(0, source_end - before.source_end) / age_s
-        return TopicLag(copied, lag, lag_seconds, source_end, rate, open_transactions, trouble, is_reported)
+        return TopicLag(copied, lag, lag_seconds, source_end, rate, open_transactions, leader_error, is_reported)
 
     def _from_metadata(self, linked: Linked, partition: TopicPartition) -> PartitionProgress:
         """Return what the metadata knows about a partition whose leader did not report: the end that is uploaded."""

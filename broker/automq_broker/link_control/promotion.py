@@ -98,7 +98,7 @@ def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | No
         return problem(linked.name, "Lagging", "a leader of its partitions has not reported its progress")
     is_short = lag.gain_per_second > 0 and lag.lag <= lag.gain_per_second * LAG_MAX_S
     if lag.lag_seconds > LAG_MAX_S or (lag.lag > lag.copied and not is_short):
-        why = f" ({lag.trouble})" if lag.trouble else ""
+        why = f" ({lag.leader_error})" if lag.leader_error else ""
         return problem(linked.name, "Lagging", f"the copy is {lag.lag} offsets and {lag.lag_seconds:.0f} s behind{why}")
     return None
 

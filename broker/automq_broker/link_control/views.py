@@ -83,8 +83,8 @@ class LinkViews:
         lag = measured.lags.get(linked.name) if measured is not None and linked.row.state in _COPIED else None
         state = _shown_state(link, linked)
         reason, message = linked.row.reason, linked.row.detail
-        if lag is not None and lag.trouble and not reason and state != TopicState.PAUSED:
-            message = lag.trouble
+        if lag is not None and lag.leader_error and not reason and state != TopicState.PAUSED:
+            message = lag.leader_error
         return api.LinkedTopic(
             name=linked.name,
             state=state,

@@ -3,11 +3,12 @@
 import asyncio
 import uuid
 
+from automq_broker.admin.cluster_actions import raise_levels
+from automq_broker.controller.config import Quorum
 from automq_broker.link_control.context import Context
 from automq_broker.link_control.service import LinkControl
-from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata import features
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
-from automq_broker.metadata.rows import ResourceType
 from fakes.source import FakeSources
 
 
@@ -40,12 +41,12 @@ class NoGroups:
         pass
 
 
-def link_control_of(metadata, clock, leaders, *, read_headers=None, start_task=None):
-    """Return link control, without starting its loop."""
+def link_control_of(metadata, clock, leaders, *, read_headers=None, start_task=None, old_brokers=()):
+    """Return link control, without starting its loop. `old_brokers` run a release that reports no feature levels."""
 
     async def raise_feature(name, level):
-        upserts = {name: str(level)}
-        await metadata.submit(SetConfigs(resource_type=ResourceType.BROKER, resource_name="features", upserts=upserts))
+        reported = {node_id: features.known() for node_id in metadata.state.nodes if node_id not in old_brokers}
+        await raise_levels(metadata, 1, Quorum(leader_id=1, epoch=1, seq=0, features=reported), {name: level})
 
     context = Context(
         metadata=metadata,

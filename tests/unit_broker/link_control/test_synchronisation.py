@@ -150,6 +150,20 @@ def test_a_link_that_cannot_work_is_refused_and_raises_no_feature():
     run(scenario)
 
 
+def test_no_link_is_created_while_a_broker_of_an_earlier_release_runs():
+    async def scenario():
+        world = MetaWorld(nodes=3)
+        world.do(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "2"}))
+        leaders = Unconnected({"old:9092": FakeCluster()})
+        control = link_control_of(MetaPort(world), LoopClock(), leaders, old_brokers=[3])
+        message = (await control.act(api.LinksRequest(apply=(wanted(),)))).refused["old"].message
+        assert "upgrade all brokers to this release, then run `automq link create` again" in message
+        assert "Broker 3" in message
+        assert not links.has_links(world.state)
+
+    run_virtual(scenario())
+
+
 def test_applying_twice_stores_once_and_a_following_link_cannot_be_deleted():
     async def scenario(world):
         await world.create()
@@ -284,7 +298,6 @@ def test_ten_thousand_topics_are_linked_in_few_commits_and_fail_over_in_one():
     async def scenario():
         world, source = MetaWorld(nodes=3), FakeCluster()
         world.do(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "2"}))
-        world.check = lambda: None  # the full invariant check after each command would be quadratic
         for number in range(10_000):
             source.create_topic(f"t{number}")
         port = MetaPort(world)

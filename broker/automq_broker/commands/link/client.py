@@ -32,7 +32,7 @@ class LinkClient:
     """Calls the admin API about links.
 
     A single broker without an admin token accepts the token in LINK_TOKEN_FILE of its data directory. This client
-    creates that file when the broker asks for it, so whoever can write to the directory can manage links.
+    creates that file when the broker asks for it, so a user who can write to the directory can manage links.
     """
 
     def __init__(self, urls: Sequence[str], token_file: Path | None, ca_file: Path | None, data: Path) -> None:

@@ -219,12 +219,32 @@ def reverse(
         back = question(api.WantedLink, **(dict(wanted_of(status.link)) | changed))
         # The groups must keep running at the source until they have moved, so the link there has none at first.
         old.apply(api.LinksRequest(apply=(back.model_copy(update={"paused": True, "groups": ()}),)))
+        names = _final_topics(client, name, timeout_s)
         acted = _swap(client, old, request, names)
         if acted.is_done:
             old.apply(api.LinksRequest(apply=(back,)))
             client.apply(api.LinksRequest(delete=(name,)))
     done = f"This cluster now takes the writes to {named(names)}. At the old source, link {name} copies them."
     finish(acted, as_json, done, "the roles were not swapped")
+
+
+def _final_topics(client: LinkClient, name: str, timeout_s: float) -> tuple[str, ...]:
+    """Return the link's topics once a new measurement finds none that has yet to be linked.
+
+    The source's own link must exist by now, because it keeps clients from creating more.
+    """
+    deadline, earlier = time.monotonic() + timeout_s, client.status(name).link.measured_ms
+    while time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        status = client.status(name)
+        link = status.link
+        if (
+            link.measured_ms != earlier
+            and not link.source_problem
+            and all(p.reason != "Pending" for p in link.problems)
+        ):
+            return tuple(each.name for each in status.topics)
+    raise Refused(f"new topics of the source are not linked yet: see `automq link status {name}`, and run this again")
 
 
 def _swap(client: LinkClient, old: LinkClient, request: api.PromoteRequest, names: Sequence[str]) -> api.LinkActed:

@@ -58,7 +58,7 @@ def status(client: LinkClient, name: str, as_json: bool) -> None:
     The exit code is 3 if the source cannot be used, a topic has a problem, or the source got writes after a promotion.
     """
     deadline = time.monotonic() + _MEASURING_S
-    while (found := client.status(name)).link.measured_ms is None and time.monotonic() < deadline:
+    while (found := client.status(name)).link.progress is None and time.monotonic() < deadline:
         time.sleep(POLL_S)
     if as_json:
         print_json(found.model_dump(mode="json"))

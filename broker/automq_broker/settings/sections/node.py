@@ -66,7 +66,10 @@ class NodeSettings(Group):
         meaning=(
             "File with the bearer token for the admin API /v1. It is read on each request, so the token can be rotated."
         ),
-        why="If unset, /v1 is read-only and open to any client that can reach the admin listener.",
+        why=(
+            "If unset, /v1 is read-only and open to any client that can reach the admin listener. A single broker then "
+            "accepts changes of links with the file link.token, which `automq link` creates in its data directory."
+        ),
     )
     link_login_dir: str | None = text(
         "automq.link.login.dir",
