@@ -103,8 +103,12 @@ class Server:
             self._acceptor.admit(found, peer, host, port, is_relayed=True)
 
     def traffic(self) -> list[tuple[ConnectionContext, int]]:
-        """Return each open connection with the bytes that it has carried in both directions."""
-        return [(each.view, each.bytes_in + each.bytes_out) for each in self._connections.values()]
+        """Return each connection that can be drained without loss, with the bytes that it has carried in both directions.
+
+        SAFETY: a drain discards unread requests, and a producer with acks=0 does not send them again.
+        """
+        drainable = (each for each in self._connections.values() if not each.has_used_acks_0)
+        return [(each.view, each.bytes_in + each.bytes_out) for each in drainable]
 
     def drain(self, connection_id: int) -> None:
         """Close a connection after the responses to its requests in flight."""

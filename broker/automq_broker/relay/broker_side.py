@@ -14,7 +14,9 @@ from typing import Final
 from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample
 from automq_broker.contract.relay import ENDPOINT_NAME
-from automq_broker.metadata.rows import NodeRow, NodeStatus
+from automq_broker.metadata.control.topics import is_cordoned
+from automq_broker.metadata.records import ConfigsChanged, Record
+from automq_broker.metadata.rows import NodeRow, NodeStatus, ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.relay import handshake
 from automq_broker.relay.channel import Channel, keep_connected
@@ -57,6 +59,7 @@ class RelayWatcher:
     async def run(self, admit: Admit) -> None:
         """Follow the relays and accept relayed clients until cancelled."""
         calls: dict[tuple[int, str, int], asyncio.Task[None]] = {}
+        self._metadata.subscribe(self._follow_cordons, lambda _: self.update_routes())
         with socket.create_server((LOOPBACK, 0), backlog=_BACKLOG) as listening:
             listening.setblocking(False)
             async with asyncio.TaskGroup() as tasks:
@@ -92,8 +95,20 @@ class RelayWatcher:
             self.update_routes()
 
     def update_routes(self) -> None:
-        """Recompute the routes."""
-        self._routes.update(self._nodes, {node_id: each.offers for node_id, each in self._subscriptions.items()})
+        """Recompute the routes, without the relays of cordoned brokers.
+
+        Such a relay is about to stop with its broker. If it is the only one in its zone, its clients would then know no
+        working address, and Java clients before 4.0 do not return to their bootstrap servers.
+        """
+        state = self._metadata.state
+        usable = {node.node_id for node in self._nodes if not is_cordoned(state, node.node_id)}
+        offers = {node_id: each.offers for node_id, each in self._subscriptions.items() if node_id in usable}
+        self._routes.update(state.nodes.values(), offers)
+
+    def _follow_cordons(self, records: Sequence[Record]) -> None:
+        """ORDER: a cordon takes effect before the partition moves that follow it make clients refresh their metadata."""
+        if any(isinstance(each, ConfigsChanged) and each.resource_type == ResourceType.BROKER for each in records):
+            self.update_routes()
 
     def _read_metadata(self, broker_port: int) -> bool:
         """Follow the registered brokers, and return whether they have changed."""

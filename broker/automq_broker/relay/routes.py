@@ -3,7 +3,7 @@
 The choice depends only on the metadata and on the relays' offers, so all brokers give a client the same address.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from automq_broker.contract.relay import OPT_OUT
 from automq_broker.metadata.rows import NodeRow
@@ -28,20 +28,34 @@ class RelayRoutes:
         return self._addresses.get((zone, listener, node_id))
 
     def update(self, nodes: Iterable[NodeRow], offers: Mapping[int, Offers]) -> None:
-        """Recompute the addresses from the running brokers and the offers of the healthy relays, by node id.
+        """Recompute the addresses from all registered brokers and the offers of the usable relays, by node id.
 
         A relay has the host that its own broker advertises. The remote brokers are dealt out to a zone's relays in turn.
+
+        SAFETY: brokers and relays that are down keep their turns, so a restart changes no other address. librdkafka
+        drops a connection whose address changes, and a producer without idempotence then duplicates its requests.
         """
-        candidates: dict[tuple[str, str], dict[int, list[Address]]] = {}
+        zones: dict[str, list[int]] = {}
+        candidates: dict[tuple[str, str, int], dict[int, Address]] = {}
         for node in sorted(nodes, key=lambda each: each.node_id):
+            zones.setdefault(node.rack, []).append(node.node_id)
             hosts = {endpoint.listener: endpoint.host for endpoint in node.endpoints}
             for listener, target, port in offers.get(node.node_id, Offers(())).ports:
                 if listener in hosts:
-                    candidates.setdefault((node.rack, listener), {}).setdefault(target, []).append(
-                        (hosts[listener], port)
-                    )
+                    candidates.setdefault((node.rack, listener, target), {})[node.node_id] = hosts[listener], port
+        turns = {zone: _turns(zones, zone) for zone in zones}
         self._addresses = {
-            (zone, listener, target): addresses[turn % len(addresses)]
-            for (zone, listener), by_target in candidates.items()
-            for turn, (target, addresses) in enumerate(sorted(by_target.items()))
+            (zone, listener, target): _choose(zones[zone], offered, turns[zone].get(target, target))
+            for (zone, listener, target), offered in candidates.items()
         }
+
+
+def _turns(zones: Mapping[str, Sequence[int]], own: str) -> dict[int, int]:
+    """Number the brokers of the other zones. Each zone is numbered separately, so that its growth affects no other."""
+    others = (zones[zone] for zone in sorted(zones) if zone != own)
+    return {node_id: turn for first, node_ids in enumerate(others) for turn, node_id in enumerate(node_ids, first)}
+
+
+def _choose(relays: Sequence[int], offered: Mapping[int, Address], turn: int) -> Address:
+    """Return the address of the relay whose turn it is, or of another one if that relay makes no offer."""
+    return offered.get(relays[turn % len(relays)]) or list(offered.values())[turn // len(relays) % len(offered)]

@@ -47,12 +47,13 @@ class Connection(ResponseWriter):
     It holds only per-connection state. State that all connections share is in `ServerState`.
     """
 
-    __slots__ = ("_is_admitted", "_reason", "_registry", "_taken_at", "_taken_bytes", "requests")
+    __slots__ = ("_is_admitted", "_reason", "_registry", "_taken_at", "_taken_bytes", "has_used_acks_0", "requests")
 
     def __init__(self, shared: ServerState, view: ConnectionContext, registry: Registry) -> None:
         super().__init__(shared, view)
         self._registry = registry
         self.requests = 0
+        self.has_used_acks_0 = False
         self._reason = "peer"
         self._is_admitted = False
         # The response bytes that the client has read, and when it last read some.
@@ -223,6 +224,8 @@ class Connection(ResponseWriter):
         shared = self._shared
         if header.api_key == PRODUCE:
             shared.intake.count_batches(batch_count(request))
+            if request.acks == 0:
+                self.has_used_acks_0 = True
         elif header.api_key == API_VERSIONS:
             self._note_software(request)
         if shared.quotas.is_on:
