@@ -1,15 +1,19 @@
 """The cluster of a chaos run: three brokers under `automq up`, their bucket, and proxies between the brokers."""
 
 import contextlib
+import json
 import os
 import signal
 import time
+import urllib.request
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from http.client import HTTPException
 from pathlib import Path
 
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.contract import admin
+from automq_broker.contract.relay import KEY_PREFIX
 from automq_broker.kernel.errors import Refused
 from chaos.faults import Fault, Kind
 from chaos.proxy import Proxies
@@ -17,6 +21,7 @@ from confluent_kafka.admin import AdminClient as KafkaAdmin
 from confluent_kafka.admin import NewTopic
 from fakes.processes.child_process import wait_until
 from fakes.processes.up_process import UpProcess
+from fakes.processes.zoned_cluster import metric
 from fakes.storage.seaweed import SeaweedServer, seaweed
 
 NODES = [1, 2, 3]
@@ -38,6 +43,9 @@ class Cluster:
     def __init__(self, up: UpProcess, proxies: Proxies, s3: SeaweedServer | None) -> None:
         self.up = up
         self.has_s3 = s3 is not None
+        self.has_relays = "--zones" in up.options
+        self.relayed_bytes = 0.0
+        """The most bytes that the running relays were seen to have sent through the bucket."""
         self._proxies = proxies
         self._s3 = s3
         self._clients = [
@@ -62,6 +70,14 @@ class Cluster:
                 self._signal(fault.nodes, signal.SIGTERM)
             case Kind.PAUSE | Kind.PAUSE_CONTROLLER:
                 self._pause(self._pids(fault.nodes or [self.controller()]), fault.seconds)
+            case Kind.KILL_RELAY:
+                os.kill(self._relay_pid(fault.nodes[0]), signal.SIGKILL)
+            case Kind.TERMINATE_RELAY:
+                os.kill(self._relay_pid(fault.nodes[0]), signal.SIGTERM)
+            case Kind.PAUSE_RELAY:
+                self._pause([self._relay_pid(fault.nodes[0])], fault.seconds)
+            case Kind.MOVE:
+                self._drain(fault.nodes[0], fault.seconds)
             case Kind.S3_STOP:
                 assert self._s3 is not None
                 self._pause([self._s3.pid], fault.seconds)
@@ -82,7 +98,7 @@ class Cluster:
     def is_well(self) -> bool:
         """Whether all brokers run and agree that all serve, and every partition is open on its assigned broker."""
         answers = self._ask_all()
-        return len(answers) == len(NODES) and all(
+        return self._are_relays_linked() and len(answers) == len(NODES) and all(
             answer.brokers == {admin.BrokerStatus.ACTIVE: len(NODES)}
             and answer.partitions_open == answer.partitions
             and answer.partitions_moving == 0
@@ -92,6 +108,34 @@ class Cluster:
     def picture(self) -> list[str]:
         """Describe the cluster's state, to diagnose why it is unhealthy."""
         return [answer.model_dump_json() for answer in self._ask_all()] or ["no broker answers"]
+
+    def relay_objects(self) -> list[str]:
+        """Return the keys of the relays' objects."""
+        if self._s3 is None:
+            return [str(each) for each in self.up.data.glob(f"bucket/{KEY_PREFIX}*/*")]
+        listed = self._s3.client().list_objects_v2(Bucket=self._s3.bucket, Prefix=f"chaos/{KEY_PREFIX}")
+        return [each["Key"] for each in listed.get("Contents", ()) if each["Size"]]
+
+    def _are_relays_linked(self) -> bool:
+        if not self.has_relays:
+            return True
+        pages = ""
+        for node_id in NODES:
+            url = f"http://127.0.0.1:{self.up.ports(node_id).relay_admin}/metrics"
+            with contextlib.suppress(OSError, HTTPException), urllib.request.urlopen(url, timeout=5) as page:
+                pages += page.read().decode()
+        self.relayed_bytes = max(self.relayed_bytes, metric(pages, "automq_relay_bytes_total", "bucket"))
+        linked = metric(pages, "automq_relay_peers") - metric(pages, "automq_relay_peers", "down")
+        return linked == len(NODES) * (len(NODES) - 1)
+
+    def _relay_pid(self, node_id: int) -> int:
+        return int(json.loads((self.up.data / "brokers" / str(node_id) / "relay.lock").read_text())["pid"])
+
+    def _drain(self, node_id: int, seconds: float) -> None:
+        client = self._clients[0]
+        client.ask(admin.DRAIN, admin.Drained, admin.DrainRequest(node_id=node_id))
+        time.sleep(seconds)
+        client.ask(admin.DRAIN, admin.Drained, admin.DrainRequest(node_id=node_id, is_cancelled=True))
 
     def _ask_all(self) -> list[admin.Cluster]:
         found = []
@@ -118,7 +162,7 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster(directory: Path, *, has_s3: bool, settings: Sequence[str]) -> Iterator[Cluster]:
+def cluster(directory: Path, *, has_s3: bool, settings: Sequence[str], has_relays: bool = False) -> Iterator[Cluster]:
     """Start a cluster and wait until it is healthy. All its processes are ended when the block exits."""
     with contextlib.ExitStack() as stack:
         s3: SeaweedServer | None = None
@@ -129,6 +173,7 @@ def cluster(directory: Path, *, has_s3: bool, settings: Sequence[str]) -> Iterat
         stack.callback(proxies.close)
         through = [f"{node}:advertised.listeners=INTERNAL://127.0.0.1:{port}" for node, port in proxies.ports.items()]
         up = UpProcess(directory, bucket=s3.uri(prefix="chaos") if s3 else None, settings=[*settings, *through])
+        up.options = ["--zones", str(len(NODES))] if has_relays else []
         stack.callback(up.end_leftovers)
         up.start()
         yield Cluster(up, proxies, s3)

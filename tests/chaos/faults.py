@@ -20,9 +20,13 @@ class Kind(StrEnum):
     NET_DELAY = "network: delay"
     NET_RESET = "network: resets"
     NET_DROP = "network: one way dropped"
+    KILL_RELAY = "kill -9 of a relay"
+    TERMINATE_RELAY = "SIGTERM of a relay"
+    PAUSE_RELAY = "SIGSTOP of a relay"
+    MOVE = "partitions moved away"
 
 
-SUDDEN = frozenset({Kind.KILL, Kind.KILL_CONTROLLER, Kind.KILL_TWO, Kind.TERMINATE})
+SUDDEN = frozenset({Kind.KILL, Kind.KILL_CONTROLLER, Kind.KILL_TWO, Kind.TERMINATE, Kind.KILL_RELAY, Kind.TERMINATE_RELAY})
 """Faults without a length: recovery is counted from their beginning, that of the others from their end."""
 
 _WEIGHTS = {
@@ -36,6 +40,9 @@ _WEIGHTS = {
     Kind.NET_DELAY: 1,
     Kind.NET_RESET: 1,
     Kind.NET_DROP: 2,
+}
+_WEIGHTS_WITH_RELAYS = _WEIGHTS | {
+    Kind.S3_STOP: 5, Kind.KILL_RELAY: 8, Kind.TERMINATE_RELAY: 2, Kind.PAUSE_RELAY: 3, Kind.MOVE: 4,
 }
 _CALM = 0.15
 _NETWORK = {Kind.NET_DELAY: Effect.DELAY, Kind.NET_RESET: Effect.RESET, Kind.NET_DROP: Effect.DROP}
@@ -64,18 +71,19 @@ class Fault:
         return " ".join(parts)
 
 
-def draw(rng: Random, node_ids: list[int], *, has_s3: bool, longest_s: float) -> Fault | None:
+def draw(rng: Random, node_ids: list[int], *, has_s3: bool, longest_s: float, has_relays: bool = False) -> Fault | None:
     """Draw the next fault, or None for a pause without faults. `longest_s` bounds the duration."""
     if rng.random() < _CALM:
         return None
-    weights = {kind: weight for kind, weight in _WEIGHTS.items() if has_s3 or kind is not Kind.S3_STOP}
+    known = _WEIGHTS_WITH_RELAYS if has_relays else _WEIGHTS
+    weights = {kind: weight for kind, weight in known.items() if has_s3 or kind is not Kind.S3_STOP}
     kind = rng.choices(list(weights), list(weights.values()))[0]
     # Short ones are more frequent: most networks and processes come back soon, and a session is 9 s.
     seconds = 0.0 if kind in SUDDEN else 1 + (longest_s - 1) * rng.random() ** 2
     match kind:
         case Kind.KILL_TWO:
             return Fault(kind=kind, nodes=tuple(sorted(rng.sample(node_ids, 2))))
-        case Kind.KILL | Kind.TERMINATE | Kind.PAUSE:
+        case Kind.KILL | Kind.TERMINATE | Kind.PAUSE | Kind.KILL_RELAY | Kind.TERMINATE_RELAY | Kind.PAUSE_RELAY | Kind.MOVE:
             return Fault(kind=kind, nodes=(rng.choice(node_ids),), seconds=seconds)
         case Kind.NET_DELAY | Kind.NET_RESET | Kind.NET_DROP:
             return Fault(kind=kind, seconds=seconds, rule=_draw_rule(rng, node_ids, _NETWORK[kind]))

@@ -2,6 +2,7 @@
 
     make chaos MINUTES=10                     half of the time on a directory, half on an S3 server
     make chaos MINUTES=10 SEED=7 ARGS="--bucket s3"
+    make chaos MINUTES=10 ARGS="--relay"      three zones; all clients are in the first, and relays fail too
 
 The same seed draws the same faults and settings, but their timing depends on the machine. Exit code 0 means no anomaly,
 and that the cluster recovered from each fault within a minute.
@@ -62,14 +63,14 @@ def say(text: str) -> None:
     print(time.strftime("%H:%M:%S "), text, flush=True)
 
 
-def run(directory: Path, *, seed: int, seconds: float, has_s3: bool, rate: float) -> Outcome:
+def run(directory: Path, *, seed: int, seconds: float, has_s3: bool, rate: float, has_relays: bool = False) -> Outcome:
     """Inject faults into one cluster for `seconds`, then read all records and check the histories."""
     rng = Random(seed)
-    outcome = Outcome(seed=seed, settings=_draw_settings(rng))
+    outcome = Outcome(seed=seed, settings=_draw_settings(rng) + (_draw_relay_settings(rng) if has_relays else []))
     say(f"seed {seed}, bucket {'on S3' if has_s3 else 'in a directory'}, {' '.join(outcome.settings)}")
     histories = directory / "histories"
     histories.mkdir(parents=True)
-    with cluster(directory, has_s3=has_s3, settings=outcome.settings) as hurt:
+    with cluster(directory, has_s3=has_s3, settings=outcome.settings, has_relays=has_relays) as hurt:
         hurt.make_topic(_PARTITIONS)
         with _clients(histories, hurt, rate) as end_producers:
             with transacting(hurt.up.bootstrap, seed) as attempts:
@@ -82,6 +83,8 @@ def run(directory: Path, *, seed: int, seconds: float, has_s3: bool, rate: float
         code = hurt.up.stop()
         if code:
             outcome.problems.append(f"automq up ended with {code}")
+        if has_relays:
+            _judge_relays(outcome, hurt)
     _judge(outcome, [load(path) for path in sorted(histories.glob("*.jsonl"))], seconds * rate)
     return outcome
 
@@ -91,6 +94,15 @@ def _draw_settings(rng: Random) -> list[str]:
     return [
         f"s3.wal.upload.interval.ms={rng.choice([1000, 5000, 60_000])}",
         f"s3.wal.upload.threshold={rng.choice([256 << 10, 8 << 20, 32 << 20])}",
+    ]
+
+
+def _draw_relay_settings(rng: Random) -> list[str]:
+    """Put all clients in zone a, and send all or most of their bytes through the bucket."""
+    return [
+        "automq.zone.cidr.blocks=a@127.0.0.0/8",
+        f"automq.relay.direct.bytes.per.second={rng.choice([0, 10_000])}",
+        f"automq.relay.batch.interval.ms={rng.choice([20, 50])}",
     ]
 
 
@@ -138,7 +150,7 @@ def _inject_faults(hurt: Cluster, rng: Random, outcome: Outcome, histories: Path
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline and not outcome.problems:
         longest_s = max(2.0, min(_LONGEST_S, seconds / 6, deadline - time.monotonic()))
-        fault = draw(rng, NODES, has_s3=hurt.has_s3, longest_s=longest_s)
+        fault = draw(rng, NODES, has_s3=hurt.has_s3, longest_s=longest_s, has_relays=hurt.has_relays)
         if fault is None:
             time.sleep(rng.uniform(1, 4))
             continue
@@ -173,6 +185,14 @@ def _judge_transactions(outcome: Outcome, attempts: list[Attempt], log: Log | No
         outcome.problems.append("a transaction hangs: read_committed consumers do not reach the end")
     else:
         outcome.anomalies += check_transactions(attempts, log)
+
+
+def _judge_relays(outcome: Outcome, hurt: Cluster) -> None:
+    outcome.table.append(f"at least {hurt.relayed_bytes:.0f} bytes were relayed through the bucket")
+    if not hurt.relayed_bytes:
+        outcome.problems.append("nothing was relayed through the bucket: too little was done")
+    if left := hurt.relay_objects():
+        outcome.problems.append(f"{len(left)} objects of the relays are left, such as {left[0]}")
 
 
 def _judge(outcome: Outcome, histories: list[History], wanted: float) -> None:
@@ -213,6 +233,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=None, help="drawn and printed if it is not given")
     parser.add_argument("--bucket", choices=("both", "directory", "s3"), default="both")
     parser.add_argument("--rate", type=float, default=600.0, help="records per second, all producers together")
+    parser.add_argument("--relay", action="store_true", help="relay the clients, and inject faults into the relays")
     arguments = parser.parse_args()
     seed = secrets.randbelow(1 << 32) if arguments.seed is None else arguments.seed
     kinds = {"both": (False, True), "directory": (False,), "s3": (True,)}[arguments.bucket]
@@ -220,7 +241,7 @@ def main() -> int:
     for has_s3 in kinds:
         directory = Path(tempfile.mkdtemp(prefix="automq-chaos-"))
         seconds = arguments.minutes * 60 / len(kinds)
-        outcome = run(directory, seed=seed, seconds=seconds, has_s3=has_s3, rate=arguments.rate)
+        outcome = run(directory, seed=seed, seconds=seconds, has_s3=has_s3, rate=arguments.rate, has_relays=arguments.relay)
         show(outcome, directory)
         is_clean = is_clean and outcome.is_clean
         if outcome.is_clean:

@@ -44,7 +44,7 @@ def test_a_stall_is_the_longest_silence_of_the_worst_partition() -> None:
 def test_a_seed_draws_the_same_faults_again_and_every_kind_comes() -> None:
     def drawn(seed: int) -> list[str]:
         rng = Random(seed)
-        return [str(draw(rng, [1, 2, 3], has_s3=True, longest_s=20)) for _ in range(300)]
+        return [str(draw(rng, [1, 2, 3], has_s3=True, longest_s=20, has_relays=True)) for _ in range(300)]
 
     assert drawn(5) == drawn(5)
     assert drawn(5) != drawn(6)

@@ -58,6 +58,9 @@ WITH_SHARE_GROUPS = {metric.name for metric in METRICS if metric.name.startswith
 WITH_LINKS = {metric.name for metric in METRICS if metric.name.startswith("automq_link_")}
 """Seen with a link: see tests/process/test_link_recovery.py."""
 
+WITH_RELAYS = {metric.name for metric in METRICS if metric.name.startswith("automq_relay")}
+"""Seen with relays: see tests/process/test_relay.py and tests/unit_broker/relay/test_addresses.py."""
+
 
 RARE = {
     "automq_client_gauge": "with a subscription: clients/test_client_metrics.py",
@@ -164,6 +167,7 @@ def test_a_load_moves_every_metric_that_does_not_need_a_fault(tmp_path: Path) ->
         wait_until(lambda: "automq_cpu_share_seconds_total" in moved.names, 20, "utilisation is measured")
     broker.stop()
     elsewhere = IN_OUTAGE | WITH_LOST_OBJECT | WITH_COMPACTION | IN_CLUSTER | AFTER_A_DEATH | WITH_LINKS | set(RARE)
+    elsewhere |= WITH_RELAYS
     assert {sample_name(metric) for metric in METRICS} - elsewhere - WITH_SHARE_GROUPS - moved.names == set()
 
 

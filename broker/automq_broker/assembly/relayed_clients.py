@@ -50,14 +50,14 @@ class RelayedClients:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watcher.run(self._server.admit_relayed))
-            tasks.create_task(self._move_clients_to_relays())
+            tasks.create_task(self.move_clients_to_relays())
 
     def samples(self) -> Iterator[Sample]:
         """Yield the broker's relay metrics."""
         yield from self._watcher.samples()
         yield Sample(metrics.RELAY_RECONNECTS, self._reconnects)
 
-    async def _move_clients_to_relays(self) -> None:
+    async def move_clients_to_relays(self) -> None:
         """Close busy direct connections that have had a relay for a whole interval.
 
         The Java client keeps a working connection when a broker's address changes. Without this, it would stay direct

@@ -46,6 +46,9 @@ LINK_BYTES: Final = Metric(
 REQUESTS: Final = Metric(
     "automq_relay_bucket_requests_total", Kind.COUNTER, "Bucket requests, by operation and result.", ("op", "result")
 )
+REQUEST_SECONDS: Final = Metric(
+    "automq_relay_bucket_request_seconds", Kind.HISTOGRAM, "Duration of bucket requests, by operation.", ("op",)
+)
 CONNECTIONS: Final = Metric("automq_relay_connections", Kind.GAUGE, "Client connections that this relay carries.")
 EVICTIONS: Final = Metric(
     "automq_relay_evictions_total", Kind.COUNTER, "Connections closed because their unread bytes filled the memory."
@@ -60,5 +63,5 @@ MEMORY: Final = Metric(
     "automq_relay_memory_bytes", Kind.GAUGE, "Client bytes that this relay holds, by direction.", ("direction",)
 )
 
-METRICS: Final = (BYTES, LINK_BYTES, REQUESTS, CONNECTIONS, EVICTIONS, PEERS, MEMORY)
+METRICS: Final = (BYTES, LINK_BYTES, REQUESTS, REQUEST_SECONDS, CONNECTIONS, EVICTIONS, PEERS, MEMORY)
 """The metrics on a relay's /metrics. Those of the brokers are in `contract.metrics`."""

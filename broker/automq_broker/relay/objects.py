@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, TypeVar
 
+from automq_broker.contract.histogram import Histogram
 from automq_broker.contract.relay import KEY_PREFIX
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.rate_limited_log import RateLimitedLog
@@ -20,6 +21,7 @@ log = logging.getLogger("automq.relay")
 T = TypeVar("T")
 
 _FAILURES: Final = (BucketUnavailable, BucketDenied, NotFound, Corrupt)
+_OPERATIONS: Final = ("put", "get", "delete", "list")
 _DELETE_INTERVAL_S: Final = 2.0
 _DELETE_PAGE: Final = 1000
 _SWEEP_INTERVAL_S: Final = 300.0
@@ -40,9 +42,8 @@ class BucketObjects:
         self._unneeded: list[str] = []
         self._may_have_garbage = asyncio.Event()
         self._failures = RateLimitedLog(log, "a bucket request failed")
-        self.requests = Counter(
-            {(op, result): 0 for op in ("put", "get", "delete", "list") for result in ("ok", "error")}
-        )
+        self.requests = Counter({(op, result): 0 for op in _OPERATIONS for result in ("ok", "error")})
+        self.durations = {op: Histogram() for op in _OPERATIONS}
 
     def put(self, key: str, segments: Sequence[Buffer], done: Callable[[bool], None]) -> None:
         """See Objects.put."""
@@ -126,11 +127,15 @@ class BucketObjects:
 
     async def _request(self, op: str, request: Awaitable[T]) -> T | None:
         """Count a request and return its result, or None if it fails."""
+        clock = asyncio.get_running_loop().time
+        began = clock()
         try:
             result = await request
         except _FAILURES as error:
             self.requests[op, "error"] += 1
-            self._failures.log(asyncio.get_running_loop().time(), logging.WARNING, op=op, reason=str(error))
+            self._failures.log(clock(), logging.WARNING, op=op, reason=str(error))
             return None
+        finally:
+            self.durations[op].observe(clock() - began)
         self.requests[op, "ok"] += 1
         return result

@@ -125,6 +125,8 @@ class Relay:
         yield Sample(contract.LINK_BYTES, self._closed_link_bytes + sum(peer.sent_bytes for peer in peers))
         for labels, count in self._objects.requests.items():
             yield Sample(contract.REQUESTS, count, labels)
+        for op, durations in self._objects.durations.items():
+            yield Sample(contract.REQUEST_SECONDS, durations.distribution(), (op,))
         yield Sample(contract.CONNECTIONS, switch.stream_count)
         yield Sample(contract.EVICTIONS, switch.inbox.evictions)
         in_fallback = sum(peer.link.is_fallback for peer in peers)
@@ -221,6 +223,8 @@ class Relay:
         while True:
             await asyncio.sleep(TICK_S)
             self.switch.tick()
+            for peer in self._peers.values():
+                peer.log_fallback()
 
     async def _run_reconciliation(self) -> None:
         while True:
@@ -274,6 +278,15 @@ class _Peer(Channel):
         self.node_id = node_id
         self.link: Link
         self.listeners: Sequence[str] = ()
+        self._was_fallback = False
+
+    def log_fallback(self) -> None:
+        """Log it if the link has stopped or resumed using the bucket."""
+        if self.link.is_fallback and not self._was_fallback:
+            log.warning("sending directly, because the bucket failed or was slow", extra={"relay": self.node_id})
+        elif self._was_fallback and not self.link.is_fallback:
+            log.info("sending through the bucket again", extra={"relay": self.node_id})
+        self._was_fallback = self.link.is_fallback
 
     def opened(self) -> None:
         self.link = self._relay.switch.link_opened(self, is_caller=self._is_caller)

@@ -21,6 +21,7 @@ from bench.lanes import MEMORY, Bench, wait_zeroed
 from bench.link import FAR_WITH_WRITES, reached_over
 from bench.outcome import Demand, NotMeasured, Row, middle, spread
 from bench.socket_bytes import Socket, socket_bytes
+from bench.warm_memory import warm_memory
 from confluent_kafka.admin import AdminClient
 from fakes.processes.kafka_peer import missing_tools
 from fakes.processes.zoned_cluster import ZONES, ZonedCluster, metric
@@ -123,7 +124,8 @@ def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figure
         "zones": ",".join(ZONES), "ids": "relayed" if lane.is_relayed else OPT_OUT,
         "client.bootstrap.servers": cluster.bootstrap, **{f"client.{key}": value for key, value in lane.properties.items()},
     }  # fmt: skip
-    result = clients.run(options, at_window_edge=lambda: samples.append(_Sample.take(cluster)))
+    with warm_memory(3 * rate * _RECORD_BYTES * (_WARM_MS + _WINDOW_MS) // 1000):
+        result = clients.run(options, at_window_edge=lambda: samples.append(_Sample.take(cluster)))
     assert result["unread"] == 0, f"{lane.name}: {result['unread']} records were not read"
     kafka = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 3})
     kafka.delete_topics([topic])[topic].result(60)
@@ -146,6 +148,8 @@ def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figure
             1 << 20
         )
         for op in ("put", "get", "delete"):
+            took_s, count = (grown(f"automq_relay_bucket_request_seconds_{each}", op) for each in ("sum", "count"))
+            figures[f"{op} mean ms"] = 1000 * took_s / max(1, count)
             figures[f"{op}/s"] = grown("automq_relay_bucket_requests_total", op) / result["seconds"]
             figures[f"{op}/GB"] = grown("automq_relay_bucket_requests_total", op) / (carried / 1e9)
     return figures

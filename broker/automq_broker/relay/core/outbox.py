@@ -23,7 +23,7 @@ PUTS_MAX: Final = 32
 
 BUCKET, DIRECT, FALLBACK = "bucket", "direct", "fallback"
 
-_PROBE_INTERVAL_S: Final = 2.0
+_PROBE_INTERVAL_S: Final = 1.0
 _PROBE: Final = 0
 """The stream id of a probe. No stream has it, so the receiver discards the bytes."""
 

@@ -1,0 +1,57 @@
+"""No object stays in the bucket after a relay was killed or the bucket failed."""
+
+import asyncio
+
+from automq_broker.ports import BucketUnavailable
+from automq_broker.relay.objects import BucketObjects
+from fakes.storage.memory_bucket import MemoryBucket
+from fakes.virtual_time import run_virtual
+
+
+class Unreliable(MemoryBucket):
+    is_down = False
+
+    async def delete_many(self, keys):
+        if self.is_down:
+            raise BucketUnavailable("down")
+        await super().delete_many(keys)
+
+
+async def keys(bucket):
+    return [stat.key for stat in await bucket.list("")]
+
+
+def test_a_sweep_deletes_abandoned_objects_but_none_that_may_still_be_read():
+    async def run():
+        bucket = MemoryBucket()
+        for key in ("data/00/1", *(f"relay/7/dead-{number}" for number in range(1001))):
+            await bucket.put(key, [b"x"])
+        sweeps = asyncio.create_task(BucketObjects(bucket, 1.5, asyncio.create_task).run_sweeps())
+        await asyncio.sleep(1.9)
+        await bucket.put("relay/1/live-0", [b"x"])
+        await asyncio.sleep(1.4)
+        assert "relay/1/live-0" in await keys(bucket)
+        await asyncio.sleep(5)
+        assert await keys(bucket) == ["data/00/1"]
+        sweeps.cancel()
+
+    run_virtual(run())
+
+
+def test_objects_whose_deletion_failed_are_deleted_after_the_outage():
+    async def run():
+        bucket = Unreliable()
+        objects = BucketObjects(bucket, 1.5, asyncio.create_task)
+        tasks = [asyncio.create_task(each) for each in (objects.run_sweeps(), objects.run_deletions())]
+        await asyncio.sleep(10)
+        bucket.is_down = True
+        objects.put("relay/1/a", [b"x"], lambda _: objects.delete("relay/1/a"))
+        await asyncio.sleep(20)
+        assert await keys(bucket) == ["relay/1/a"]
+        bucket.is_down = False
+        await asyncio.sleep(10)
+        assert await keys(bucket) == []
+        for task in tasks:
+            task.cancel()
+
+    run_virtual(run())
