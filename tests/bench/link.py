@@ -22,21 +22,17 @@ class Link:
     """A simulated link: the server's address, the command prefix that runs it there, and the link's delay and rate.
 
     `delay_ms` 0 means no delay; with a delay, `connection_bytes_per_s` limits the throughput of one connection.
-    With `write_delay_ms`, writes wait that long instead, and each delay is drawn between its value and twice its value.
     """
 
     host: str
     run_by: Sequence[str] = ()
     delay_ms: int = 0
     connection_bytes_per_s: int = 0
-    write_delay_ms: int = 0
 
 
 LOOPBACK = Link(host="127.0.0.1")
 FAR = Link(host="127.0.0.1", delay_ms=30, connection_bytes_per_s=90_000_000)
 """As S3 is seen from EC2: 30 ms to the first byte, 85 to 90 MB/s in one connection."""
-FAR_WITH_WRITES = Link(host="127.0.0.1", delay_ms=30, write_delay_ms=100, connection_bytes_per_s=90_000_000)
-"""A GET waits 30 to 60 ms, and a PUT 100 to 200 ms."""
 
 
 @contextmanager
@@ -46,7 +42,7 @@ def reached_over(link: Link, endpoint: str) -> Iterator[str]:
         yield endpoint
         return
     server = urlsplit(endpoint)
-    options = (server.hostname, server.port, link.delay_ms, link.connection_bytes_per_s, link.write_delay_ms)
+    options = (server.hostname, server.port, link.delay_ms, link.connection_bytes_per_s)
     line = programs.command("far_store", *map(str, options))
     with subprocess.Popen(line, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True) as program:
         try:

@@ -98,11 +98,15 @@ class Cluster:
     def is_well(self) -> bool:
         """Whether all brokers run and agree that all serve, and every partition is open on its assigned broker."""
         answers = self._ask_all()
-        return self._are_relays_linked() and len(answers) == len(NODES) and all(
-            answer.brokers == {admin.BrokerStatus.ACTIVE: len(NODES)}
-            and answer.partitions_open == answer.partitions
-            and answer.partitions_moving == 0
-            for answer in answers
+        return (
+            self._are_relays_linked()
+            and len(answers) == len(NODES)
+            and all(
+                answer.brokers == {admin.BrokerStatus.ACTIVE: len(NODES)}
+                and answer.partitions_open == answer.partitions
+                and answer.partitions_moving == 0
+                for answer in answers
+            )
         )
 
     def picture(self) -> list[str]:

@@ -26,7 +26,9 @@ class Kind(StrEnum):
     MOVE = "partitions moved away"
 
 
-SUDDEN = frozenset({Kind.KILL, Kind.KILL_CONTROLLER, Kind.KILL_TWO, Kind.TERMINATE, Kind.KILL_RELAY, Kind.TERMINATE_RELAY})
+SUDDEN = frozenset(
+    {Kind.KILL, Kind.KILL_CONTROLLER, Kind.KILL_TWO, Kind.TERMINATE, Kind.KILL_RELAY, Kind.TERMINATE_RELAY}
+)
 """Faults without a length: recovery is counted from their beginning, that of the others from their end."""
 
 _WEIGHTS = {
@@ -42,7 +44,11 @@ _WEIGHTS = {
     Kind.NET_DROP: 2,
 }
 _WEIGHTS_WITH_RELAYS = _WEIGHTS | {
-    Kind.S3_STOP: 5, Kind.KILL_RELAY: 8, Kind.TERMINATE_RELAY: 2, Kind.PAUSE_RELAY: 3, Kind.MOVE: 4,
+    Kind.S3_STOP: 5,
+    Kind.KILL_RELAY: 8,
+    Kind.TERMINATE_RELAY: 2,
+    Kind.PAUSE_RELAY: 3,
+    Kind.MOVE: 4,
 }
 _CALM = 0.15
 _NETWORK = {Kind.NET_DELAY: Effect.DELAY, Kind.NET_RESET: Effect.RESET, Kind.NET_DROP: Effect.DROP}
@@ -83,7 +89,15 @@ def draw(rng: Random, node_ids: list[int], *, has_s3: bool, longest_s: float, ha
     match kind:
         case Kind.KILL_TWO:
             return Fault(kind=kind, nodes=tuple(sorted(rng.sample(node_ids, 2))))
-        case Kind.KILL | Kind.TERMINATE | Kind.PAUSE | Kind.KILL_RELAY | Kind.TERMINATE_RELAY | Kind.PAUSE_RELAY | Kind.MOVE:
+        case (
+            Kind.KILL
+            | Kind.TERMINATE
+            | Kind.PAUSE
+            | Kind.KILL_RELAY
+            | Kind.TERMINATE_RELAY
+            | Kind.PAUSE_RELAY
+            | Kind.MOVE
+        ):
             return Fault(kind=kind, nodes=(rng.choice(node_ids),), seconds=seconds)
         case Kind.NET_DELAY | Kind.NET_RESET | Kind.NET_DROP:
             return Fault(kind=kind, seconds=seconds, rule=_draw_rule(rng, node_ids, _NETWORK[kind]))

@@ -241,7 +241,9 @@ def main() -> int:
     for has_s3 in kinds:
         directory = Path(tempfile.mkdtemp(prefix="automq-chaos-"))
         seconds = arguments.minutes * 60 / len(kinds)
-        outcome = run(directory, seed=seed, seconds=seconds, has_s3=has_s3, rate=arguments.rate, has_relays=arguments.relay)
+        outcome = run(
+            directory, seed=seed, seconds=seconds, has_s3=has_s3, rate=arguments.rate, has_relays=arguments.relay
+        )
         show(outcome, directory)
         is_clean = is_clean and outcome.is_clean
         if outcome.is_clean:

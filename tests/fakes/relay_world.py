@@ -15,7 +15,7 @@ from random import Random
 
 from automq_broker.relay.core.messages import Decoder, Open, encode
 from automq_broker.relay.core.model import RelayConfig
-from automq_broker.relay.core.switch import TICK_S, Switch
+from automq_broker.relay.core.switch import Switch
 
 MIB = 1 << 20
 
@@ -173,6 +173,28 @@ class Wire:
                 self._receiver.received(self.link_there, message)
 
 
+class Timer:
+    """The timer of one relay. It ticks only when asked, so a deadline that the core forgets to ask for is never met."""
+
+    def __init__(self, world, number):
+        self._world = world
+        self._number = number
+        self._due_at = float("inf")
+
+    def now(self):
+        return self._world.now
+
+    def wake_by(self, when):
+        if when < self._due_at:
+            self._due_at = when
+            self._world.after(max(0.001, when - self.now()), partial(self._fire, when))
+
+    def _fire(self, when):
+        if when == self._due_at:
+            self._due_at = float("inf")
+            self._world.switches[self._number].tick()
+
+
 class World:
     """Three relays with links between all of them. The keyword arguments replace values of the default `RelayConfig`."""
 
@@ -189,13 +211,12 @@ class World:
             "memory_bytes": 256 * MIB,
         }
         self.config = RelayConfig(**defaults | config)
-        self.switches = [Switch(self.config, self.bucket, lambda: self.now, f"relay/{number}/") for number in range(3)]
+        self.switches = [Switch(self.config, self.bucket, Timer(self, n), f"relay/{n}/") for n in range(3)]
         self.brokers = []
         self.wires = {}
         self.peak_bytes = 0
         for low, high in itertools.combinations(range(3), 2):
             self.join(low, high)
-        self.after(TICK_S, self._tick)
         self.run(0.1)
 
     def join(self, low, high):
@@ -225,7 +246,7 @@ class World:
 
     def run(self, seconds):
         end = self.now + seconds
-        while self._events[0][0] <= end:
+        while self._events and self._events[0][0] <= end:
             self.now, _, action = heapq.heappop(self._events)
             action()
             self.peak_bytes = max(
@@ -235,8 +256,3 @@ class World:
 
     def sent_bytes(self, path):
         return sum(switch.outbox.sent_bytes[path] for switch in self.switches)
-
-    def _tick(self):
-        for switch in self.switches:
-            switch.tick()
-        self.after(TICK_S, self._tick)

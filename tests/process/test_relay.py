@@ -112,7 +112,9 @@ def produce_request(topic, partition, acks=-1):
     builder = DefaultRecordBatchBuilder(2, 0, False, -1, -1, -1, 1 << 20)
     builder.append(0, timestamp=None, key=None, value=b"raw", headers=[])
     data = [k00.PartitionProduceData(index=partition, records=bytes(builder.build()))]
-    return k00.ProduceRequest(acks=acks, timeout_ms=10_000, topic_data=[k00.TopicProduceData(name=topic, partition_data=data)])
+    return k00.ProduceRequest(
+        acks=acks, timeout_ms=10_000, topic_data=[k00.TopicProduceData(name=topic, partition_data=data)]
+    )
 
 
 def values(cluster, topic, partition):
@@ -129,7 +131,11 @@ def test_every_api_of_every_broker_gives_a_client_the_same_address(cluster):
     for index, port in enumerate(told):
         assert ports_told(port) == ports_told(direct[index], source=NOWHERE, client_id="x&automq_az=a") == told
         assert [broker.port for broker in ask(port, 60, 1, DescribeClusterRequest()).brokers] == told
-        wait_until(lambda port=port: not any(each.error_code for each in ask(port, 10, 4, groups).coordinators), 30, "coordinators")
+        wait_until(
+            lambda port=port: not any(each.error_code for each in ask(port, 10, 4, groups).coordinators),
+            30,
+            "coordinators",
+        )
         assert {(each.node_id, each.port) for each in ask(port, 10, 4, groups).coordinators} <= set(enumerate(told, 1))
         other = (index + 1) % 3
         partitions = [k01.FetchPartition(partition=other, partition_max_bytes=1000)]
@@ -138,7 +144,9 @@ def test_every_api_of_every_broker_gives_a_client_the_same_address(cluster):
             assert [each.port for each in response.node_endpoints] == [told[other]]
 
 
-@pytest.mark.parametrize(("source", "client_id"), [(IN_A, "x&automq_relay=off"), (NOWHERE, "x"), (NOWHERE, "x&automq_az=d")])
+@pytest.mark.parametrize(
+    ("source", "client_id"), [(IN_A, "x&automq_relay=off"), (NOWHERE, "x"), (NOWHERE, "x&automq_az=d")]
+)
 def test_a_client_that_opts_out_or_has_no_relay_in_its_zone_connects_directly(cluster, source, client_id):
     direct = [broker.port for broker in cluster.brokers]
     assert ports_told(direct[0], source=source, client_id=client_id) == direct
@@ -161,7 +169,9 @@ def test_tls_logins_and_acls_work_through_the_bucket(cluster, protocol):
                 **(login if protocol == "SASL_SSL" else {"ssl.certificate.location": pem, "ssl.key.location": pem}),
             }
         )
-        producer.produce(topic, payload, partition=1, on_delivery=lambda error, _, user=user: outcomes.update({user: error}))
+        producer.produce(
+            topic, payload, partition=1, on_delivery=lambda error, _, user=user: outcomes.update({user: error})
+        )
         assert producer.flush(30) == 0
     assert outcomes["ann"] is None
     assert outcomes["bob"].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
@@ -250,7 +260,12 @@ def test_a_producer_goes_direct_when_a_relay_is_killed_and_no_object_stays(clust
     wait_until(lambda: not cluster.objects(), 30, "the other relays delete the objects", every_s=0.1)
 
     cluster.relays[killed].spawn()
-    wait_until(lambda: ports_told(cluster.brokers[0].port)[1] != cluster.brokers[1].port, 60, "the relay is offered", every_s=0.1)
+    wait_until(
+        lambda: ports_told(cluster.brokers[0].port)[1] != cluster.brokers[1].port,
+        60,
+        "the relay is offered",
+        every_s=0.1,
+    )
     wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
 
 

@@ -23,11 +23,12 @@ from automq_broker.relay import handshake
 from automq_broker.relay.channel import Channel, keep_connected
 from automq_broker.relay.client_ports import ClientPorts, Target
 from automq_broker.relay.core.messages import Directory, Message, Offers, Open, Serving
-from automq_broker.relay.core.model import Link, RelayConfig, Stream
-from automq_broker.relay.core.switch import TICK_S, Switch
+from automq_broker.relay.core.model import POLL_S, Link, RelayConfig, Stream
+from automq_broker.relay.core.switch import Switch
 from automq_broker.relay.handshake import LOOPBACK, Claim
 from automq_broker.relay.objects import BucketObjects
 from automq_broker.relay.sockets import StreamSocket
+from automq_broker.relay.timer import LoopTimer
 
 log = logging.getLogger("automq.relay")
 
@@ -70,7 +71,7 @@ class Relay:
         self._spawn = spawn
         self._objects = BucketObjects(bucket, config.bucket_timeout_s, spawn)
         prefix = f"{contract.KEY_PREFIX}{identity.node_id}/{secrets.token_hex(8)}-"
-        self.switch = Switch(config, self._objects, asyncio.get_running_loop().time, prefix)
+        self.switch = Switch(config, self._objects, LoopTimer(self._tick), prefix)
         self._ports = ClientPorts(identity.first_ports, bind, self._client_socket)
         self._peers: dict[int, _Peer] = {}
         self._subscribers: set[_Subscriber] = set()
@@ -89,7 +90,6 @@ class Relay:
         self._spawn(handshake.serve(listening, self._identity.node_id, self._shared, self._accept))
         self._spawn(self._objects.run_deletions())
         self._spawn(self._objects.run_sweeps())
-        self._spawn(self._run_ticks())
         self._spawn(self._run_reconciliation())
 
     async def stop(self) -> None:
@@ -102,7 +102,7 @@ class Relay:
             async with asyncio.timeout(_FINISH_S):
                 await self._objects.finish()
                 while self.switch.outgoing_bytes:
-                    await asyncio.sleep(TICK_S)
+                    await asyncio.sleep(POLL_S)
         await asyncio.sleep(_WITHDRAW_S)  # closing a link may reset it, so the other relays get time to read first
         for channel in (*self._peers.values(), *self._subscribers):
             channel.abort("stopping")
@@ -219,12 +219,10 @@ class Relay:
 
     # --- background tasks -----------------------------------------------------------------------------------------
 
-    async def _run_ticks(self) -> None:
-        while True:
-            await asyncio.sleep(TICK_S)
-            self.switch.tick()
-            for peer in self._peers.values():
-                peer.log_fallback()
+    def _tick(self) -> None:
+        self.switch.tick()
+        for peer in self._peers.values():
+            peer.log_fallback()
 
     async def _run_reconciliation(self) -> None:
         while True:

@@ -79,6 +79,8 @@ public class Applications {
         long windowNs = System.nanoTime() - startNs, ackedInWindow = acked.get() - ackedBefore;
         long readInWindow = readBySlowest() - readBefore;
         System.out.println("window");
+        // The caller may need the connections to stay open while it reads their counters.
+        Thread.sleep(Integer.parseInt(options.getOrDefault("cool.ms", "0")));
 
         isProducing = false;
         for (Thread thread : producerThreads) thread.join();

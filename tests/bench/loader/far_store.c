@@ -1,9 +1,7 @@
 /* A store that is far away: forwards TCP connections to a server on this machine, as if each request took a time to reach it
  * and no connection could carry more than so many bytes a second back. S3 is like that: latency and a rate per connection.
  *
- *   far_store HOST PORT DELAY_MS BYTES_PER_S [WRITE_DELAY_MS]     prints its own port on 127.0.0.1, serves until it is killed
- *
- * With WRITE_DELAY_MS, a PUT or POST waits that long instead, and each wait is drawn between its value and twice its value.
+ *   far_store HOST PORT DELAY_MS BYTES_PER_S      prints its own port on 127.0.0.1, serves until it is killed
  */
 #include "measure.h"
 
@@ -16,7 +14,7 @@
 enum { PIECE_BYTES = 128 << 10, NEW_REQUEST_NS = 2000000 };
 
 static struct sockaddr_in target;
-static int64_t delay_ns, write_delay_ns, bytes_per_s;
+static int64_t delay_ns, bytes_per_s;
 
 struct way {
     int from, to;
@@ -39,18 +37,6 @@ static int send_all(int to, const char *data, ssize_t size) {
     return 1;
 }
 
-static int starts_with(const char *piece, ssize_t size, const char *text) {
-    return (size_t)size >= strlen(text) && memcmp(piece, text, strlen(text)) == 0;
-}
-
-/* The wait before a piece: none within a body. HTTP clients do not pipeline, so every request starts a piece. */
-static int64_t drawn_delay_ns(const char *piece, ssize_t size) {
-    int64_t least = 0;
-    if (starts_with(piece, size, "PUT /") || starts_with(piece, size, "POST /")) least = write_delay_ns;
-    if (starts_with(piece, size, "GET /") || starts_with(piece, size, "HEAD /")) least = delay_ns;
-    return least ? least + random() % least : 0;
-}
-
 /* Requests wait once, at their first bytes; answers leave no faster than the rate, counted from the first bytes of each. */
 static void *carry(void *argument) {
     struct way *way = argument;
@@ -65,9 +51,8 @@ static void *carry(void *argument) {
         if (is_new) {
             began_ns = now;
             carried = 0;
-            if (!way->is_back && !write_delay_ns) sleep_ns(delay_ns);
+            if (!way->is_back) sleep_ns(delay_ns);
         }
-        if (!way->is_back && write_delay_ns) sleep_ns(drawn_delay_ns(piece, size));
         if (!send_all(way->to, piece, size)) break;
         carried += size;
         if (way->is_back) sleep_ns(began_ns + carried * 1000000000 / bytes_per_s - now_ns());
@@ -97,8 +82,8 @@ static void *serve(void *argument) {
 }
 
 int main(int count, char **words) {
-    if (count != 5 && count != 6) {
-        fprintf(stderr, "usage: far_store HOST PORT DELAY_MS BYTES_PER_S [WRITE_DELAY_MS]\n");
+    if (count != 5) {
+        fprintf(stderr, "usage: far_store HOST PORT DELAY_MS BYTES_PER_S\n");
         return 2;
     }
     target.sin_family = AF_INET;
@@ -106,7 +91,6 @@ int main(int count, char **words) {
     if (inet_pton(AF_INET, words[1], &target.sin_addr) != 1) die("HOST");
     delay_ns = atoll(words[3]) * 1000000;
     bytes_per_s = atoll(words[4]);
-    if (count == 6) write_delay_ns = atoll(words[5]) * 1000000;
     signal(SIGPIPE, SIG_IGN);
 
     int listener = socket(AF_INET, SOCK_STREAM, 0);

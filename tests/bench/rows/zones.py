@@ -1,35 +1,33 @@
 """Three zones with keyed Java producers and a consumer group: bytes between zones, latency and the relays' costs.
 
-Each zone has a broker, a relay, a producer and a member of the group. The relays' objects and the WAL in S3 are on an
-S3 server behind a proxy that adds the latency of S3. The lanes take turns, and a lane without the relay uses the same
-brokers through the opt-out.
-
-The S3 server shares the machine, and needs about 20 s of CPU for a GB with checksums. The brokers therefore upload to a
-directory in memory, and the lanes with the WAL in S3 carry a third of the load.
+Each zone has a broker, a relay, a producer and a member of the group. The relays' objects and the WAL in S3 are on
+`delayed_s3`, and the brokers upload to a directory in memory. The lanes take turns, and a lane without the relay uses the
+same brokers through the opt-out.
 """
 
 import itertools
+import os
 import tempfile
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
+from unittest import mock
 
 from automq_broker.contract.relay import OPT_OUT
 from automq_broker.contract.zones import zone_hint
+from bench.delayed_s3 import ENVIRONMENT, delayed_s3
 from bench.lanes import MEMORY, Bench, wait_zeroed
-from bench.link import FAR_WITH_WRITES, reached_over
 from bench.outcome import Demand, NotMeasured, Row, middle, spread
 from bench.socket_bytes import Socket, socket_bytes
 from bench.warm_memory import warm_memory
 from confluent_kafka.admin import AdminClient
 from fakes.processes.kafka_peer import missing_tools
 from fakes.processes.zoned_cluster import ZONES, ZonedCluster, metric
-from fakes.storage.seaweed import seaweed
 
-_RECORDS_PER_S = {"disk": 30_000, "s3": 10_000}
-_RECORD_BYTES, _PARTITIONS = 1000, 18
-_WARM_MS, _WINDOW_MS = 3000, 12_000
+_RECORDS_PER_S, _RECORD_BYTES, _PARTITIONS = 30_000, 1000, 18
+_WARM_MS, _WINDOW_MS = 2000, 10_000
 _BROKER_SETTINGS = {"s3.wal.capacity": str(256 << 20), "offsets.topic.num.partitions": "3"}
 
 RECOMMENDED = {
@@ -70,7 +68,8 @@ def zones(bench: Bench) -> list[Row]:
     rounds: dict[str, list[Figures]] = {lane.name: [] for lane in _LANES}
     topics = (f"zones-{number}" for number in itertools.count())
     with _clusters(bench) as clusters:
-        _run(bench, clusters[_RELAY.wal], _RELAY, next(topics))  # warms the JVM
+        for lane in (_LANES[2], _RELAY):  # warms the JVM
+            _run(bench, clusters[lane.wal], lane, next(topics))
         for lane in _LANES * bench.rounds:
             rounds[lane.name].append(_run(bench, clusters[lane.wal], lane, next(topics)))
     return [*_relay_rows(rounds[_RELAY.name], rounds[_DIRECT.name]), *(_lane_row(*each) for each in rounds.items())]
@@ -80,12 +79,11 @@ def zones(bench: Bench) -> list[Row]:
 def _clusters(bench: Bench) -> Iterator[dict[str, ZonedCluster]]:
     with ExitStack() as stack:
         data = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=MEMORY, prefix="bench-bucket-")))
-        server = stack.enter_context(seaweed(data / "s3"))
-        stack.enter_context(server.environment())
-        store = replace(server, endpoint=stack.enter_context(reached_over(FAR_WITH_WRITES, server.endpoint)))
+        uri = stack.enter_context(delayed_s3(bench.new_directory()))
+        stack.enter_context(mock.patch.dict(os.environ, ENVIRONMENT))
         clusters = {}
-        for wal, own in (("disk", {}), ("s3", {"s3.wal.path": store.uri(prefix="wal")})):
-            settings = _BROKER_SETTINGS | own | {"automq.relay.bucket": store.uri(prefix=f"relays-{wal}")}
+        for wal, own in (("disk", {}), ("s3", {"s3.wal.path": uri("wal")})):
+            settings = _BROKER_SETTINGS | own | {"automq.relay.bucket": uri(f"relays-{wal}")}
             cluster = ZonedCluster(bench.new_directory(), bucket=str(data / wal), settings=settings)
             clusters[wal] = stack.enter_context(cluster.running())
         for broker in clusters["disk"].brokers:
@@ -102,29 +100,35 @@ class _Sample:
     """The zone of the client that has this local port."""
     relay_metrics: str
     relay_cpu_s: float
+    at: float
 
     @classmethod
     def take(cls, cluster: ZonedCluster) -> "_Sample":
         sockets = socket_bytes()
+        at = time.monotonic()
         cpu_s = sum(relay.process.cpu_seconds() for relay in cluster.relays if relay.process)
         metrics = "".join(relay.get("/metrics")[1] for relay in cluster.relays)
         rows = [row for broker in cluster.brokers for row in broker.status()["connections"]]
         return cls(
-            sockets, {int(row["peer"].rpartition(":")[2]): zone_hint(row["client_id"]) for row in rows}, metrics, cpu_s
+            sockets,
+            {int(row["peer"].rpartition(":")[2]): zone_hint(row["client_id"]) for row in rows},
+            metrics,
+            cpu_s,
+            at,
         )
 
 
 def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figures:
     cluster.make_topic(topic, [1 + index % len(ZONES) for index in range(_PARTITIONS)])
     clients, samples = bench.java_clients(), list[_Sample]()
-    rate = int(_RECORDS_PER_S[lane.wal] * min(1, bench.scale))
+    rate = int(_RECORDS_PER_S * min(1, bench.scale))
     options = {
         "topic": topic, "partitions": _PARTITIONS, "producers": len(ZONES), "groups": 1, "rate": rate, "size": _RECORD_BYTES,
-        "warm.ms": _WARM_MS, "window.ms": int(_WINDOW_MS * bench.scale), "drain.ms": 20_000,
+        "warm.ms": _WARM_MS, "window.ms": int(_WINDOW_MS * bench.scale), "cool.ms": 700, "drain.ms": 20_000,
         "zones": ",".join(ZONES), "ids": "relayed" if lane.is_relayed else OPT_OUT,
         "client.bootstrap.servers": cluster.bootstrap, **{f"client.{key}": value for key, value in lane.properties.items()},
     }  # fmt: skip
-    with warm_memory(3 * rate * _RECORD_BYTES * (_WARM_MS + _WINDOW_MS) // 1000):
+    with warm_memory(2 * rate * _RECORD_BYTES * (_WARM_MS + _WINDOW_MS) // 1000):
         result = clients.run(options, at_window_edge=lambda: samples.append(_Sample.take(cluster)))
     assert result["unread"] == 0, f"{lane.name}: {result['unread']} records were not read"
     kafka = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 3})
@@ -141,7 +145,7 @@ def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figure
     }
     if lane.is_relayed:
         carried = grown("automq_relay_bytes_total")
-        figures["carried MB/s"] = carried / 1e6 / result["seconds"]
+        figures["carried MB/s"] = carried / 1e6 / (last.at - first.at)
         figures["direct"] = 100 * (1 - grown("automq_relay_bytes_total", "bucket") / carried)
         figures["CPU s/GB"] = (last.relay_cpu_s - first.relay_cpu_s) / (carried / 1e9)
         figures["peak MiB"] = max(relay.process.rss_peak_bytes() for relay in cluster.relays if relay.process) / (
@@ -150,7 +154,7 @@ def _run(bench: Bench, cluster: ZonedCluster, lane: _Lane, topic: str) -> Figure
         for op in ("put", "get", "delete"):
             took_s, count = (grown(f"automq_relay_bucket_request_seconds_{each}", op) for each in ("sum", "count"))
             figures[f"{op} mean ms"] = 1000 * took_s / max(1, count)
-            figures[f"{op}/s"] = grown("automq_relay_bucket_requests_total", op) / result["seconds"]
+            figures[f"{op}/s"] = grown("automq_relay_bucket_requests_total", op) / (last.at - first.at)
             figures[f"{op}/GB"] = grown("automq_relay_bucket_requests_total", op) / (carried / 1e9)
     return figures
 

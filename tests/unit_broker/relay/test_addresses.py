@@ -32,11 +32,15 @@ def settings_with(listeners, others=CLUSTERED):
 def routes_with(offers):
     """Brokers 0 and 1 are in zone a. `offers` has the brokers that each relay reaches."""
     nodes = [
-        SimpleNamespace(node_id=n, rack="a", endpoints=[Endpoint(listener="A", host=f"host-{n}", port=1, security_protocol="SSL")])
+        SimpleNamespace(
+            node_id=n, rack="a", endpoints=[Endpoint(listener="A", host=f"host-{n}", port=1, security_protocol="SSL")]
+        )
         for n in (0, 1)
     ]
     routes = RelayRoutes()
-    routes.update(nodes, {relay: Offers([("A", each, 20_000 + each) for each in reached]) for relay, reached in offers.items()})
+    routes.update(
+        nodes, {relay: Offers([("A", each, 20_000 + each) for each in reached]) for relay, reached in offers.items()}
+    )
     return routes
 
 
@@ -45,7 +49,12 @@ def test_remote_brokers_are_spread_over_the_relays_that_reach_them():
     routes = routes_with({0: remote, 1: remote})
     assert Counter(routes.address("a", "", "A", each)[0] for each in remote) == {"host-0": 2, "host-1": 2}
     routes = routes_with({1: [10, 11]})
-    assert [routes.address("a", "", "A", each) for each in remote] == [("host-1", 20_010), ("host-1", 20_011), None, None]
+    assert [routes.address("a", "", "A", each) for each in remote] == [
+        ("host-1", 20_010),
+        ("host-1", 20_011),
+        None,
+        None,
+    ]
     assert routes.address("a", "", "B", 10) is None
 
 
@@ -81,9 +90,17 @@ async def test_a_port_is_never_given_to_another_broker_and_one_in_use_is_not_off
 
 def test_only_busy_direct_connections_that_have_a_relay_are_closed():
     def view(number, client_id="automq_az=a", is_relayed=False):
-        return SimpleNamespace(connection_id=number, client_id=client_id, client_host="h", listener="A", is_relayed=is_relayed)
+        return SimpleNamespace(
+            connection_id=number, client_id=client_id, client_host="h", listener="A", is_relayed=is_relayed
+        )
 
-    busy = [view(1), view(2, is_relayed=True), view(3, "automq_az=a&automq_relay=off"), view(4, "automq_az=b"), view(5, None)]
+    busy = [
+        view(1),
+        view(2, is_relayed=True),
+        view(3, "automq_az=a&automq_relay=off"),
+        view(4, "automq_az=b"),
+        view(5, None),
+    ]
     drained = []
 
     async def run():

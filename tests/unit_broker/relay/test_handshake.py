@@ -33,7 +33,9 @@ async def called(known):
             await asyncio.wait([serving])
 
 
-@pytest.mark.parametrize(("caller", "known"), [([OLD], [OLD]), ([NEW, OLD], [OLD]), ([OLD], [NEW, OLD]), ([NEW, OLD], [NEW])])
+@pytest.mark.parametrize(
+    ("caller", "known"), [([OLD], [OLD]), ([NEW, OLD], [OLD]), ([OLD], [NEW, OLD]), ([NEW, OLD], [NEW])]
+)
 async def test_a_shared_secret_is_accepted_at_every_step_of_a_rotation(caller, known):
     async with called(known) as (port, claims):
         (await handshake.call("127.0.0.1", port, CLAIM, lambda: caller)).close()

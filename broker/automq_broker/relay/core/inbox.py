@@ -14,7 +14,7 @@ from typing import Final
 from crc32c import crc32c
 
 from automq_broker.relay.core.messages import Buffer, Consumed, Fetched, Stored
-from automq_broker.relay.core.model import WINDOW_BYTES_MIN, Link, Objects, Stream
+from automq_broker.relay.core.model import POLL_S, WINDOW_BYTES_MIN, Link, Objects, Stream, Timer
 
 _WINDOW_BYTES_MAX: Final = 16 << 20
 _WINDOWS_IN_FREE_MEMORY: Final = 8
@@ -29,11 +29,9 @@ _CLOSING_S: Final = 30.0
 class Inbox:
     """Delivers the bytes that other relays send. `end` is called to close a stream."""
 
-    def __init__(
-        self, objects: Objects, clock: Callable[[], float], limit_bytes: int, end: Callable[[Stream], None]
-    ) -> None:
+    def __init__(self, objects: Objects, timer: Timer, limit_bytes: int, end: Callable[[Stream], None]) -> None:
         self._objects = objects
-        self._clock = clock
+        self._timer = timer
         self._end = end
         self._get_limit_bytes = limit_bytes // 3
         self._limit_bytes = limit_bytes - self._get_limit_bytes
@@ -81,7 +79,7 @@ class Inbox:
         unsent = stream.socket.unsent_bytes()
         consumed = stream.written - unsent
         if consumed > stream.consumed or not stream.held_bytes:
-            stream.consumed, stream.progressed_at = consumed, self._clock()
+            stream.consumed, stream.progressed_at = consumed, self._timer.now()
         self._hold(stream, unsent + stream.early_bytes)
         if stream.length is not None:
             if consumed >= stream.length:
@@ -105,7 +103,7 @@ class Inbox:
         """Follow the sockets that have a backlog, and close those that stall for too long."""
         for stream in list(self._backlogged):
             self.update(stream)
-        now = self._clock()
+        now = self._timer.now()
         for stream in list(self._backlogged):
             stalled_s = now - stream.progressed_at
             is_scarce = self.held_bytes > self._limit_bytes * 3 // 4
@@ -126,6 +124,8 @@ class Inbox:
                 self.deliver(stream, offset, piece if length == size else bytes(piece))
 
     def _hold(self, stream: Stream, size: int) -> None:
+        if stream.held_bytes or size:  # the next tick follows the socket, and announces the new window
+            self._timer.wake_by(self._timer.now() + POLL_S)
         self.held_bytes += size - stream.held_bytes
         stream.held_bytes = size
         if size:

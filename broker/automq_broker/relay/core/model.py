@@ -11,6 +11,8 @@ from automq_broker.relay.core.allowance import RateMeter
 from automq_broker.relay.core.messages import Buffer, Message
 
 WINDOW_BYTES_MIN: Final = 64 << 10
+POLL_S: Final = 0.02
+"""The interval at which the core checks whether a full send buffer has drained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +63,16 @@ class Objects(Protocol):
 
     def delete(self, key: str) -> None:
         """Delete an object soon, if it exists."""
+
+
+class Timer(Protocol):
+    """The interface to monotonic time, in seconds."""
+
+    def now(self) -> float:
+        """Return the current time."""
+
+    def wake_by(self, when: float) -> None:
+        """Call `Switch.tick` at this time or earlier. One call satisfies all earlier requests."""
 
 
 @dataclass(slots=True, eq=False)

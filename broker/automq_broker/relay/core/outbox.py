@@ -7,7 +7,6 @@ then shows when the bucket works again, so that an outage delays the clients onl
 
 import itertools
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -16,7 +15,7 @@ from crc32c import crc32c
 
 from automq_broker.relay.core.allowance import Allowance
 from automq_broker.relay.core.messages import Buffer, Data, Fetched, Stored
-from automq_broker.relay.core.model import Link, Objects, RelayConfig, Stream
+from automq_broker.relay.core.model import Link, Objects, RelayConfig, Stream, Timer
 
 PUTS_MAX: Final = 32
 """The most PUTs in flight."""
@@ -58,15 +57,13 @@ class Outbox:
     `key_prefix` must be unique to this process.
     """
 
-    def __init__(
-        self, config: RelayConfig, objects: Objects, clock: Callable[[], float], key_prefix: str, limit_bytes: int
-    ) -> None:
+    def __init__(self, config: RelayConfig, objects: Objects, timer: Timer, key_prefix: str, limit_bytes: int) -> None:
         self._config = config
         self._objects = objects
-        self._clock = clock
+        self._timer = timer
         self._limit_bytes = limit_bytes
         self._keys = (f"{key_prefix}{number}" for number in itertools.count())
-        self._allowance = Allowance(config.direct_bytes_per_s, clock())
+        self._allowance = Allowance(config.direct_bytes_per_s, timer.now())
         self._batch = _Object()
         self._in_flight: dict[str, _Object] = {}
         self._puts = 0
@@ -79,7 +76,7 @@ class Outbox:
         """Send the next bytes of a stream."""
         link, offset, size = stream.link, stream.sent, len(data)
         stream.sent += size
-        is_cheap = self._allowance.allows(stream.meter, size, self._clock())
+        is_cheap = self._allowance.allows(stream.meter, size, self._timer.now())
         if stream.stream_id in self._batch.ranges.get(link, ()):
             # The bytes of a piece must be consecutive, and these could not be delivered before that piece anyway.
             if self._has_room(size):
@@ -91,6 +88,7 @@ class Outbox:
             link.wire.send(Data(stream.stream_id, offset, data))
             if link.is_fallback and not is_cheap:
                 self._to_probe[link] = None
+                self._timer.wake_by(self._probe_at)
         else:
             self._collect(link, stream.stream_id, offset, data)
 
@@ -111,16 +109,22 @@ class Outbox:
 
     def tick(self) -> None:
         """Write the batch and the probe when they are due, and give up on objects that are late."""
-        now = self._clock()
+        now = self._timer.now()
         for key in [key for key, stored in self._in_flight.items() if stored.ranges and now >= stored.due_at]:
             self._give_up(key)
         if now >= self._batch.due_at:
             self._write_batch()
-        if self._to_probe and now >= self._probe_at and self._has_room(0):
+        if self._to_probe and now >= self._probe_at:
             self._probe_at = now + _PROBE_INTERVAL_S
             probe = _Object({link: {_PROBE: _Piece(0, [b"?"], 1)} for link in self._to_probe})
             self._to_probe.clear()
-            self._write(probe)
+            if self._has_room(0):
+                self._write(probe)
+        for stored in (self._batch, *self._in_flight.values()):
+            if stored.ranges:
+                self._timer.wake_by(stored.due_at)
+        if self._to_probe:
+            self._timer.wake_by(self._probe_at)
 
     def forget(self, link: Link) -> None:
         """Drop everything that is meant for a link that has closed."""
@@ -144,7 +148,8 @@ class Outbox:
     def _collect(self, link: Link, stream_id: int, offset: int, data: Buffer) -> None:
         batch = self._batch
         if not batch.ranges:
-            batch.due_at = self._clock() + self._config.batch_interval_s
+            batch.due_at = self._timer.now() + self._config.batch_interval_s
+            self._timer.wake_by(batch.due_at)
         piece = batch.ranges.setdefault(link, {}).setdefault(stream_id, _Piece(offset))
         piece.chunks.append(data)
         piece.size += len(data)
@@ -178,7 +183,8 @@ class Outbox:
                     crc = crc32c(chunk, crc)
             notices[link] = Stored(key, start, crc, [(name, each.offset, each.size) for name, each in pieces.items()])
             start += sum(piece.size for piece in pieces.values())
-        stored.due_at, stored.is_being_put = self._clock() + self._config.bucket_timeout_s, True
+        stored.due_at, stored.is_being_put = self._timer.now() + self._config.bucket_timeout_s, True
+        self._timer.wake_by(stored.due_at)
         self._in_flight[key] = stored
         self._puts += 1
         self._objects.put(key, segments, partial(self._put_ended, key, notices))

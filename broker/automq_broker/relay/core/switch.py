@@ -1,16 +1,12 @@
 """The entry point of the relay core: opens and closes streams, dispatches messages and controls how fast sockets are read."""
 
-from collections.abc import Callable
 from typing import Final
 
 from automq_broker.relay.core.allowance import stream_meter
 from automq_broker.relay.core.inbox import Inbox
 from automq_broker.relay.core.messages import Buffer, Close, Consumed, Data, Fetched, Message, Open, Stored, Window
-from automq_broker.relay.core.model import Link, Objects, RelayConfig, Socket, Stream, Wire
+from automq_broker.relay.core.model import POLL_S, Link, Objects, RelayConfig, Socket, Stream, Timer, Wire
 from automq_broker.relay.core.outbox import Outbox
-
-TICK_S: Final = 0.02
-"""The interval at which `Switch.tick` must be called."""
 
 READ_BYTES_MAX: Final = 1 << 20
 _READ_BYTES_MIN: Final = 4 << 10
@@ -20,12 +16,12 @@ _WIRE_BYTES_MIN: Final = 256 << 10
 class Switch:
     """Connects one relay's sockets with its links. The I/O shell reports every event to it."""
 
-    def __init__(self, config: RelayConfig, objects: Objects, clock: Callable[[], float], key_prefix: str) -> None:
+    def __init__(self, config: RelayConfig, objects: Objects, timer: Timer, key_prefix: str) -> None:
         half = config.memory_bytes // 2
-        self._clock = clock
+        self._timer = timer
         self._wire_limit_bytes = half // 4
-        self.outbox = Outbox(config, objects, clock, key_prefix, half - self._wire_limit_bytes)
-        self.inbox = Inbox(objects, clock, half, self.end)
+        self.outbox = Outbox(config, objects, timer, key_prefix, half - self._wire_limit_bytes)
+        self.inbox = Inbox(objects, timer, half, self.end)
         self._links: dict[Link, None] = {}
         self._paused: dict[Stream, None] = {}
         self._window = self.inbox.window
@@ -78,7 +74,7 @@ class Switch:
 
     def accept(self, link: Link, stream_id: int, socket: Socket) -> Stream:
         """Register the socket of a stream that the other relay has opened."""
-        stream = link.streams[stream_id] = Stream(stream_id, link, socket, stream_meter(self._clock()))
+        stream = link.streams[stream_id] = Stream(stream_id, link, socket, stream_meter(self._timer.now()))
         self.stream_count += 1
         return stream
 
@@ -94,6 +90,7 @@ class Switch:
         if self._room(stream) <= 0:
             self._paused[stream] = None
             stream.socket.set_reading(False)
+            self._timer.wake_by(self._timer.now() + POLL_S)
 
     def end(self, stream: Stream) -> None:
         """Close a stream's socket, or note that it has closed. The bytes read from it are still delivered."""
@@ -121,6 +118,8 @@ class Switch:
                 link.wire.send(Window(window))
         for stream in list(self._paused):
             self._resume_if_possible(stream)
+        if self._paused:
+            self._timer.wake_by(self._timer.now() + POLL_S)
 
     def stop(self) -> None:
         """Send everything that was read on the links, and close all streams."""
