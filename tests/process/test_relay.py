@@ -256,7 +256,7 @@ def test_a_producer_goes_direct_when_a_relay_is_killed_and_no_object_stays(clust
     assert values(cluster, topic, 1) == sent
     assert ports_told(cluster.brokers[0].port)[1] == cluster.brokers[1].port
     assert [metric(broker.metrics(), "automq_relay_up") for broker in cluster.brokers] == [killed != 0, killed != 1, 1]
-    del producer
+    producer.close()
     wait_until(lambda: not cluster.objects(), 30, "the other relays delete the objects", every_s=0.1)
 
     cluster.relays[killed].spawn()

@@ -16,6 +16,7 @@ from automq_broker.relay.core.messages import Offers
 from automq_broker.relay.routes import RelayRoutes
 from automq_broker.settings import from_assignments, load_settings
 from fakes.virtual_time import run_virtual
+from unit_broker.relay.support import on_real_loop
 
 CLUSTERED = (
     "listeners=A://:1,B://:2,INTERNAL://127.0.0.1:3",
@@ -76,6 +77,7 @@ async def ports_for(*steps, taken=()):
     return found[:-1]
 
 
+@on_real_loop
 async def test_a_broker_has_the_same_port_whatever_other_brokers_exist():
     (all_at_once,) = await ports_for([zone * 1000 + index for zone in range(9) for index in range(5)])
     (alone,) = await ports_for([8004])
@@ -84,6 +86,7 @@ async def test_a_broker_has_the_same_port_whatever_other_brokers_exist():
     assert alone == {8004: all_at_once[8004]}
 
 
+@on_real_loop
 async def test_a_port_is_never_given_to_another_broker_and_one_in_use_is_not_offered():
     assert await ports_for([111], [1000, 5], taken=[20_005]) == [{111: 20_111}, {1000: 20_112}]
 

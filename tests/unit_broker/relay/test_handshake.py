@@ -8,6 +8,7 @@ import pytest
 from automq_broker.cluster.authentication import Secret
 from automq_broker.relay import channel, handshake
 from automq_broker.relay.handshake import Claim
+from unit_broker.relay.support import on_real_loop
 
 OLD, NEW, WRONG = (Secret(text * 16) for text in (b"o", b"n", b"w"))
 CLAIM = Claim(handshake.CLIENT, 1, 1, "PLAINTEXT", "10.0.0.7", 4711)
@@ -36,6 +37,7 @@ async def called(known):
 @pytest.mark.parametrize(
     ("caller", "known"), [([OLD], [OLD]), ([NEW, OLD], [OLD]), ([OLD], [NEW, OLD]), ([NEW, OLD], [NEW])]
 )
+@on_real_loop
 async def test_a_shared_secret_is_accepted_at_every_step_of_a_rotation(caller, known):
     async with called(known) as (port, claims):
         (await handshake.call("127.0.0.1", port, CLAIM, lambda: caller)).close()
@@ -43,6 +45,7 @@ async def test_a_shared_secret_is_accepted_at_every_step_of_a_rotation(caller, k
 
 
 @pytest.mark.parametrize(("caller", "claim"), [([WRONG], CLAIM), ([OLD], CLAIM._replace(called_id=2))])
+@on_real_loop
 async def test_a_wrong_secret_or_node_is_refused(caller, claim):
     async with called([OLD]) as (port, claims):
         with pytest.raises(ConnectionError):
@@ -50,6 +53,7 @@ async def test_a_wrong_secret_or_node_is_refused(caller, claim):
     assert claims == []
 
 
+@on_real_loop
 async def test_a_listener_without_the_secret_is_refused_and_cannot_replay_the_proof():
     recorded = []
 
@@ -71,6 +75,7 @@ async def test_a_listener_without_the_secret_is_refused_and_cannot_replay_the_pr
     assert claims == []
 
 
+@on_real_loop
 async def test_a_channel_closes_when_the_other_end_is_silent(monkeypatch):
     monkeypatch.setattr(channel, "_HEARTBEAT_S", 0.01)
     async with called([OLD]) as (port, _):
