@@ -55,7 +55,11 @@ async def call(host: str, port: int, claim: Claim, shared: Secrets) -> socket.so
     loop = asyncio.get_running_loop()
     failure = OSError(f"{host} has no address")
     async with asyncio.timeout(_TIMEOUT_S):
-        for family, kind, _, _, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        try:
+            found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        except UnicodeError:  # not a valid host name
+            found = []
+        for family, kind, _, _, address in found:
             sock, is_kept = socket.socket(family, kind), False
             try:
                 sock.setblocking(False)

@@ -7,6 +7,7 @@ then shows when the bucket works again, so that an outage delays the clients onl
 
 import itertools
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -54,10 +55,12 @@ class _Object:
 class Outbox:
     """Sends each stream's bytes to the other relay, through the bucket or on the link.
 
-    `key_prefix` must be unique to this process.
+    `key_prefix` must be unique to this process. `limit_bytes` returns the memory that objects may take now.
     """
 
-    def __init__(self, config: RelayConfig, objects: Objects, timer: Timer, key_prefix: str, limit_bytes: int) -> None:
+    def __init__(
+        self, config: RelayConfig, objects: Objects, timer: Timer, key_prefix: str, limit_bytes: Callable[[], int]
+    ) -> None:
         self._config = config
         self._objects = objects
         self._timer = timer
@@ -143,7 +146,7 @@ class Outbox:
 
     def _has_room(self, size: int) -> bool:
         """Whether more bytes may go through the bucket. PUTs that hang keep their memory, and must not stop the traffic."""
-        return self.held_bytes + size <= self._limit_bytes and self._puts < PUTS_MAX
+        return self.held_bytes + size <= self._limit_bytes() and self._puts < PUTS_MAX
 
     def _collect(self, link: Link, stream_id: int, offset: int, data: Buffer) -> None:
         batch = self._batch

@@ -19,8 +19,9 @@ class Switch:
     def __init__(self, config: RelayConfig, objects: Objects, timer: Timer, key_prefix: str) -> None:
         half = config.memory_bytes // 2
         self._timer = timer
+        self._outgoing_limit_bytes = half
         self._wire_limit_bytes = half // 4
-        self.outbox = Outbox(config, objects, timer, key_prefix, half - self._wire_limit_bytes)
+        self.outbox = Outbox(config, objects, timer, key_prefix, self._object_limit_bytes)
         self.inbox = Inbox(objects, timer, half, self.end)
         self._links: dict[Link, None] = {}
         self._paused: dict[Stream, None] = {}
@@ -131,12 +132,19 @@ class Switch:
     @property
     def outgoing_bytes(self) -> int:
         """The bytes that wait for the bucket, for a confirmation or for a link."""
-        return self.outbox.held_bytes + sum(link.wire.unsent_bytes() for link in self._links)
+        return self.outbox.held_bytes + self._wire_bytes()
 
     @property
     def incoming_bytes(self) -> int:
         """The bytes that are being read from the bucket or wait for their socket."""
         return self.inbox.held_bytes + self.inbox.get_bytes
+
+    def _wire_bytes(self) -> int:
+        return sum(link.wire.unsent_bytes() for link in self._links)
+
+    def _object_limit_bytes(self) -> int:
+        """Return the memory that the links leave for objects. Failed objects can fill the links beyond their share."""
+        return self._outgoing_limit_bytes - max(self._wire_limit_bytes, self._wire_bytes())
 
     def _room(self, stream: Stream) -> int:
         """Return how many more bytes the stream's window and its link's buffer can take."""
