@@ -74,7 +74,7 @@ def compact(source, topic):
     """Write keys until Kafka's cleaner has removed one batch and thinned another."""
     admin = AdminClient({"bootstrap.servers": source})
     prompt = ConfigEntry("log.cleaner.backoff.ms", "100", incremental_operation=AlterConfigOpType.SET)
-    (changed,) = admin.incremental_alter_configs([ConfigResource("broker", "", incremental_configs=[prompt])]).values()
+    (changed,) = admin.incremental_alter_configs([ConfigResource("broker", "0", incremental_configs=[prompt])]).values()
     changed.result(30)
     producer = Producer({"bootstrap.servers": source, "compression.type": "lz4", "linger.ms": 50})
     for keys in ((b"a", b"b", b"c"), (b"d",), (b"b", b"c", b"d"), (b"e",)):

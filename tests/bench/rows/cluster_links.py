@@ -185,7 +185,7 @@ def link_lag(bench: Bench) -> list[Row]:
 
 def link_other_topics(bench: Bench) -> list[Row]:
     """A producer sends one record at a time to another topic, while a link copies at 50 MB/s or is paused."""
-    records = bench.messages(500_000 * bench.rounds)
+    records = (150_000 + bench.messages(400_000)) * bench.rounds
 
     def measure(lane: Lane) -> Figures:
         admin.apply(topic, bytes_per_second=_LIMITED_BYTES_PER_S, paused=lane.name == "paused")
