@@ -7,6 +7,7 @@ new examples instead.
 import gc
 import logging
 import os
+import random
 import zlib
 from collections import defaultdict
 from collections.abc import Generator, Iterator
@@ -31,18 +32,25 @@ def pytest_collection() -> None:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark all but n cases of a `sampled(n)` test as thorough, before pytest selects by markers.
 
     A checksum of the case's id picks the sample. It is the same in every run, and does not follow the parameters' order.
+    With TEST_SAMPLE_SEED, only a third of the other cases run, and that seed picks them.
     """
+    seed, left_out = os.environ.get("TEST_SAMPLE_SEED"), set()
     cases: defaultdict[tuple[str, int], list[pytest.Item]] = defaultdict(list)
     for item in items:
         if (marker := item.get_closest_marker("sampled")) and not item.get_closest_marker("thorough"):
             cases[item.nodeid.partition("[")[0], marker.args[0]].append(item)
     for (_, count), found in cases.items():
-        for item in sorted(found, key=lambda item: zlib.crc32(item.name.partition("[")[2].encode()))[count:]:
+        others = sorted(found, key=lambda item: zlib.crc32(item.name.partition("[")[2].encode()))[count:]
+        for item in others:
             item.add_marker(pytest.mark.thorough)
+        if seed:
+            left_out.update(random.Random(seed).sample(others, len(others) * 2 // 3))
+    config.hook.pytest_deselected(items=list(left_out))
+    items[:] = [item for item in items if item not in left_out]
 
 
 @pytest.hookimpl(wrapper=True)
