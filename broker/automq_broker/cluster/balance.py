@@ -27,7 +27,7 @@ _ZONE_TRIES_MAX: Final = 8
 _ZONE_EFFORT_MAX: Final = 500_000
 """The number of partitions that one plan may examine for moves between zones. The busiest topics come first."""
 _USABLE_RANGE: Final = 0.75
-"""The part of a traffic goal's range that moves for other goals may use, so that noise does not undo them."""
+"""With zones, the part of a traffic goal's range that moves for other goals may use, so that noise does not undo them."""
 
 
 class Goal(StrEnum):
@@ -372,7 +372,7 @@ class _ClusterModel:
         giver, taker = self._loads[aim.goal][partition.node_id], self._loads[aim.goal][target]
         if min(0.0, giver - taker) <= amount <= max(0.0, giver - taker):
             return True  # the gap between the two brokers does not grow
-        share = 1.0 if aim.goal is Goal.LEADERS else _USABLE_RANGE
+        share = 1.0 if aim.goal is Goal.LEADERS or self.spread is None else _USABLE_RANGE
         return all(self._is_in_range(aim, load, share) for load in (giver - amount, taker + amount)) and self.is_met(
             aim
         )
