@@ -231,7 +231,7 @@ def test_kafka_python_produces_through_the_relay(cluster):
 
 
 def test_verify_ignores_the_objects_of_relays(cluster):
-    stray = Path(cluster.bucket) / "relay" / "9" / "0-0"
+    stray = Path(cluster.bucket) / "relay" / "9" / "0123456789abcdef-0"
     stray.parent.mkdir(parents=True)
     stray.write_bytes(b"client bytes")
     command = [sys.executable, "-m", "automq_broker", "verify", "--bucket", cluster.bucket]

@@ -4,14 +4,15 @@ from automq_broker.contract.admin import CostCategory
 from automq_broker.cost import line_items
 from automq_broker.cost.line_items import Driver, Line
 from automq_broker.cost.prices import Prices
-from automq_broker.cost.terms import Term, given, largest, smallest
+from automq_broker.cost.terms import Term, given, largest
 from automq_broker.cost.workload import MB, MONTH, MONTH_HOURS, Workload
 
-# All figures of the relay. A source that starts with "assumed" follows from the design, not from a measurement.
-_CPU_PER_GB = given("relay_gb_cpu", 5, "s", "assumed: the design limit, for both relays of a connection together")
-_OBJECT_RATE = given("relay_objects", 5, "1/s", "assumed: a busy relay writes an object every 200 ms")
-_OBJECT_SIZE = given("relay_object_size", (8 << 20) / MB, "MB", "assumed: it writes earlier once 8 MiB are waiting")
-_DIRECT_RATE = given("relay_direct", (1 << 20) / MB, "MB/s", "assumed: a relay uses all that it may send directly")
+_MEASURED = "measured by the benchmark row zones"
+_CPU_PER_GB = given("relay_gb_cpu", 5.9, "s", f"{_MEASURED}, for both relays of a connection together")
+_OBJECT_RATE = given("relay_objects", 4.7, "1/s", f"{_MEASURED}, for each busy relay")
+_DIRECT_SHARE = given("relay_direct_share", 0.0004, "", f"{_MEASURED}; many quiet connections raise it")
+_OBJECT_SIZE = given("relay_object_size", (8 << 20) / MB, "MB", "a relay writes an object early once 8 MiB are waiting")
+_QUIET_RATE = given("relay_quiet", (1 << 20) / MB, "MB/s", "a relay with less traffic sends all of it directly")
 _RELAY_CORES = given("relay_cores", 1, "", "a relay has one event loop")
 
 
@@ -25,7 +26,8 @@ def lines(load: Workload, relays: Term, prices: Prices) -> tuple[Line, ...]:
     carried = load.relayed
     if not carried.value:
         return ()
-    direct = smallest(carried, relays * _DIRECT_RATE).named("sent_directly", "MB/s")
+    is_quiet = carried.value <= (relays * _QUIET_RATE).value
+    direct = (carried if is_quiet else carried * _DIRECT_SHARE).named("sent_directly", "MB/s")
     stored = carried - direct
     by_time = relays * _OBJECT_RATE if stored.value else 0
     puts = largest(by_time, stored / _OBJECT_SIZE).named("relay_puts", "1/s")

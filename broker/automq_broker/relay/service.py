@@ -8,7 +8,6 @@ are told at once when that changes. Brokers therefore only advertise addresses t
 import asyncio
 import contextlib
 import logging
-import secrets
 import socket
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,7 +25,7 @@ from automq_broker.relay.core.messages import Directory, Message, Offers, Open, 
 from automq_broker.relay.core.model import POLL_S, Link, RelayConfig, Stream
 from automq_broker.relay.core.switch import Switch
 from automq_broker.relay.handshake import LOOPBACK, Claim
-from automq_broker.relay.objects import BucketObjects
+from automq_broker.relay.objects import BucketObjects, new_key_prefix
 from automq_broker.relay.sockets import StreamSocket
 from automq_broker.relay.timer import LoopTimer
 
@@ -70,8 +69,7 @@ class Relay:
         self._shared = shared
         self._spawn = spawn
         self._objects = BucketObjects(bucket, config.bucket_timeout_s, spawn)
-        prefix = f"{contract.KEY_PREFIX}{identity.node_id}/{secrets.token_hex(8)}-"
-        self.switch = Switch(config, self._objects, LoopTimer(self._tick), prefix)
+        self.switch = Switch(config, self._objects, LoopTimer(self._tick), new_key_prefix(identity.node_id))
         self._ports = ClientPorts(identity.first_ports, bind, self._client_socket)
         self._peers: dict[int, _Peer] = {}
         self._subscribers: set[_Subscriber] = set()

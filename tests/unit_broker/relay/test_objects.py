@@ -3,9 +3,11 @@
 import asyncio
 
 from automq_broker.ports import BucketUnavailable
-from automq_broker.relay.objects import BucketObjects
+from automq_broker.relay.objects import BucketObjects, new_key_prefix
 from fakes.storage.memory_bucket import MemoryBucket
 from fakes.virtual_time import run_virtual
+
+DEAD, LIVE = new_key_prefix(7), f"{new_key_prefix(1)}0"
 
 
 class Unreliable(MemoryBucket):
@@ -24,15 +26,15 @@ async def keys(bucket):
 def test_a_sweep_deletes_abandoned_objects_but_none_that_may_still_be_read():
     async def run():
         bucket = MemoryBucket()
-        for key in ("data/00/1", *(f"relay/7/dead-{number}" for number in range(1001))):
+        for key in ("data/00/1", "relay/meta/head", *(f"{DEAD}{number}" for number in range(1001))):
             await bucket.put(key, [b"x"])
         sweeps = asyncio.create_task(BucketObjects(bucket, 1.5, asyncio.create_task).run_sweeps())
         await asyncio.sleep(1.9)
-        await bucket.put("relay/1/live-0", [b"x"])
+        await bucket.put(LIVE, [b"x"])
         await asyncio.sleep(1.4)
-        assert "relay/1/live-0" in await keys(bucket)
+        assert LIVE in await keys(bucket)
         await asyncio.sleep(5)
-        assert await keys(bucket) == ["data/00/1"]
+        assert await keys(bucket) == ["data/00/1", "relay/meta/head"]
         sweeps.cancel()
 
     run_virtual(run())
@@ -45,9 +47,9 @@ def test_objects_whose_deletion_failed_are_deleted_after_the_outage():
         tasks = [asyncio.create_task(each) for each in (objects.run_sweeps(), objects.run_deletions())]
         await asyncio.sleep(10)
         bucket.is_down = True
-        objects.put("relay/1/a", [b"x"], lambda _: objects.delete("relay/1/a"))
+        objects.put(LIVE, [b"x"], lambda _: objects.delete(LIVE))
         await asyncio.sleep(20)
-        assert await keys(bucket) == ["relay/1/a"]
+        assert await keys(bucket) == [LIVE]
         bucket.is_down = False
         await asyncio.sleep(10)
         assert await keys(bucket) == []
