@@ -255,6 +255,8 @@ class LinkTopicCounts(_Part):
     """Topics in a cut-over."""
     failing_over: int = 0
     """Topics in a failover."""
+    demoting: int = 0
+    """Topics of this cluster that are about to become copies, in a reversal or an adoption."""
     promoted: int = 0
     """Topics that have been cut over, and are now ordinary topics."""
     failed: int = 0

@@ -29,6 +29,7 @@ const GROUP_COLUMNS = [
   ),
   text("State", (row) => row.state, stateBadge),
   text("Runs at", (row) => (row.state === "moved" ? "This cluster" : "The source")),
+  text("Note", (row) => sentence(row.message), undefined, "reason"),
 ];
 
 /** A failed topic's details are in the table of problems. */
