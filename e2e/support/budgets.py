@@ -79,6 +79,9 @@ TAKEN_OVER_UNWRITTEN: Final = _seconds(240)
 ZONE_TAKEN_OVER: Final = _seconds(90)
 """A zone is cut off -> every partition takes records, with the WALs in S3. This is a promise of the product."""
 
+LEADERS_FOUND: Final = _seconds(30)
+"""New leaders serve -> clients that refresh their metadata every 10 s write to them, although the old ones never respond."""
+
 ZONE_BACK: Final = _seconds(90)
 """A zone is reconnected -> its evicted brokers run again."""
 
