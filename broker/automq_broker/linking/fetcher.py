@@ -48,6 +48,10 @@ _BURST_S: Final = 0.1
 _ROUND_S_PER_PARTITION: Final = 20e-6
 """COST: a fetch takes time for each partition, also an idle one, so small fetches of many partitions are spaced out."""
 
+_ROUND_S_PER_BUSY_PARTITION: Final = 300e-6
+_BUSY_ROUND_S_MAX: Final = 0.05
+"""A partition with records costs both clusters much more, whatever their size."""
+
 _PARTITIONS_PER_SLICE: Final = 500
 _CORRUPT_READS_MAX: Final = 3
 
@@ -269,10 +273,11 @@ class LinkFetcher:
                 self._retry_after_error(asked, error)
                 continue
             await written  # bounds the unwritten bytes, and overlaps a WAL write with the next fetch
-            size = 0
+            size = busy = 0
             for number, (follower, generation) in enumerate(asked, 1):
                 if follower.generation == generation:
-                    size += await self._take(follower, results[follower.key])
+                    copied = await self._take(follower, results[follower.key])
+                    size, busy = size + copied, busy + (copied > 0)
                 if not number % _PARTITIONS_PER_SLICE:
                     await asyncio.sleep(0)
             del results
@@ -280,7 +285,8 @@ class LinkFetcher:
             self._counters.copied_bytes += size
             if rate := self._rate():
                 self._next_fetch_at = max(self._next_fetch_at, self._clock.monotonic() - _BURST_S) + size / rate
-            left_s = began + len(asked) * _ROUND_S_PER_PARTITION - self._clock.monotonic()
+            round_s = len(asked) * _ROUND_S_PER_PARTITION + min(busy * _ROUND_S_PER_BUSY_PARTITION, _BUSY_ROUND_S_MAX)
+            left_s = began + round_s - self._clock.monotonic()
             await asyncio.sleep(left_s if left_s > 0.001 and size < _PARTITION_BYTES else 0)
         del self._routed[broker]
 

@@ -16,6 +16,7 @@ from bench.comparison import (
     ratio_row,
     running,
     scaled_ms,
+    warm_up,
 )
 from bench.lanes import Bench, Lane, create_topic
 from bench.outcome import Demand, NotMeasured, Row
@@ -146,7 +147,9 @@ def link_lag(bench: Bench) -> list[Row]:
     linked: list[str] = []
 
     def measure(lane: Lane) -> Figures:
-        with bench.topic(kafka, partitions=_LIVE_PARTITIONS) as topic:
+        warm_ms, window_ms = scaled_ms(bench, 2), scaled_ms(bench, 7)
+        both_copies_bytes = int(2.4 * _LIVE_BYTES_PER_S * (warm_ms + window_ms) / 1000)
+        with bench.topic(kafka, partitions=_LIVE_PARTITIONS) as topic, warm_memory(both_copies_bytes):
             if lane is not kafka:
                 linked.append(topic)
                 admin.apply(*linked)
@@ -157,8 +160,8 @@ def link_lag(bench: Bench) -> list[Row]:
                 "groups": 1,
                 "rate": _LIVE_BYTES_PER_S // _RECORD_BYTES,
                 "size": _RECORD_BYTES,
-                "warm.ms": scaled_ms(bench, 2),
-                "window.ms": scaled_ms(bench, 7),
+                "warm.ms": warm_ms,
+                "window.ms": window_ms,
                 "drain.ms": 10_000,
                 "client.bootstrap.servers": kafka.server.bootstrap,
                 "consumer.bootstrap.servers": lane.server.bootstrap,
@@ -172,12 +175,11 @@ def link_lag(bench: Bench) -> list[Row]:
     with our_lane(bench, token_settings(bench.new_directory())) as ours:
         assert isinstance(ours.server, BrokerProcess)
         admin = LinkAdmin(ours.server, kafka.server.bootstrap)
-        for _ in range(2):  # warms the JVMs
-            measure(kafka)
+        warm = warm_up(bench, [bench.java_clients().pid, kafka.process.pid], lambda: measure(ours))
         rounds = interleave(bench, [ours, kafka], measure)
     figure = "from a send at the source to a consumer of the copy"
     return [
-        figure_row(f"{figure}: p99", "ms", rounds, "p99", Demand(must=2000, aim=500, is_least=False)),
+        figure_row(f"{figure}: p99", "ms", rounds, "p99", Demand(must=2000, aim=500, is_least=False), warm),
         figure_row(f"{figure}: p50", "ms", rounds, "p50"),
         figure_row(f"{figure}: load", "MB/s", rounds, "mb_per_s", Demand(must=0.98 * _LIVE_BYTES_PER_S / 1e6)),
     ]
