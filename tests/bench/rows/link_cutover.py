@@ -4,7 +4,7 @@ import threading
 import time
 from collections import Counter
 
-from bench.comparison import Figures, bucket_in_memory, by_round, figure_row, new_broker, repeat, running
+from bench.comparison import Figures, bucket_in_memory, figure_row, new_broker, repeat, running
 from bench.lanes import Bench, wait_zeroed
 from bench.outcome import Demand, NotMeasured, Row
 from chaos.link_cutover import WITH_AUTHORIZER
@@ -28,6 +28,7 @@ _RECORDS_PER_S = 1000
 _VALUE = bytes(1000)
 _WARM_S = 8.0
 _AFTER_S = 2.0
+_DURATION = "automq_link_cutover_seconds"
 _ALL_ACLS = AclBindingFilter(
     ResourceType.TOPIC, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
 )
@@ -79,6 +80,8 @@ def link_cutover(bench: Bench) -> list[Row]:
                 link = LinkAdmin(broker, kafka.bootstrap)
                 link.apply(*topics)
                 figures = _timed_cutover(link, _Load(broker.bootstrap, topics))
+                gauge = next(line for line in broker.metrics().splitlines() if line.startswith(_DURATION))
+                figures["cutover_s"] = float(gauge.split()[-1])
         for deleted in admin.delete_acls([_ALL_ACLS]).values():
             deleted.result(30)
         return figures
@@ -94,8 +97,9 @@ def link_cutover(bench: Bench) -> list[Row]:
     figure = f"cut-over of {len(topics)} topics with {len(topics) * _PARTITIONS} partitions"
     demand = Demand(must=15, aim=3, is_least=False)
     return [
-        figure_row(f"{figure}: longest produce stall", "s", rounds, "stall_s", demand, by_round(rounds, "stall_s")),
+        figure_row(f"{figure}: longest produce stall", "s", rounds, "stall_s", demand),
         figure_row(f"{figure}: longest wait while forwarding before it", "s", rounds, "before_s"),
+        figure_row(f"{figure}: from draining to promoted", "s", rounds, "cutover_s"),
     ]
 
 

@@ -52,7 +52,7 @@ def move_group(client: LinkClient, name: str, groups: tuple[str, ...], force: bo
 def return_groups(client: LinkClient, name: str, groups: tuple[str, ...], as_json: bool) -> None:
     """Commit moved groups' offsets at the source, so that they can run there again.
 
-    Stop their consumers first. This works until their topics are promoted.
+    Stop their consumers first. Records that were written here after a promotion do not go back.
     """
     acted = client.change(name, "return", groups=groups)
     finish(acted, as_json, f"Returned {named(groups, 'group')} to the source.", "not all groups were returned")
