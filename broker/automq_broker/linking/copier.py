@@ -106,6 +106,8 @@ class Copier:
                 follower.expected = None
                 if follower.is_verified:
                     continue
+            if log.is_compacted and end <= log.end_offset:
+                continue  # our log cleaner has removed this batch before the source's has
             if is_late and (header.base_offset > follower.position or header.records_count <= header.last_offset_delta):
                 raise _too_late(header.base_offset)
             if not header.records_count:

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from automq_broker.metadata.commands import AcceptWalLoss, FenceNode
 from automq_broker.metadata.links import TopicState
+from automq_broker.objects.log_cleaning_plan import CleaningConfig
 from automq_broker.wire.batches import empty_batch
 from automq_broker.wire.records import Record
 from fakes.engine.link_world import run
@@ -139,6 +140,26 @@ def test_a_source_that_ends_with_an_empty_batch_is_copied_to_its_end():
         await world.restart()
         world.log.write([(b"c", b"1")])
         await world.assert_equal()
+
+    run(scenario)
+
+
+def test_the_copy_continues_after_our_cleaner_has_removed_its_last_batch_before_the_source():
+    async def scenario(world):
+        log = world.log
+        log.write([(b"a", b"1")])
+        await world.link(COMPACTED | {"segment.ms": "1", "delete.retention.ms": "1000"})
+        log.write([(b"b", None)])
+        await world.caught_up()
+        await world.engine.uploader.upload_all()
+        for _ in range(3):
+            await asyncio.sleep(2)
+            await world.engine.cleaner.run_once(CleaningConfig(object_age_ms_max=1))
+        assert len(await world.batches()) == 1
+        await world.restart()
+        log.write([(b"c", b"1")])
+        await world.caught_up()
+        assert [each.key for each in await world.read()] == [b"a", b"c"]
 
     run(scenario)
 
