@@ -1,13 +1,13 @@
 """The rules for a link's consumer groups: which offsets are stored here, and when a group may move."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from automq_broker.links.progress import UNKNOWN, PartitionProgress
 from automq_broker.metadata import links
-from automq_broker.metadata.links import NOT_SEALED, Link, TopicState
+from automq_broker.metadata.links import NOT_SEALED, Link, Reason, TopicState
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.source import Committed, GroupOffsets, SourceGroup, TopicPartition
 from automq_broker.wire import codes
@@ -15,6 +15,9 @@ from automq_broker.wire.codes import ErrorCode
 
 FOLLOWED: Final = "followed"
 MOVED: Final = "moved"
+
+_OTHER_LOG: Final = (Reason.DIVERGED, Reason.SOURCE_GONE, Reason.SOURCE_REPLACED)
+"""The failures after which an offset here may not name the same record at the source."""
 
 Offsets = Mapping[TopicPartition, Committed]
 
@@ -33,6 +36,7 @@ class CopiedTopics:
 
     def __init__(self, state: StateTables, link: Link, progress: Iterable[PartitionProgress] = ()) -> None:
         self._link = link
+        self._left_out = links.left_out_topics(state, link.name)
         self._topics = {topic.name: (topic, row) for topic, row in links.linked_topics(state, link.name)}
         self._ends = {TopicPartition(each.topic, each.partition): each.copied_end for each in progress}
         rows = [row for _, row in self._topics.values()]
@@ -70,12 +74,16 @@ class CopiedTopics:
         own = self._topics.keys() & set(topics)
         return bool(own & self._failed_over) if own else bool(self._failed_over) and self.are_all_promoted
 
-    def obstacle(self, offsets: Offsets) -> str:
-        """Say why a group with these offsets at the source cannot continue here yet, or return ""."""
+    def obstacle(self, offsets: Offsets, read_here: Container[str]) -> str:
+        """Say why a group with these offsets at the source cannot continue here yet, or return "".
+
+        `read_here` are the topics in which the group has offsets in this cluster.
+        """
         for key, (offset, _) in sorted(offsets.items()):
             name = f"{key.topic}-{key.partition}"
             if key.topic not in self._topics:
-                if self._link.covers_topic(key.topic):
+                is_expected = key.topic not in self._left_out and key.topic not in read_here
+                if is_expected and self._link.covers_topic(key.topic):
                     return f"it has an offset in {name}, and the link does not copy that topic yet"
                 continue
             row = self._topics[key.topic][1]
@@ -101,7 +109,9 @@ class CopiedTopics:
         if key.topic not in self._topics:
             return False
         topic, row = self._topics[key.topic]
-        if row.has_failed_over or row.state in (TopicState.DEMOTING, TopicState.FAILED):
+        if row.has_failed_over or row.state is TopicState.DEMOTING:
+            return False
+        if row.state is TopicState.FAILED and row.reason in _OTHER_LOG:
             return False
         if row.state is TopicState.PROMOTED:
             return row.cut_offset(key.partition) != NOT_SEALED

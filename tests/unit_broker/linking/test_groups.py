@@ -2,16 +2,18 @@
 
 import asyncio
 import inspect
+import uuid
 from dataclasses import replace
 
 import pytest
+from automq_broker.groups.messages import CommitRequest, OffsetToCommit
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.groups import classic, consumer, offset_fetch, offsets, streams_heartbeat
 from automq_broker.linking.groups.service import SYNC_INTERVAL_S, LinkedGroups
 from automq_broker.links.groups import GroupStatus
 from automq_broker.metadata import features, links
-from automq_broker.metadata.commands import SetConfigs
-from automq_broker.metadata.links import TopicState
+from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
+from automq_broker.metadata.links import Reason, TopicState
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.source import LINK_CLIENT_ID, Committed, SourceUnavailable, TopicPartition
 from automq_broker.wire.apis import k08_offset_commit as k08
@@ -80,6 +82,10 @@ class GroupWorld(LinkWorld):
     async def pause_copy(self):
         await self.change(TopicState.PAUSED)
         await asyncio.sleep(1)
+
+    async def change_link(self, **settings):
+        link = links.link_named(self.cluster.control.state, "old")
+        await self.cluster.control.submit(links.PutLink(link=replace(link, version=link.version + 1, **settings)))
 
     async def fail_over(self):
         await self.change(TopicState.FAILING_OVER)
@@ -279,8 +285,7 @@ def test_a_group_that_already_runs_here_is_neither_held_nor_overwritten():
     async def work(world):
         assert await world.join(name="other") == 0
         world.source.groups["other"].commit("t", 0, 5)
-        link = links.link_named(world.cluster.control.state, "old")
-        await world.cluster.control.submit(links.PutLink(link=replace(link, version=2, groups=(".*",))))
+        await world.change_link(groups=(".*",))
         await world.synced()
         assert (await world.join(name="other"), world.stored("other")) == (0, {})
 
@@ -368,6 +373,93 @@ def test_a_failover_releases_all_groups_without_the_source_and_ends_the_sync():
         assert await world.keeps_trying(world.join, 1)
         assert await world.keeps_trying(lambda: world.join(name="g-unknown"), 1)
         assert world.stored() == {0: 3}
+
+    run(work)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_groups_start_without_a_source_that_was_switched_off_after_the_last_promotion(is_paused):
+    async def work(world):
+        await world.promote()
+        await world.change_link(is_paused=is_paused)
+        world.source.error = SourceUnavailable("connection refused")
+        assert not await world.keeps_trying(world.join, 10), "the source may only be restarting"
+        await asyncio.sleep(40)
+        assert await world.keeps_trying(lambda: world.join(name="g-new"), 1)
+        assert not world.is_moved(), "a group without a client keeps following"
+        world.source.error = None
+        await world.synced()
+        assert not await world.keeps_trying(world.join), "it has a member at the source, which is back"
+        world.source.error = SourceUnavailable("connection refused")
+        await world.cluster.control.submit(links.moving_groups("old", ["g-gone"], now_ms=0))
+        assert await world.keeps_trying(world.join, 60)
+        assert (world.stored(), world.is_moved("g-gone")) == ({0: 3}, False)
+
+    run(work)
+
+
+def test_an_outage_of_the_source_holds_its_groups_but_not_one_that_ran_here_before_the_link_covered_it():
+    async def work(world):
+        assert await world.join(name="local") == 0
+        await world.change_link(groups=(".*",))
+        await world.synced()
+        world.source.error = SourceUnavailable("connection refused")
+        await world.until(lambda: not getattr(world.node.groups.find("local"), "size", 0), 120)
+        assert await world.join(name="local") == 0
+        assert not await world.keeps_trying(world.join, 40)
+
+    run(work)
+
+
+def test_a_group_does_not_wait_for_a_dropped_topic_or_for_a_local_topic_that_it_already_reads():
+    async def work(world):
+        control = world.cluster.control
+        await control.submit(links.leaving_out("old", ["t-dropped"]))
+        await control.submit(CreateTopic(name="t-local", topic_id=uuid.uuid4(), partitions=1, created_ms=0))
+        for name in ("g", "g-here"):
+            world.source.groups[name].members = 0
+            world.source.groups[name].commit("t-dropped", 0, 5)
+            world.source.groups[name].commit("t-local", 0, 5)
+        offset = OffsetToCommit("t-local", 0, 8, -1, "", control.state.topic_ids["t-local"])
+        await world.node.groups.commit_copied(CommitRequest(group_id="g-here", offsets=(offset,)))
+        assert await world.groups.move("old", ["g", "g-here"]) == {
+            "g": "it has an offset in t-local-0, and the link does not copy that topic yet"
+        }
+        assert world.stored("g-here") == {0: 8}
+
+    run(work)
+
+
+@pytest.mark.parametrize(("reason", "returned"), [(Reason.OVERRUN, 9), (Reason.DIVERGED, 3)])
+def test_a_group_returns_with_its_offsets_in_a_failed_topic_unless_the_logs_differ(reason, returned):
+    async def work(world):
+        world.group.members = 0
+        assert await world.groups.move("old", ["g"]) == {}
+        assert await world.commit(9) == 0
+        await world.change(TopicState.FAILED, reason=reason)
+        assert await world.groups.move_back("old", ["g"]) == {}
+        assert world.group.offsets[T0] == Committed(returned)
+
+    run(work)
+
+
+def test_a_returned_group_continues_at_its_offset_after_its_topic_is_copied_again():
+    async def work(world):
+        world.group.members = 0
+        assert await world.groups.move("old", ["g"]) == {}
+        assert await world.commit(9) == 0
+        await world.change(TopicState.FAILED, reason=Reason.TOO_LATE)
+        assert await world.groups.move_back("old", ["g"]) == {}
+        await world.cluster.control.submit(DeleteTopic(topic_id=world.topic.topic_id, now_ms=0))
+        await asyncio.sleep(1)
+        world.node.groups.topics_changed(frozenset(), is_any_gone=True)
+        assert not await world.keeps_trying(world.join)
+        assert world.stored() == {}, "a group that had not returned would have lost its offset"
+        again = links.NewLinkedTopic(name="t", topic_id=uuid.uuid4(), partitions=2)
+        await world.cluster.control.submit(links.LinkTopics(link="old", topics=(again,), now_ms=0))
+        await world.node.serves(world.streams)
+        assert await world.keeps_trying(world.join)
+        assert world.stored() == {0: 9}
 
     run(work)
 

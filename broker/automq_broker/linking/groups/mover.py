@@ -30,13 +30,17 @@ class GroupMover:
         """Note that a sync is about to read the source."""
         self.touched = set(self._moving)
 
-    async def release(self, group_ids: Collection[str]) -> None:
-        """Move those of the groups that a failover has released, with the offsets that they have here."""
+    async def release(self, group_ids: Collection[str], *, is_source_gone: bool = False) -> None:
+        """Move the groups that a failover has released, or all if the source is gone. They keep their offsets here."""
         local, topics = self._local, self._local.topics()
-        followed = filter(local.is_followed, group_ids)
-        if released := [each for each in followed if topics.releases(key.topic for key in local.offsets(each))]:
+        released = [
+            each
+            for each in filter(local.is_followed, group_ids)
+            if (is_source_gone and topics.are_all_promoted) or topics.releases(key.topic for key in local.offsets(each))
+        ]
+        if released:
             await local.record_moved(released)
-            log.info("groups released by a failover", extra={"link": local.name, "groups": len(released)})
+            log.info("groups moved without the source", extra={"link": local.name, "groups": len(released)})
 
     async def move(self, group_ids: Collection[str], *, unused_only: Collection[str] = ()) -> Obstacles:
         """Move each group that is empty at the source and whose offsets there the copy has reached.
@@ -57,7 +61,8 @@ class GroupMover:
         found = await local.source.group_offsets(remaining())
         topics = await local.topics_with_ends() if any(each.offsets for each in found.values()) else local.topics()
         for group_id, answer in found.items():
-            obstacles[group_id] = offsets_obstacle(answer) or topics.obstacle(answer.offsets)
+            read_here = {key.topic for key in local.offsets(group_id) if key.topic in local.metadata.state.topic_ids}
+            obstacles[group_id] = offsets_obstacle(answer) or topics.obstacle(answer.offsets, read_here)
             if not obstacles[group_id] and group_id in unused_only and topics.shared(answer.offsets):
                 obstacles[group_id] = "its consumers do not join the group; stop them at the source and use move-group"
         # SAFETY: the source shows a partition's pending first commit only if the request names the partition.

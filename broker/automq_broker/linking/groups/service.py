@@ -105,7 +105,7 @@ class _LinkRunner:
         """Try to move groups. Checks overlap, so that a silent source does not delay the release after a failover."""
         own: list[str] = []
         try:
-            await self.mover.release(asked)
+            await self.mover.release(asked, is_source_gone=self.sync.is_source_gone)
             own = [each for each in asked if each not in self._checking and self.local.is_followed(each)]
             self._checking.update(own)
             obstacles = await self.mover.move(own, unused_only={each for each in own if not asked[each]}) if own else {}

@@ -13,13 +13,15 @@ from automq_broker.links.groups import CopiedTopics, Offsets, source_error
 from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.source import Committed, SourceGroup, TopicPartition
+from automq_broker.source import Committed, SourceError, SourceGroup, TopicPartition
 from automq_broker.wire import codes
 
 _RENEWALS_PER_RETENTION: Final = 4
 """How often an unchanged offset is committed again within `offsets.retention.minutes`, so that it does not expire."""
 _FORGET_AFTER_MS: Final = 3_600_000
 """The minimum age at which a move is forgotten if the group exists in neither cluster."""
+_GONE_AFTER_S: Final = 30.0
+"""How long the source of a link whose topics are all promoted must fail before it counts as switched off."""
 
 
 class GroupSync:
@@ -34,12 +36,21 @@ class GroupSync:
         """The source's covered groups that this broker coordinates, each with its problem or ""."""
         self.synced_at = local.clock.monotonic()
         """When the last round began in which every group was copied."""
+        self.is_source_gone = False
+        """Whether all topics are promoted and the source no longer answers, so that clients do not wait for it."""
+        self._failing_since: float | None = None
 
     async def run_once(self) -> None:
         """Copy all offsets once. Raises SourceError, NotMine, Retry and ClientFault."""
         local, began = self._local, self._local.clock.monotonic()
         await self._mover.release(local.coordinators.group_ids())
-        if local.link.is_paused or local.topics().has_lost_source:
+        topics = local.topics()
+        if not topics.are_all_promoted:
+            self._failing_since = None
+        self.is_source_gone = topics.has_lost_source or (topics.are_all_promoted and await self._stays_silent())
+        if self.is_source_gone:
+            await self._forget_vanished(set())
+        if self.is_source_gone or local.link.is_paused:
             return
         listed = list(filter(local.link.covers_group, await local.source.list_groups()))
         if listed and local.metadata.state.topic(GROUPS_TOPIC) is None:
@@ -54,7 +65,28 @@ class GroupSync:
         self.details = own | failures
         if not failures:
             self.synced_at = began
+        await self._record_local_groups(set(listed))
         await self._forget_vanished(set(listed))
+
+    async def _stays_silent(self) -> bool:
+        """Ask the source, and return whether every attempt has failed for _GONE_AFTER_S."""
+        began = self._local.clock.monotonic()
+        try:
+            await self._local.source.metadata(())
+        except SourceError:
+            if self._failing_since is None:
+                self._failing_since = began
+            return self._local.clock.monotonic() - self._failing_since >= _GONE_AFTER_S
+        self._failing_since = None
+        return False
+
+    async def _record_local_groups(self, at_source: set[str]) -> None:
+        """Record the covered groups that run only here as moved, so that their next start does not need the source."""
+        local = self._local
+        running = filter(local.has_members, set(local.coordinators.group_ids()) - at_source)
+        await local.record_moved(
+            [each for each in running if local.link.covers_group(each) and not local.is_moved(each)]
+        )
 
     async def _copy(self, group_ids: list[str], described: Mapping[str, SourceGroup]) -> dict[str, str]:
         """Copy these groups' offsets, and return the problem of each group that failed."""
