@@ -64,9 +64,15 @@ def return_groups(client: LinkClient, name: str, groups: tuple[str, ...], as_jso
 @_yes
 @link_options
 def recopy(client: LinkClient, name: str, topics: tuple[str, ...], yes: bool, as_json: bool) -> None:
-    """Delete the copies of topics, and copy them again from the beginning."""
+    """Delete the copies of topics, and copy them again from the beginning.
+
+    Groups that have moved here lose their offsets in these topics. Stop them and use `return` first.
+    """
     if not yes:
-        ask_consent(f"Delete the copy of {named(topics)}, including records that the source no longer has?")
+        ask_consent(
+            f"Delete the copy of {named(topics)}, including records that the source no longer has, and the offsets of "
+            "moved groups?"
+        )
     finish(client.change(name, "recopy", topics=topics), as_json, f"Copying {named(topics)} again in a few seconds.")
 
 
