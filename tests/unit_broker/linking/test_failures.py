@@ -7,7 +7,7 @@ from automq_broker.metadata.links import TopicState
 from automq_broker.wire.batches import HEADER, read_batch_header, stamp_crc
 from fakes.engine.link_world import run
 
-COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "300000"}
+COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "90000"}
 
 
 async def copy_three(world, configs=None):
@@ -142,11 +142,11 @@ def test_a_source_that_deleted_only_copied_records_is_followed_but_unverified():
     run(scenario)
 
 
-@pytest.mark.parametrize(("paused_s", "state"), [(100, TopicState.FOLLOWING), (400, TopicState.FAILED)])
+@pytest.mark.parametrize(("paused_s", "state"), [(40, TopicState.FOLLOWING), (100, TopicState.FAILED)])
 def test_a_compacted_topic_fails_if_it_may_have_missed_a_tombstone(paused_s, state):
     async def scenario(world):
         await copy_three(world, COMPACTED)
-        await asyncio.sleep(320)
+        await asyncio.sleep(70)
         await world.change(TopicState.PAUSED)
         for record in ((b"a", None), (b"c", b"2"), (b"d", b"1")):
             world.log.write([record])
@@ -156,7 +156,7 @@ def test_a_compacted_topic_fails_if_it_may_have_missed_a_tombstone(paused_s, sta
         await world.change(TopicState.FOLLOWING)
         await asyncio.sleep(2)
         assert world.row.state is state
-        assert (world.row.reason, world.copy.high_watermark) == (("TooLate", 3) if paused_s > 300 else ("", 6))
+        assert (world.row.reason, world.copy.high_watermark) == (("TooLate", 3) if paused_s > 90 else ("", 6))
 
     run(scenario)
 
