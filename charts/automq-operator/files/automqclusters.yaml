@@ -55,6 +55,13 @@ spec:
               rule: (size(self.zones) == 0) == (size(oldSelf.zones) == 0)
             - message: two listeners have the same port
               rule: self.listeners.all(a, self.listeners.all(b, a.name == b.name || a.port != b.port))
+            - message: relay needs at least two zones
+              rule: '!has(self.relay) || !self.relay.enabled || size(self.zones) >= 2'
+            - message: 'relay needs a listener of type Internal: external clients cannot reach a relay'
+              rule: '!has(self.relay) || !self.relay.enabled || self.listeners.exists(l, l.type == ''Internal'')'
+            - message: ports 9645, 9646 and 20000 to 27999 are reserved for the relay; give the listener another port
+              rule: '!has(self.relay) || !self.relay.enabled || self.listeners.all(l, !(l.port in [9645, 9646]) && (l.port
+                < 20000 || l.port > 27999))'
             - message: deletionPolicy Delete applies to volumes, and wal.type S3 has none
               rule: self.wal.type != 'S3' || self.deletionPolicy == 'Retain'
             - message: 'a listener has tls: true, but security.tls names no certificate'
@@ -265,6 +272,24 @@ spec:
                         - message: config contains a setting that the operator manages; use the corresponding field of the
                             spec instead
                           rule: 'false'
+                      automq.relay.listeners:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
+                      automq.relay.port:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
+                      automq.relay.admin.listener:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
                       admin.listener.security.protocol:
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
@@ -406,6 +431,113 @@ spec:
                   type: string
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   maxLength: 30
+              clientZones:
+                type: object
+                description: The address ranges from which brokers learn each client's zone. If unset, the nodes' pod ranges
+                  are used.
+                properties:
+                  podRanges:
+                    type: boolean
+                    description: Whether to use each node's spec.podCIDRs for the node's zone. They are ignored if the network
+                      plugin gives the brokers addresses outside these ranges.
+                    default: true
+                  subnets:
+                    type: array
+                    maxItems: 9
+                    description: Subnets by zone, for nodes without pod ranges (as with the Amazon VPC CNI) and for clients
+                      outside the pod network. A pod range that overlaps a subnet is ignored.
+                    default: []
+                    x-kubernetes-list-map-keys:
+                    - zone
+                    x-kubernetes-list-type: map
+                    items:
+                      type: object
+                      description: The address ranges of the clients in one zone.
+                      properties:
+                        zone:
+                          type: string
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          maxLength: 30
+                          description: Name of the zone, as in the nodes' label topology.kubernetes.io/zone.
+                        cidrs:
+                          type: array
+                          minItems: 1
+                          maxItems: 100
+                          description: IPv4 or IPv6 ranges, such as 10.0.32.0/19. They must not overlap those of another zone.
+                          items:
+                            type: string
+                            pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                            maxLength: 49
+                      required:
+                      - zone
+                      - cidrs
+              relay:
+                type: object
+                description: Relays that carry client connections between zones through a bucket, which saves transfer cost
+                  and adds latency. They serve the listeners of type Internal. If unset, no relay runs.
+                properties:
+                  enabled:
+                    type: boolean
+                    description: Whether the relays run. A change triggers a rolling restart.
+                    default: true
+                  resources:
+                    type: object
+                    description: Resource requests and limits of the relay container. A third of the memory limit is used
+                      for client bytes.
+                    default:
+                      requests:
+                        cpu: 250m
+                        memory: 768Mi
+                      limits:
+                        memory: 768Mi
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      requests:
+                        type: object
+                        description: Resources reserved for the container, such as 500m or 2Gi.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                      limits:
+                        type: object
+                        description: Maximum resources that the container may use.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                  s3:
+                    type: object
+                    description: A bucket for the relays' objects, which they access with the brokers' credentials. If unset,
+                      storage.s3 is used. Set it if that bucket is versioned, because it would keep a copy of all relayed
+                      bytes.
+                    properties:
+                      bucket:
+                        type: string
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]$
+                        description: Name of the bucket.
+                      prefix:
+                        type: string
+                        pattern: ^([A-Za-z0-9!_.*'()-]+(/[A-Za-z0-9!_.*'()-]+)*)?$
+                        maxLength: 512
+                        description: Key prefix for all of the cluster's objects. Each cluster needs its own bucket or prefix.
+                        default: ''
+                      region:
+                        type: string
+                        pattern: ^[a-z0-9-]+$
+                        maxLength: 64
+                        description: Region of the bucket. If unset, the pods' AWS_REGION is used.
+                      endpoint:
+                        type: string
+                        pattern: ^https?://[^\s?#]+$
+                        maxLength: 512
+                        description: URL of an S3-compatible service, which must support conditional writes. If unset, AWS
+                          S3 is used.
+                      pathStyle:
+                        type: boolean
+                        description: Whether to use path-style URLs, with the bucket name in the path. Many S3-compatible
+                          services need this.
+                        default: false
+                    required:
+                    - bucket
               wal:
                 type: object
                 description: The brokers' write-ahead logs (WALs).
@@ -1156,6 +1288,7 @@ spec:
                 description: How the operator recovers a failed broker.
                 default:
                   restartGraceSeconds: 60
+                  silenceSeconds: 30
                   maxConcurrent: 2
                   proof:
                     cloudApi: None
@@ -1171,6 +1304,14 @@ spec:
                       WAL elsewhere. Lower values start the recovery sooner, also for brokers that would have restarted. Does
                       not apply if the node is confirmed dead.
                     default: 60
+                  silenceSeconds:
+                    type: integer
+                    minimum: 5
+                    maximum: 86400
+                    description: 'With wal.type S3: seconds for which a broker may be fenced before the operator takes over
+                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. WALs on
+                      volumes always need proof.'
+                    default: 30
                   maxConcurrent:
                     type: integer
                     minimum: 1
@@ -1553,9 +1694,10 @@ spec:
               conditions:
                 type: array
                 description: 'Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused
-                  and Available. Present only while true: FencingPending, NodeOutOfService, WALUnavailable, WALRetained, VolumeDeleted,
-                  PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending, ClusterIdMismatch,
-                  PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady.'
+                  and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
+                  WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
+                  ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
+                  has ListenersReady.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
@@ -1690,6 +1832,13 @@ spec:
               rule: (size(self.zones) == 0) == (size(oldSelf.zones) == 0)
             - message: two listeners have the same port
               rule: self.listeners.all(a, self.listeners.all(b, a.name == b.name || a.port != b.port))
+            - message: relay needs at least two zones
+              rule: '!has(self.relay) || !self.relay.enabled || size(self.zones) >= 2'
+            - message: 'relay needs a listener of type Internal: external clients cannot reach a relay'
+              rule: '!has(self.relay) || !self.relay.enabled || self.listeners.exists(l, l.type == ''Internal'')'
+            - message: ports 9645, 9646 and 20000 to 27999 are reserved for the relay; give the listener another port
+              rule: '!has(self.relay) || !self.relay.enabled || self.listeners.all(l, !(l.port in [9645, 9646]) && (l.port
+                < 20000 || l.port > 27999))'
             - message: deletionPolicy Delete applies to volumes, and wal.type S3 has none
               rule: self.wal.type != 'S3' || self.deletionPolicy == 'Retain'
             - message: 'a listener has tls: true, but security.tls names no certificate'
@@ -1900,6 +2049,24 @@ spec:
                         - message: config contains a setting that the operator manages; use the corresponding field of the
                             spec instead
                           rule: 'false'
+                      automq.relay.listeners:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
+                      automq.relay.port:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
+                      automq.relay.admin.listener:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
                       admin.listener.security.protocol:
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
@@ -2041,6 +2208,113 @@ spec:
                   type: string
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   maxLength: 30
+              clientZones:
+                type: object
+                description: The address ranges from which brokers learn each client's zone. If unset, the nodes' pod ranges
+                  are used.
+                properties:
+                  podRanges:
+                    type: boolean
+                    description: Whether to use each node's spec.podCIDRs for the node's zone. They are ignored if the network
+                      plugin gives the brokers addresses outside these ranges.
+                    default: true
+                  subnets:
+                    type: array
+                    maxItems: 9
+                    description: Subnets by zone, for nodes without pod ranges (as with the Amazon VPC CNI) and for clients
+                      outside the pod network. A pod range that overlaps a subnet is ignored.
+                    default: []
+                    x-kubernetes-list-map-keys:
+                    - zone
+                    x-kubernetes-list-type: map
+                    items:
+                      type: object
+                      description: The address ranges of the clients in one zone.
+                      properties:
+                        zone:
+                          type: string
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          maxLength: 30
+                          description: Name of the zone, as in the nodes' label topology.kubernetes.io/zone.
+                        cidrs:
+                          type: array
+                          minItems: 1
+                          maxItems: 100
+                          description: IPv4 or IPv6 ranges, such as 10.0.32.0/19. They must not overlap those of another zone.
+                          items:
+                            type: string
+                            pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                            maxLength: 49
+                      required:
+                      - zone
+                      - cidrs
+              relay:
+                type: object
+                description: Relays that carry client connections between zones through a bucket, which saves transfer cost
+                  and adds latency. They serve the listeners of type Internal. If unset, no relay runs.
+                properties:
+                  enabled:
+                    type: boolean
+                    description: Whether the relays run. A change triggers a rolling restart.
+                    default: true
+                  resources:
+                    type: object
+                    description: Resource requests and limits of the relay container. A third of the memory limit is used
+                      for client bytes.
+                    default:
+                      requests:
+                        cpu: 250m
+                        memory: 768Mi
+                      limits:
+                        memory: 768Mi
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      requests:
+                        type: object
+                        description: Resources reserved for the container, such as 500m or 2Gi.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                      limits:
+                        type: object
+                        description: Maximum resources that the container may use.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                  s3:
+                    type: object
+                    description: A bucket for the relays' objects, which they access with the brokers' credentials. If unset,
+                      storage.s3 is used. Set it if that bucket is versioned, because it would keep a copy of all relayed
+                      bytes.
+                    properties:
+                      bucket:
+                        type: string
+                        pattern: ^[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]$
+                        description: Name of the bucket.
+                      prefix:
+                        type: string
+                        pattern: ^([A-Za-z0-9!_.*'()-]+(/[A-Za-z0-9!_.*'()-]+)*)?$
+                        maxLength: 512
+                        description: Key prefix for all of the cluster's objects. Each cluster needs its own bucket or prefix.
+                        default: ''
+                      region:
+                        type: string
+                        pattern: ^[a-z0-9-]+$
+                        maxLength: 64
+                        description: Region of the bucket. If unset, the pods' AWS_REGION is used.
+                      endpoint:
+                        type: string
+                        pattern: ^https?://[^\s?#]+$
+                        maxLength: 512
+                        description: URL of an S3-compatible service, which must support conditional writes. If unset, AWS
+                          S3 is used.
+                      pathStyle:
+                        type: boolean
+                        description: Whether to use path-style URLs, with the bucket name in the path. Many S3-compatible
+                          services need this.
+                        default: false
+                    required:
+                    - bucket
               wal:
                 type: object
                 description: The brokers' write-ahead logs (WALs).
@@ -2799,6 +3073,7 @@ spec:
                 description: How the operator recovers a failed broker.
                 default:
                   restartGraceSeconds: 60
+                  silenceSeconds: 30
                   maxConcurrent: 2
                   proof:
                     cloudApi: None
@@ -2814,6 +3089,14 @@ spec:
                       WAL elsewhere. Lower values start the recovery sooner, also for brokers that would have restarted. Does
                       not apply if the node is confirmed dead.
                     default: 60
+                  silenceSeconds:
+                    type: integer
+                    minimum: 5
+                    maximum: 86400
+                    description: 'With wal.type S3: seconds for which a broker may be fenced before the operator takes over
+                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. WALs on
+                      volumes always need proof.'
+                    default: 30
                   maxConcurrent:
                     type: integer
                     minimum: 1
@@ -3196,9 +3479,10 @@ spec:
               conditions:
                 type: array
                 description: 'Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused
-                  and Available. Present only while true: FencingPending, NodeOutOfService, WALUnavailable, WALRetained, VolumeDeleted,
-                  PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending, ClusterIdMismatch,
-                  PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady.'
+                  and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
+                  WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
+                  ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
+                  has ListenersReady.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
