@@ -122,9 +122,7 @@ def test_wals_in_s3_are_taken_over_although_the_zone_has_the_controller_and_reac
     assert outage(kubectl) == {}
     clients.judge()
     figure("WALs in S3: zone cut off -> all partitions are served", served, most=budgets.ZONE_TAKEN_OVER)
-    # With half of the brokers lost, the brake leaves running clients too little time to refresh their metadata.
-    most = budgets.ZONE_TAKEN_OVER if count == 3 else None
-    figure("zone cut off -> running producers write to every partition", took, most=most)
+    figure("zone cut off -> running producers write to every partition", took, most=budgets.ZONE_TAKEN_OVER)
     late = [each for each in acks(clients.histories("producer-inside")) if cut + 10 < each.at < healed]
     assert late, "the cut-off brokers acknowledged records, and the check above found those too"
 

@@ -32,7 +32,7 @@ def test_a_third_of_the_brokers_is_taken_over_within_65_seconds(is_frozen, caplo
 def test_half_of_the_brokers_are_taken_over_only_after_the_brake_although_they_keep_the_controller(caplog):
     run(scenario := Scenario(brokers=4, in_zone=2, is_frozen=False, outage_s=75.0), caplog)
     assert scenario.writable_after_s is not None
-    assert min(scenario.granted_after_s) >= 60
+    assert min(scenario.granted_after_s) >= 45
     assert scenario.late_acks > 0
 
 

@@ -76,6 +76,9 @@ class FailoverPolicy:
     They may come back in place, because a common cause rarely means that they are dead.
     """
 
+    brake_without_disks_s: float = 45.0
+    """The same for WALs in the bucket. No volume moves for them, and one of two zones must be taken over within 90 s."""
+
     adopter_pending_max_s: float = 120.0
     """An adopter that waits longer than this for its volume no longer counts against the limits."""
 

@@ -91,7 +91,9 @@ def _brake(cases: list[BrokerState], now: float, policy: FailoverPolicy) -> str 
     wanted = sum(case.is_wanted for case in cases)
     if len(failing) < 2 or len(failing) < policy.brake_fraction * wanted:
         return None
-    left_s = policy.brake_s - min(elapsed(case.failed_at, now) for case in failing)
+    has_disks = not all(case.world.is_wal_in_bucket(case.node_id) for case in failing)
+    brake_s = policy.brake_s if has_disks else min(policy.brake_s, policy.brake_without_disks_s)
+    left_s = brake_s - min(elapsed(case.failed_at, now) for case in failing)
     if left_s <= 0:
         return None
     return f"{len(failing)} of {wanted} brokers failed at once; no takeover starts for another {left_s:.0f} s"

@@ -130,9 +130,9 @@ def test_no_takeover_starts_before_the_threshold_and_a_return_resets_it():
     assert plan(again, 2031.0, POLICY).steps == ()
 
 
-def test_the_brake_holds_for_a_minute_when_half_of_the_brokers_are_silent():
+def test_the_brake_holds_for_45_s_when_half_of_the_brokers_are_silent():
     world = split(fenced={2, 3, 6}, responding={1, 4, 5}, controller=1)
-    assert (granted(world, 50), granted(world, 51)) == ([], [2, 3]), (
+    assert (granted(world, 35), granted(world, 36)) == ([], [2, 3]), (
         "they had been silent for 9 s when they were fenced"
     )
 
