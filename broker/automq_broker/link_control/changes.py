@@ -67,7 +67,8 @@ async def _pause(context: Context, link: Link, request: api.ChangeLinkRequest) -
 async def _abort(context: Context, link: Link, request: api.ChangeLinkRequest) -> api.LinkActed:
     """End the cut-overs that the selected topics belong to, and give demoted topics their writes back."""
     topics = context.topics(link.name)
-    selected, problems = topics, []
+    selected = topics
+    problems: list[api.LinkProblem] = []
     if request.topics or request.pattern is not None:
         selected, problems = context.select(link.name, request.topics, request.pattern)
         for each in selected:

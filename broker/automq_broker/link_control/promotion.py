@@ -26,6 +26,9 @@ audit = logging.getLogger("automq.audit")
 LAG_MAX_S: Final = 5.0
 """The largest lag at which a cut-over may begin. Producers wait while the rest is copied."""
 
+_FEW_OFFSETS: Final = 1000
+"""A new copy's lag in seconds is small however much remains. This many offsets may remain even then."""
+
 
 @dataclass(kw_only=True)
 class _Plan:
@@ -97,7 +100,7 @@ def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | No
     if lag is None or not lag.is_reported:
         return problem(linked.name, "Lagging", "a leader of its partitions has not reported its progress")
     is_short = lag.gain_per_second > 0 and lag.lag <= lag.gain_per_second * LAG_MAX_S
-    if lag.lag_seconds > LAG_MAX_S or (lag.lag > lag.copied and not is_short):
+    if lag.lag_seconds > LAG_MAX_S or (lag.lag > max(lag.copied, _FEW_OFFSETS) and not is_short):
         why = f" ({lag.leader_error})" if lag.leader_error else ""
         return problem(linked.name, "Lagging", f"the copy is {lag.lag} offsets and {lag.lag_seconds:.0f} s behind{why}")
     return None

@@ -24,7 +24,10 @@ from fakes.processes.link_admin import LinkAdmin, token_settings
 
 _TOPICS = 100
 _PARTITIONS = 10
-_RECORDS_PER_S = 1000
+_RECORDS_PER_S = 200
+_PRODUCERS = 20
+"""librdkafka sends one request per partition, five at a time, and each forwarded request waits for the copy. One producer
+would therefore build a backlog before the cut-over, and the row would measure that."""
 _VALUE = bytes(1000)
 _WARM_S = 8.0
 _AFTER_S = 2.0
@@ -35,28 +38,32 @@ _ALL_ACLS = AclBindingFilter(
 
 
 class _Load(threading.Thread):
-    """One idempotent producer that writes to all partitions in turn. `acks` has each record's send time and wait."""
+    """Idempotent producers that write to all partitions in turn. `acks` has each record's send time and wait."""
 
     def __init__(self, bootstrap: str, topics: list[str]) -> None:
         super().__init__()
-        self._producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 2})
+        settings = {"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 2}
+        self._producers = [Producer(settings) for _ in range(_PRODUCERS)]
+        self.sent = 0
         self._topics = topics
         self.is_over = threading.Event()
         self.acks: list[tuple[float, float]] = []
         self.errors = Counter[str]()
 
     def run(self) -> None:
-        began, sent = time.monotonic(), 0
-        while not self.is_over.is_set():
-            while sent < (time.monotonic() - began) * _RECORDS_PER_S:
-                partition, topic = divmod(sent, len(self._topics))
-                self._send(self._topics[topic], partition % _PARTITIONS)
-                sent += 1
-            self._producer.poll(0.005)
-        if left := self._producer.flush(60):
-            self.errors["no answer"] = left
+        began = time.monotonic()
+        while not self.is_over.wait(0.005):
+            while self.sent < (time.monotonic() - began) * _RECORDS_PER_S:
+                partition, topic = divmod(self.sent, len(self._topics))
+                self._send(self._producers[topic % _PRODUCERS], self._topics[topic], partition % _PARTITIONS)
+                self.sent += 1
+            for each in self._producers:
+                each.poll(0)
+        for each in self._producers:
+            if left := each.flush(60):
+                self.errors["no answer"] += left
 
-    def _send(self, topic: str, partition: int) -> None:
+    def _send(self, producer: Producer, topic: str, partition: int) -> None:
         at = time.monotonic()
 
         def delivered(error, _message) -> None:
@@ -64,11 +71,11 @@ class _Load(threading.Thread):
             if error is not None:
                 self.errors[error.name()] += 1
 
-        self._producer.produce(topic, _VALUE, partition=partition, on_delivery=delivered)
+        producer.produce(topic, _VALUE, partition=partition, on_delivery=delivered)
 
 
 def link_cutover(bench: Bench) -> list[Row]:
-    """A producer writes through the copy to every partition, while one call fences the source and promotes all topics."""
+    """Producers write through the copy to every partition, while one call fences the source and promotes all topics."""
     topics = [f"cut-{number}" for number in range(max(2, round(_TOPICS * min(1.0, bench.scale))))]
     kafka = KafkaPeer(bench.new_directory(), settings=WITH_AUTHORIZER)
 
@@ -107,7 +114,7 @@ def _timed_cutover(link: LinkAdmin, load: _Load) -> Figures:
     load.start()
     try:
         time.sleep(_WARM_S)
-        wait_until(lambda: bool(load.acks) and load.acks[-1][1] < 1, 60, "forwarding keeps up", every_s=0.5)
+        wait_until(lambda: load.sent - len(load.acks) < _RECORDS_PER_S / 2, 30, "forwarding keeps up", every_s=0.5)
         warm = time.monotonic()
         time.sleep(_AFTER_S)
         began = time.monotonic()

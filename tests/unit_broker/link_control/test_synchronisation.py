@@ -155,10 +155,10 @@ def test_no_link_is_created_while_a_broker_of_an_earlier_release_runs():
         world = MetaWorld(nodes=3)
         world.do(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "2"}))
         leaders = Unconnected({"old:9092": FakeCluster()})
-        control = link_control_of(MetaPort(world), LoopClock(), leaders, old_brokers=[3])
+        control = link_control_of(MetaPort(world), LoopClock(), leaders, old_brokers=[2])
         message = (await control.act(api.LinksRequest(apply=(wanted(),)))).refused["old"].message
         assert "upgrade all brokers to this release, then run `automq link create` again" in message
-        assert "Broker 3" in message
+        assert "Broker 2" in message
         assert not links.has_links(world.state)
 
     run_virtual(scenario())
