@@ -8,7 +8,7 @@ from functools import partial
 
 from automq_broker.adapters.bucket.uri import open_bucket
 from automq_broker.adapters.credentials.secret_files import SecretFiles
-from automq_broker.adapters.process.allocator import use_one_arena
+from automq_broker.adapters.process.allocator import keep_free_memory, use_one_arena
 from automq_broker.adapters.process.event_loop import (
     connections_possible,
     freeze_gc,
@@ -45,6 +45,7 @@ def run_relay(settings: Settings) -> None:
     if not settings.node.broker_rack:
         raise Refused("broker.rack is not set, so the relay does not know its zone")
     use_one_arena()
+    keep_free_memory(settings.relay.memory_size // 2)
     raise_open_files_limit()
     run_loop(_run(settings))
 

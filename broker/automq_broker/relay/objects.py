@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 _FAILURES: Final = (BucketUnavailable, BucketDenied, NotFound, Corrupt)
 _OPERATIONS: Final = ("put", "get", "delete", "list")
-_DELETE_INTERVAL_S: Final = 2.0
+_DELETE_INTERVAL_S: Final = 4.0
 _DELETE_PAGE: Final = 1000
 _SWEEP_INTERVAL_S: Final = 300.0
 _SWEEP_DELAY_S: Final = 2.0

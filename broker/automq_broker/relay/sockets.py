@@ -1,6 +1,8 @@
 """The local end of a stream: a client's connection to this relay, or this relay's connection to its broker."""
 
 import asyncio
+import contextlib
+import os
 from collections.abc import Callable
 from typing import Final, cast
 
@@ -22,6 +24,7 @@ class StreamSocket(asyncio.BufferedProtocol):
         self._switch = switch
         self._on_connected = on_connected
         self._transport: asyncio.Transport | None = None
+        self._descriptor = -1
         self._waiting: list[Buffer] = []
         self._waiting_bytes = 0
         self._is_closed = False
@@ -30,10 +33,16 @@ class StreamSocket(asyncio.BufferedProtocol):
     def write(self, data: Buffer) -> None:
         """See Socket.write."""
         if self._transport is None:
-            self._waiting.append(data)
+            self._waiting.append(bytes(data))
             self._waiting_bytes += len(data)
         elif not self._transport.is_closing():
-            self._transport.write(data)
+            # COST: the transport keeps what it is given, so writing first saves the copy of all that the kernel accepts.
+            written = 0
+            if not self._transport.get_write_buffer_size():
+                with contextlib.suppress(OSError):  # the transport's own write waits, or reports the error
+                    written = os.write(self._descriptor, data)
+            if written < len(data):
+                self._transport.write(bytes(data[written:]))
 
     def unsent_bytes(self) -> int:
         """See Socket.unsent_bytes."""
@@ -57,7 +66,9 @@ class StreamSocket(asyncio.BufferedProtocol):
         peer = transport.get_extra_info("peername")
         if self._is_closed or peer is None:
             self._transport.abort()
-        elif self._on_connected is not None:
+            return
+        self._descriptor = transport.get_extra_info("socket").fileno()
+        if self._on_connected is not None:
             self._on_connected(self, peer[0].removeprefix("::ffff:"), peer[1])
         elif self._waiting:
             self._transport.writelines(self._waiting)

@@ -5,6 +5,10 @@ import sys
 from functools import cache
 from typing import Final
 
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+_MMAP_THRESHOLD_MAX: Final = 32 << 20
+_INT_MAX: Final = (1 << 31) - 1
 _M_ARENA_MAX: Final = -8
 _ARENAS: Final = 1
 """By default each thread that reads or writes objects gets its own arena, which retains freed memory.
@@ -21,6 +25,16 @@ def use_one_arena() -> bool:
         return False
     mallopt = getattr(_libc(), "mallopt", None)
     return mallopt is not None and bool(mallopt(_M_ARENA_MAX, _ARENAS))
+
+
+def keep_free_memory(size_bytes: int) -> None:
+    """Let malloc keep this much freed memory for reuse (glibc only).
+
+    COST: a process that allocates and frees megabytes several times a second otherwise pays a page fault for every page.
+    """
+    if sys.platform.startswith("linux") and (mallopt := getattr(_libc(), "mallopt", None)) is not None:
+        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_MAX)
+        mallopt(_M_TRIM_THRESHOLD, min(size_bytes, _INT_MAX))
 
 
 def release_free_pages() -> None:

@@ -62,6 +62,8 @@ class Inbox:
         """Accept bytes of a stream, in any order and any number of times."""
         if offset + len(data) <= stream.written:
             return
+        if offset > stream.written:
+            data = bytes(data)  # see Socket.write
         heapq.heappush(stream.early, (offset, next(self._arrivals), data))
         stream.early_bytes += len(data)
         while stream.early and stream.early[0][0] <= stream.written:
@@ -120,8 +122,7 @@ class Inbox:
         for stream_id, offset, length in notice.pieces:
             piece, rest = rest[:length], rest[length:]
             if (stream := link.streams.get(stream_id)) is not None:
-                # A view would keep the whole range in memory for as long as this one stream stalls.
-                self.deliver(stream, offset, piece if length == size else bytes(piece))
+                self.deliver(stream, offset, piece)
 
     def _hold(self, stream: Stream, size: int) -> None:
         if stream.held_bytes or size:  # the next tick follows the socket, and announces the new window

@@ -11,7 +11,7 @@ from automq_broker.relay.core.allowance import RateMeter
 from automq_broker.relay.core.messages import Buffer, Message
 
 WINDOW_BYTES_MIN: Final = 64 << 10
-POLL_S: Final = 0.02
+POLL_S: Final = 0.05
 """The interval at which the core checks whether a full send buffer has drained."""
 
 
@@ -30,7 +30,10 @@ class Socket(Protocol):
     """The interface to the local end of a stream: a connection to a client or to this relay's broker."""
 
     def write(self, data: Buffer) -> None:
-        """Send bytes, and buffer those that the connection cannot take yet."""
+        """Send bytes, and buffer a copy of those that the connection cannot take yet.
+
+        A view would keep a whole range of an object in memory for as long as this one stream stalls.
+        """
 
     def unsent_bytes(self) -> int:
         """Return the size of that buffer."""
