@@ -17,7 +17,7 @@ from automq_broker.wire.apis.k10_find_coordinator import FindCoordinatorRequest
 from automq_broker.wire.apis.k60_describe_cluster import DescribeClusterRequest
 from automq_broker.wire.codes import ErrorCode
 from clients.confluent import read_partition
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka import admin as kafka
 from fakes.processes.child_process import free_ports, wait_until
 from fakes.processes.zoned_cluster import ZonedCluster, metric
@@ -46,6 +46,7 @@ class SecuredCluster(ZonedCluster):
                 "automq.zone.cidr.blocks": "a@127.0.1.0/24",
                 "max.connections.per.ip.overrides": f"{LIMITED_IN_A}:0",
                 "offsets.topic.num.partitions": "3",
+                "transaction.state.log.num.partitions": "3",
                 "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,SASL_SSL:SASL_SSL,SSL:SSL",
                 "ssl.keystore.location": str(self.authority.issue("localhost")),
                 "ssl.truststore.location": str(self.authority.file),
@@ -267,6 +268,37 @@ def test_a_producer_goes_direct_when_a_relay_is_killed_and_no_object_stays(clust
         every_s=0.1,
     )
     wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
+
+
+def remote_key(cluster, key_type):
+    """Return a group or transactional id whose coordinator is not in zone a."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=list("abcdefghi"))
+
+    def found():
+        return [each.key for each in ask(cluster.brokers[0].port, 10, 4, request).coordinators if each.node_id > 1]
+
+    wait_until(found, 30, "a coordinator in another zone", every_s=0.1)
+    return found()[0]
+
+
+def test_librdkafka_reaches_its_coordinators_after_their_relay_is_killed(cluster):
+    topic = cluster.new_topic()
+    settings = {"bootstrap.servers": cluster.brokers[0].bootstrap, "client.id": "x&automq_az=a", "log_level": 0}
+    consumer = Consumer(settings | {"group.id": remote_key(cluster, 0)})
+    producer = Producer(settings | {"transactional.id": remote_key(cluster, 1)})
+    producer.init_transactions(30)
+    consumer.commit(offsets=[TopicPartition(topic, 0, 7)], asynchronous=False)
+    cluster.relays[0].kill()
+    try:
+        producer.begin_transaction()
+        producer.produce(topic, b"after", partition=1)
+        producer.commit_transaction(30)
+        assert consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 7
+        consumer.close()
+    finally:
+        cluster.relays[0].spawn()
+        wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
+    producer.close()
 
 
 def test_relays_exit_cleanly_and_leave_no_object(cluster):

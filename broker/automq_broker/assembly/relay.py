@@ -124,7 +124,7 @@ async def _serve_pages(settings: Settings, relay: Relay, stack: contextlib.Async
     routes: http.Routes = {
         ("GET", "/"): lambda _: http.text("/healthz\n/readyz\n/metrics"),
         ("GET", "/healthz"): lambda _: http.text("ok"),
-        ("GET", "/readyz"): lambda _: http.text(relay.trouble, 503) if relay.trouble else http.text("ok"),
+        ("GET", "/readyz"): lambda _: http.text(relay.problem, 503) if relay.problem else http.text("ok"),
         ("GET", "/metrics"): lambda _: http.Response(
             body=metrics.text(metrics.samples()), content_type=exposition.CONTENT_TYPE
         ),

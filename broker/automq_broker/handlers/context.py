@@ -18,6 +18,7 @@ from automq_broker.engine.txn_verification import TransactionalAppends
 from automq_broker.handlers.audit_log import DenialLog
 from automq_broker.handlers.fetch_pacing import FetchPacer
 from automq_broker.handlers.produce_pipeline import RefusedBatches
+from automq_broker.handlers.stale_coordinators import CoordinatorLookups
 from automq_broker.handlers.timeouts import write_timeout_s
 from automq_broker.kernel.errors import ClientFault, NotMine, Retry
 from automq_broker.metadata import features
@@ -248,6 +249,7 @@ class Services:
     client_metrics: ClientMetricsReceiver = field(default_factory=ClientMetricsReceiver)
     zones: ZoneResolver = field(default_factory=ZoneResolver)
     relays: RelayRoutes = field(default_factory=RelayRoutes)
+    coordinator_lookups: CoordinatorLookups = field(default_factory=CoordinatorLookups)
     zone_traffic: ZoneTrafficMeter | None = None
     """None if this broker has no broker.rack."""
     creations: dict[str, TopicCreation] = field(default_factory=dict)

@@ -8,16 +8,19 @@ Transactional ids are looked up in `__transaction_state` in the same way. While 
 cluster, they get TRANSACTIONAL_ID_AUTHORIZATION_FAILED, as in InitProducerId; clients treat that error as fatal and
 report it. Share coordinator keys, which only brokers look up, and unknown key types get INVALID_REQUEST.
 
-Differences from Kafka: if an earlier Fetch on the connection is waiting for records, it responds at once.
+Differences from Kafka: if an earlier Fetch on the connection is waiting for records, it responds at once. With
+relays, a librdkafka client that keeps repeating the request gets one retriable error (`handlers.stale_coordinators`).
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import Operation, Resource, group_named, transactional_id_named
 from automq_broker.handlers.context import has_transactions
+from automq_broker.handlers.stale_coordinators import is_librdkafka
 from automq_broker.handlers.topics.auto_create import create_automatically
 from automq_broker.handlers.topics.create_topics import wait_served
 from automq_broker.kernel.errors import ClientFault
@@ -135,9 +138,19 @@ def _coordinator(key: str, kind: _KeyType, topic: TopicRow | None, context: "Req
     if topic is not None:
         index = kind.partition_of(key, context.services)
         leader = context.leader(kind.topic, topic.topic_id, index)
-    if leader is None:
+    if leader is None or _has_stale_address(key, leader, context):
         return _none(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
     return Coordinator(key=key, node_id=leader.node_id, host=leader.host, port=leader.port)
+
+
+def _has_stale_address(key: str, leader: Leader, context: "RequestContext") -> bool:
+    """Whether the client seems to be stuck at the address of a dead relay; see `handlers.stale_coordinators`."""
+    services = context.services
+    if not services.relays.is_enabled or not is_librdkafka(context.peer.software_name):
+        return False
+    if context.zone() in (None, leader.rack):
+        return False
+    return services.coordinator_lookups.is_stuck(context.connection_id, key, leader.node_id, services.clock.monotonic())
 
 
 def _none(key: str, error: ErrorCode, message: str | None = "") -> Coordinator:

@@ -1,6 +1,6 @@
 """The relay, which carries client connections between zones through the bucket, and the broker's side of it.
 
-One relay process runs beside each broker. A client is told a port of a relay in its own zone as the address of a broker
+One relay process runs beside each broker. A client is given a port of a relay in its own zone as the address of a broker
 in another zone. That relay and the relay beside the broker exchange the connection's bytes as objects, because traffic
 to and from the bucket is free. Relays do not parse Kafka's protocol, so TLS and SASL pass through.
 

@@ -1,4 +1,4 @@
-"""Chooses the relay that a client is told as the address of a broker in another zone.
+"""Chooses the relay that a client is given as the address of a broker in another zone.
 
 The choice depends only on the metadata and on the relays' offers, so all brokers give a client the same address.
 """
@@ -17,6 +17,8 @@ class RelayRoutes:
 
     def __init__(self) -> None:
         self._addresses: dict[tuple[str, str, int], Address] = {}
+        self.is_enabled = False
+        """Whether this broker follows the relays, even if none is healthy now."""
 
     def __bool__(self) -> bool:
         return bool(self._addresses)
@@ -35,6 +37,7 @@ class RelayRoutes:
         SAFETY: brokers and relays that are down keep their turns, so a restart changes no other address. librdkafka
         drops a connection whose address changes, and a producer without idempotence then duplicates its requests.
         """
+        self.is_enabled = True
         zones: dict[str, list[int]] = {}
         candidates: dict[tuple[str, str, int], dict[int, Address]] = {}
         for node in sorted(nodes, key=lambda each: each.node_id):

@@ -2,7 +2,7 @@
 
 The relay's own broker tells it which relays exist. Of two relays, the one with the lower node id opens their link. A
 client port is open only while the link is up and the relay at its other end is connected to its broker, and all brokers
-are told at once when that changes. Brokers therefore only advertise addresses that work.
+learn at once when that changes. Brokers therefore only advertise addresses that work.
 """
 
 import asyncio
@@ -106,7 +106,7 @@ class Relay:
             channel.abort("stopping")
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """Why the relay cannot carry all connections; empty if it can."""
         if self._is_stopping:
             return "stopping"

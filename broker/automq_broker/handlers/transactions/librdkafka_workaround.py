@@ -12,6 +12,7 @@ from typing import Final
 from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.stale_coordinators import is_librdkafka
 from automq_broker.wire.schema import ZERO_UUID
 
 _AFTER_A_MOVE_S: Final = 2.0
@@ -48,7 +49,6 @@ def watch(partition: int, context: RequestContext) -> None:
 
     EndTxn ends the watch.
     """
-    software = context.peer.software_name
-    if "rdkafka" in software or software.startswith("confluent-kafka"):
+    if is_librdkafka(context.peer.software_name):
         coordinator = partial(context.services.engine.leader, GROUPS_TOPIC, ZERO_UUID, partition, context.listener)
         context.peer.is_stalled = OffsetsWatch(coordinator).is_stalled

@@ -19,7 +19,7 @@ from automq_broker.relay.core.model import POLL_S, WINDOW_BYTES_MIN, Link, Objec
 _WINDOW_BYTES_MAX: Final = 16 << 20
 _WINDOWS_IN_FREE_MEMORY: Final = 8
 _REPORT_BYTES: Final = WINDOW_BYTES_MIN // 4
-"""The progress after which the sender is told. It is below the smallest window, so a waiting sender is always told."""
+"""The progress that is reported to the sender. It is below the smallest window, so a waiting sender gets a report."""
 
 _STALLED_S: Final = 10.0
 _CLOSING_S: Final = 30.0

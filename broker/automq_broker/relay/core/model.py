@@ -113,7 +113,7 @@ class Stream:
     consumed: int = 0
     """How many of them the socket has accepted."""
     reported: int = 0
-    """The last value of `consumed` that the other relay was told."""
+    """The last value of `consumed` that was sent to the other relay."""
     early: list[tuple[int, int, Buffer]] = field(default_factory=list)
     """A heap of (offset, arrival number, bytes) that wait for earlier bytes."""
     early_bytes: int = 0

@@ -222,7 +222,7 @@ class Outbox:
                 self.sent_bytes[FALLBACK] += piece.size
 
     def _release_if_done(self, key: str) -> None:
-        """Delete an object that nobody needs. ORDER: only after its PUT, which would otherwise create it again."""
+        """Delete an object that is no longer needed. ORDER: only after its PUT, which would otherwise create it again."""
         stored = self._in_flight[key]
         if not stored.ranges and not stored.is_being_put:
             del self._in_flight[key]
