@@ -11,8 +11,6 @@ from e2e.conftest import merged
 from e2e.support import budgets
 from e2e.support.brokers import starts
 
-pytestmark = pytest.mark.usefixtures("operator")
-
 OLD, NEW = "old-broker-0", "orders-broker-0"
 LOGIN = "--command-config /tmp/client"
 READ = "automq consume numbers --partition 0 --from-beginning --until-end --with offset,timestamp"
@@ -30,7 +28,7 @@ USER = {
 
 
 @pytest.fixture
-def clusters(kubectl: Kubectl, orders_manifest: Manifest) -> Iterator[None]:
+def clusters(kubectl: Kubectl, operator: None, orders_manifest: Manifest) -> Iterator[None]:
     """Two clusters of one broker: `old` with TLS, SCRAM and ACLs, and `orders`. A failed test shows the link's state."""
     small = merged(dict(orders_manifest), {"spec": {"zones": [], "brokers": {"replicas": 1}}})
     prefix = {"storage": {"s3": {"prefix": f"{small['spec']['storage']['s3']['prefix']}-old"}}}
@@ -75,7 +73,10 @@ def test_a_link_copies_a_topic_with_its_offsets_and_promotes_it(kubectl: Kubectl
 
     print(kubectl.run("describe", "amql", "old"))
     kubectl.run("delete", "amql", "old")
-    keys = lambda: sorted(kubectl.get("secret", "orders-internal")["data"])  # noqa: E731
-    waiting.until(lambda: keys() == ["admin.token", "inter-broker.secret"], "the login is gone", seconds=budgets.SET)
+    waiting.until(
+        lambda: sorted(kubectl.get("secret", "orders-internal")["data"]) == ["admin.token", "inter-broker.secret"],
+        "the login is gone",
+        seconds=budgets.SET,
+    )
     links = "automq link list --json --token-file /etc/automq/secrets/admin.token"
     assert '"paused":true' in shell(NEW, links).replace(" ", "")

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from automq_broker.contract.admin import ZoneClientCost, ZoneClientUsage, ZoneTopicCost, ZoneTraffic
+from automq_broker.contract.relay import OPT_OUT
 from automq_broker.contract.zones import ZONE_HINT_KEY, ZONE_MAP_CONFIG
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.workload import GB, MONTH, Workload
@@ -19,11 +20,12 @@ def topic_costs(traffic: ZoneTraffic, prices: Prices) -> tuple[ZoneTopicCost, ..
 def client_costs(traffic: ZoneTraffic, load: Workload, prices: Prices) -> tuple[ZoneClientCost, ...]:
     """Return each client's monthly cost and advice, the highest cost first. Without a zone, the cost is an estimate."""
     shares = ((each, load.other_zone_share.value if each.zone is None else 1.0) for each in traffic.clients)
+    has_relay = bool(traffic.produced.relayed or traffic.consumed.relayed)
     found = [
         ZoneClientCost(
             **each.model_dump(),
             per_month=_per_month(each.bytes_per_s * share, prices),
-            advice=_advice(each, traffic.broker_zones),
+            advice=_advice(each, traffic.broker_zones, has_relay=has_relay),
         )
         for each, share in shares
         if share
@@ -35,7 +37,7 @@ def _per_month(bytes_per_s: float, prices: Prices) -> float:
     return bytes_per_s * MONTH.value / GB * prices.zone_price.value
 
 
-def _advice(client: ZoneClientUsage, broker_zones: Sequence[str]) -> str:
+def _advice(client: ZoneClientUsage, broker_zones: Sequence[str], *, has_relay: bool) -> str:
     is_producer = client.direction == "produce"
     if client.zone is None:
         rack = "" if is_producer else "set client.rack, "
@@ -46,6 +48,8 @@ def _advice(client: ZoneClientUsage, broker_zones: Sequence[str]) -> str:
     if client.zone not in broker_zones:
         source = ZONE_MAP_CONFIG if client.zone_source == "address" else client.zone_source
         return f"No broker is in its zone. Correct the name in {source}, or run it in {', '.join(broker_zones)}."
+    if has_relay:
+        return _advice_with_relay(client)
     if is_producer:
         return "For records without a key, turn on rack-aware partitioning (KIP-1123). With keys, use the relay."
     if client.zone_source == "client.rack":
@@ -57,3 +61,11 @@ def _advice(client: ZoneClientUsage, broker_zones: Sequence[str]) -> str:
         "Set group.protocol=consumer or client.rack, and give its group equally many members in every zone. "
         "If it must read all partitions, use the relay."
     )
+
+
+def _advice_with_relay(client: ZoneClientUsage) -> str:
+    if OPT_OUT in client.client_id:
+        return f"It has opted out of the relay. Remove {OPT_OUT} from client.id, unless it needs the low latency."
+    if client.zone_source == "client.rack":
+        return f"The relay does not use client.rack: append &{ZONE_HINT_KEY}={client.zone} to client.id."
+    return "Nothing, if a relay restarted in the last hour. Otherwise, connect it to a listener that is relayed."

@@ -37,7 +37,7 @@ RECOMMENDED = {
     "buffer.memory": 128 << 20,
     "max.partition.fetch.bytes": 8 << 20,
 }
-"""The client settings that docs/concepts/relay.md recommends."""
+"""The client settings that docs/deploy/zones.md recommends."""
 
 Figures = dict[str, float]
 

@@ -185,9 +185,27 @@ def test_the_clients_that_cost_most_come_first_with_what_to_change():
         "alone": "Give its group equally many members in every zone",
         "misspelt": "Correct the name in client.rack, or run it in a, b, c.",
     }
-    clients = report.of_cluster(MEASURED, Prices()).zone_clients
+    clients = priced_clients(consumed=ZoneRates(same_zone=8e6, cross_zone=6e6, relayed=0, unknown_zone=6e6))
     assert [each.client_id for each in clients] == list(expected)
     assert [each.advice for each in clients if expected[each.client_id] not in each.advice] == []
+
+
+def test_with_the_relay_on_a_client_is_told_why_it_is_not_relayed():
+    opted_out, racked, direct = priced_clients(
+        clients=(
+            client("pay&automq_az=a&automq_relay=off", "produce", "a", "client.id", 3),
+            client("alone", "fetch", "b", "client.rack", 2),
+            client("keyed", "produce", "a", "address", 1),
+        )
+    )
+    assert "Remove automq_relay=off from client.id" in opted_out.advice
+    assert "append &automq_az=b to client.id" in racked.advice
+    assert "a listener that is relayed" in direct.advice
+
+
+def priced_clients(**changes):
+    traffic = MEASURED.zone_traffic.model_copy(update=changes)
+    return report.of_cluster(MEASURED.model_copy(update={"zone_traffic": traffic}), Prices()).zone_clients
 
 
 def test_topic_prices_give_each_topics_share_on_every_system():

@@ -206,6 +206,8 @@ class Pool:
                 sasl.forget_token()
             if isinstance(error, EOFError | ConnectionError):
                 hint = "it closed a new connection; check security.protocol, and any client certificate or token"
+                if login is None and credentials.tls is None:
+                    hint = "it closed a new connection; if it requires TLS or SASL, give the link a login (--login)"
                 raise SourceUnavailable(f"{_broker_at(address)} does not respond: {hint}") from error
             raise
 

@@ -139,6 +139,10 @@ def create(client: LinkClient, wanted: api.WantedLink, replace: bool, as_json: b
         click.echo(f"Raised {api.LINK_FEATURE} to 1.")
     topics = named([each.name for each in status.topics])
     click.echo(f"Link {wanted.name} copies {topics} from {wanted.bootstrap}. See `automq link status {wanted.name}`.")
+    if not status.topics:
+        click.echo(
+            "Warning: no topic is linked yet. A pattern is a regular expression for a whole name, such as 'orders.*'."
+        )
     show_problems("Not copied:", status.link.problems)
 
 
