@@ -28,7 +28,7 @@ USER = {
 
 
 @pytest.fixture
-def clusters(kubectl: Kubectl, operator: None, orders_manifest: Manifest) -> Iterator[None]:
+def clusters(kubectl: Kubectl, orders_manifest: Manifest) -> Iterator[None]:
     """Two clusters of one broker: `old` with TLS, SCRAM and ACLs, and `orders`. A failed test shows the link's state."""
     small = merged(dict(orders_manifest), {"spec": {"zones": [], "brokers": {"replicas": 1}}})
     prefix = {"storage": {"s3": {"prefix": f"{small['spec']['storage']['s3']['prefix']}-old"}}}
@@ -40,7 +40,7 @@ def clusters(kubectl: Kubectl, operator: None, orders_manifest: Manifest) -> Ite
     print(kubectl.run("get", "amql,amqt", "-o", "yaml"), kubectl.run("logs", NEW, "--tail=60"))
 
 
-@pytest.mark.usefixtures("clusters")
+@pytest.mark.usefixtures("operator", "clusters")
 def test_a_link_copies_a_topic_with_its_offsets_and_promotes_it(kubectl: Kubectl, manifest: Callable[..., str]) -> None:
     def shell(pod: str, line: str) -> str:
         return kubectl.execute(pod, ["sh", "-ec", line], seconds=60)
