@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from chaos.checker import Kind, check
-from chaos.clients import encode_value
+from chaos.clients import SHORT_TIMEOUTS, encode_value
 from chaos.history import Acked, History, Polled, Role
 
 from e2e.aws.endpoints import S3_PORT
@@ -87,8 +87,10 @@ def acks(histories: list[History]) -> list[Acked]:
 
 @pytest.mark.parametrize("count", [3, 4], ids=["a third of the brokers", "half of the brokers"])
 def test_wals_in_s3_are_taken_over_although_the_zone_has_the_controller_and_reaches_the_bucket(
-    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, count: int
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # By default, librdkafka waits 60 s for a metadata request that it has sent into the lost zone.
+    monkeypatch.setenv(SHORT_TIMEOUTS, "1")
     bootstrap = orders(brokers={"replicas": count, "config": RARE_UPLOADS}, **LOG_IN_BUCKET)
     move_controller_into_lost_zone(kubectl, count)
     clients = load(bootstrap, place=OUTSIDE)

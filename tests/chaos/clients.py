@@ -6,6 +6,7 @@ SIGTERM asks for an orderly end: a producer waits for the fate of every record, 
 """
 
 import logging
+import os
 import signal
 import sys
 import time
@@ -38,6 +39,9 @@ _COMMIT_S = 1.0
 _POLLS_MAX = 500
 _NUMBER_WIDTH = 20
 
+SHORT_TIMEOUTS: Final = "CHAOS_SHORT_TIMEOUTS"
+"""The environment variable that gives clients the timeouts which the manual recommends for brokers that fall silent."""
+
 _COMMON: Final[dict[str, Any]] = {
     "reconnect.backoff.ms": 20,
     "reconnect.backoff.max.ms": 500,
@@ -45,6 +49,8 @@ _COMMON: Final[dict[str, Any]] = {
     "topic.metadata.refresh.fast.interval.ms": 100,
     "log_level": 2,
 }
+if os.environ.get(SHORT_TIMEOUTS):
+    _COMMON.update({"socket.timeout.ms": 10_000, "socket.connection.setup.timeout.ms": 5_000})
 
 
 def encode_value(value: int) -> bytes:
