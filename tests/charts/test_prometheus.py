@@ -30,6 +30,7 @@ VARIABLES = {
     "get_price": "0.00043",
     "disk_price": "0.0952",
     "machine_price": "0.08",
+    "zone_price": "0.02",
 }
 
 
@@ -40,6 +41,8 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
         "s3.wal.upload.interval.ms": "500",
         "max.connections.per.ip.overrides": "127.0.0.2:0",
         "log.cleaner.backoff.ms": "200",
+        "broker.rack": "a",
+        "automq.zone.cidr.blocks": "b@127.0.0.0/8",
     }
     broker = BrokerProcess(tmp_path_factory.mktemp("broker"), settings=settings)
     broker.start()
