@@ -9,7 +9,7 @@ from automq_broker.settings import Settings
 
 @click.command(
     epilog="""\b
-Example:
+Examples:
   automq relay --config server.properties    beside `automq serve --config server.properties`
 """
 )

@@ -169,7 +169,9 @@ async def asked_by_a_tool(life: Life, groups: Any) -> int:
         timeout_ms=60_000, topics=[DeleteRecordsTopic(name=GROUPS_TOPIC, partitions=[partition])]
     )
     context: Any = SimpleNamespace(
-        services=SimpleNamespace(engine=life.running.engine, groups=groups, shares=None),
+        services=SimpleNamespace(
+            engine=life.running.engine, groups=groups, shares=None, metadata=life.running.engine.metadata
+        ),
         log_change=lambda *_, **__: None,
         allows=lambda *_: True,
     )

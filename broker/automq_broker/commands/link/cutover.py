@@ -42,7 +42,14 @@ _timeout = click.option(
 )
 
 
-@click.command()
+@click.command(
+    short_help="Cut over to this cluster without a loss.",
+    epilog="""\b
+Examples:
+  automq link promote old orders --dry-run
+  automq link promote old --all --producers-stopped
+""",
+)
 @link_name
 @topic_selection
 @click.option("--dry-run", is_flag=True, help="Only check whether the cut-over could start.")
@@ -134,7 +141,13 @@ def _wait(
         time.sleep(POLL_S)
 
 
-@click.command()
+@click.command(
+    short_help="End running cut-overs.",
+    epilog="""\b
+Examples:
+  automq link abort old orders
+""",
+)
 @link_name
 @click.argument("topics", metavar="[TOPIC]...", nargs=-1)
 @link_options
@@ -144,7 +157,14 @@ def abort(client: LinkClient, name: str, topics: tuple[str, ...], as_json: bool)
     finish(acted, as_json, f"Aborted for {named(acted.topics)}." if acted.topics else "No cut-over is running.")
 
 
-@click.command()
+@click.command(
+    short_help="Make topics writable without the source.",
+    epilog="""\b
+Examples:
+  automq link failover primary --all
+  automq link failover primary --all --accept-loss
+""",
+)
 @link_name
 @topic_selection
 @click.option("--accept-loss", is_flag=True, help="Carry out the failover. Without it, only the loss is shown.")
@@ -169,7 +189,13 @@ def failover(client: LinkClient, name: str, selection: Mapping[str, Any], accept
     finish(acted, as_json, f"Failed over {named(acted.topics)}.", "the failover is not complete")
 
 
-@click.command()
+@click.command(
+    short_help="Swap the roles of two AutoMQ clusters.",
+    epilog="""\b
+Examples:
+  automq link reverse primary --source-admin http://primary:9644 --bootstrap standby:9092
+""",
+)
 @link_name
 @click.option(
     "--source-admin", metavar="URL", multiple=True, required=True, help="Admin API of the source. Can be repeated."

@@ -66,7 +66,13 @@ def wanted_of(link: api.Link) -> api.WantedLink:
     return api.WantedLink(**{name: getattr(link, name) for name in api.WantedLink.model_fields})
 
 
-@click.command()
+@click.command(
+    short_help="Show what a link would copy, and how long it takes.",
+    epilog="""\b
+Examples:
+  automq link check old --source kafka:9092 --topics 'orders.*'
+""",
+)
 @_settings
 @link_options
 def check(client: LinkClient, wanted: api.WantedLink, as_json: bool) -> None:
@@ -112,7 +118,12 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
     show_problems("Warnings:", checked.warnings)
 
 
-@click.command()
+@click.command(
+    epilog="""\b
+Examples:
+  automq link create old --source kafka:9092 --topics 'orders.*' --groups '.*'
+""",
+)
 @_settings
 @click.option("--replace", is_flag=True, help="Replace all settings of the link if it exists.")
 @link_options
@@ -150,7 +161,12 @@ def _is_linking(link: api.Link) -> bool:
     return not link.paused and (link.measured_ms is None or any(each.reason == "Pending" for each in link.problems))
 
 
-@click.command()
+@click.command(
+    epilog="""\b
+Examples:
+  automq link delete old
+""",
+)
 @link_name
 @link_options
 def delete(client: LinkClient, name: str, as_json: bool) -> None:

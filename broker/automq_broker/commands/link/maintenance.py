@@ -10,7 +10,13 @@ _topics = click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
 _yes = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
-@click.command()
+@click.command(
+    epilog="""\b
+Examples:
+  automq link pause old
+  automq link pause old orders
+""",
+)
 @link_name
 @_some_topics
 @link_options
@@ -20,7 +26,13 @@ def pause(client: LinkClient, name: str, topics: tuple[str, ...], as_json: bool)
     finish(acted, as_json, f"Paused {named(topics) if topics else f'link {name}'}.")
 
 
-@click.command()
+@click.command(
+    epilog="""\b
+Examples:
+  automq link resume old
+  automq link resume old orders
+""",
+)
 @link_name
 @_some_topics
 @link_options
@@ -30,7 +42,14 @@ def resume(client: LinkClient, name: str, topics: tuple[str, ...], as_json: bool
     finish(acted, as_json, f"Resumed {named(topics) if topics else f'link {name}'}.")
 
 
-@click.command("move-group")
+@click.command(
+    "move-group",
+    short_help="Copy groups' final offsets, and let them run here.",
+    epilog="""\b
+Examples:
+  automq link move-group old billing
+""",
+)
 @link_name
 @click.argument("groups", metavar="GROUP...", nargs=-1, required=True)
 @click.option("--force", is_flag=True, help="Do not ask the source. The groups keep the offsets that were last copied.")
@@ -45,7 +64,14 @@ def move_group(client: LinkClient, name: str, groups: tuple[str, ...], force: bo
     finish(acted, as_json, f"Moved {named(groups, 'group')}.", "not all groups were moved")
 
 
-@click.command("return")
+@click.command(
+    "return",
+    short_help="Commit moved groups' offsets at the source.",
+    epilog="""\b
+Examples:
+  automq link return old billing
+""",
+)
 @link_name
 @click.argument("groups", metavar="GROUP...", nargs=-1, required=True)
 @link_options
@@ -58,7 +84,13 @@ def return_groups(client: LinkClient, name: str, groups: tuple[str, ...], as_jso
     finish(acted, as_json, f"Returned {named(groups, 'group')} to the source.", "not all groups were returned")
 
 
-@click.command()
+@click.command(
+    short_help="Delete the copies of topics, and copy them again.",
+    epilog="""\b
+Examples:
+  automq link recopy old orders
+""",
+)
 @link_name
 @_topics
 @_yes
@@ -76,7 +108,12 @@ def recopy(client: LinkClient, name: str, topics: tuple[str, ...], yes: bool, as
     finish(client.change(name, "recopy", topics=topics), as_json, f"Copying {named(topics)} again in a few seconds.")
 
 
-@click.command()
+@click.command(
+    epilog="""\b
+Examples:
+  automq link drop old orders
+""",
+)
 @link_name
 @_topics
 @_yes

@@ -26,7 +26,13 @@ NEEDS_ATTENTION: Final = 3
 _MEASURING_S: Final = 12.0
 
 
-@click.command("list")
+@click.command(
+    "list",
+    epilog="""\b
+Examples:
+  automq link list
+""",
+)
 @link_options
 def list_links(client: LinkClient, as_json: bool) -> None:
     """List the links."""
@@ -49,7 +55,13 @@ def list_links(client: LinkClient, as_json: bool) -> None:
         print_table("", ("link", "source", "topics", "groups", "lag ", "behind ", "time left "), rows)
 
 
-@click.command()
+@click.command(
+    short_help="Show the progress of a link's topics and groups.",
+    epilog="""\b
+Examples:
+  automq link status old
+""",
+)
 @link_name
 @link_options
 def status(client: LinkClient, name: str, as_json: bool) -> None:
@@ -114,7 +126,14 @@ def _note(topic: api.LinkedTopic) -> str:
     return "; ".join(filter(None, notes))
 
 
-@click.command()
+@click.command(
+    short_help="Compare the copied batches with the source's.",
+    epilog="""\b
+Examples:
+  automq link verify old
+  automq link verify old orders --quick
+""",
+)
 @link_name
 @click.argument("topics", metavar="[TOPIC]...", nargs=-1)
 @click.option("--quick", is_flag=True, help="Compare only the first and the last batches of each partition.")

@@ -64,6 +64,7 @@ async def answered(life: Life, row: Row) -> tuple[Any, Strict]:
     context.api_version, context.services.authorizer = version, strict
     committed = messages.FetchedTopic(SECRET, ((0, None),))
     groups: Any = SimpleNamespace(
+        admit=lambda *_, **__: None,
         fetch=lambda asked, respond: respond(messages.FetchAnswer(topics=(committed,) if asked.topics is None else ())),
         delete_offsets=lambda _, respond: respond(messages.OffsetDeleteAnswer()),
         listed=lambda: [SimpleNamespace(group_id=SECRET, protocol_type="", state="Empty")],
