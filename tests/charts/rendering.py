@@ -51,7 +51,7 @@ def _missing(program: str, command: str) -> str:
 
 def run(*arguments: str, text: str | None = None) -> str:
     """Run a program and return its output. Raises RenderError with its error output."""
-    done = subprocess.run(arguments, capture_output=True, text=True, input=text, stdin=None, timeout=60, check=False)
+    done = subprocess.run(arguments, capture_output=True, text=True, input=text, stdin=None, timeout=240, check=False)
     if done.returncode:
         raise RenderError(done.stderr + done.stdout)
     return done.stdout

@@ -61,6 +61,9 @@ WITH_LINKS = {metric.name for metric in METRICS if metric.name.startswith("autom
 WITH_RELAYS = {metric.name for metric in METRICS if metric.name.startswith("automq_relay")}
 """Seen with relays: see tests/process/test_relay.py and tests/unit_broker/relay/test_addresses.py."""
 
+WITH_ZONES = {metric.name for metric in METRICS if metric.name.startswith(("automq_zone_", "automq_cross_zone_"))}
+"""Seen with broker.rack: see tests/clients/test_zones.py, and the cost dashboard in tests/charts/test_prometheus.py."""
+
 
 RARE = {
     "automq_client_gauge": "with a subscription: clients/test_client_metrics.py",
@@ -167,7 +170,7 @@ def test_a_load_moves_every_metric_that_does_not_need_a_fault(tmp_path: Path) ->
         wait_until(lambda: "automq_cpu_share_seconds_total" in moved.names, 20, "utilisation is measured")
     broker.stop()
     elsewhere = IN_OUTAGE | WITH_LOST_OBJECT | WITH_COMPACTION | IN_CLUSTER | AFTER_A_DEATH | WITH_LINKS | set(RARE)
-    elsewhere |= WITH_RELAYS
+    elsewhere |= WITH_RELAYS | WITH_ZONES
     assert {sample_name(metric) for metric in METRICS} - elsewhere - WITH_SHARE_GROUPS - moved.names == set()
 
 
