@@ -151,9 +151,9 @@ def test_a_login_that_cannot_work_is_refused_by_its_cause(own_source, tmp_path, 
 
 def test_a_wrong_address_protocol_cluster_or_login_name_is_explained(own_source, tmp_path):
     write_login(tmp_path, own_source, f"security.protocol=SSL\n{_TLS}")
-    for port, login in ((own_source.sasl_port, ""), (own_source.sasl_port, "old")):
-        with pytest.raises(SourceUnavailable, match=r"check security\.protocol"):
-            log_in(tmp_path, port, login)
+    for login, hint in (("", "give the link a login"), ("old", r"check security\.protocol")):
+        with pytest.raises(SourceUnavailable, match=hint):
+            log_in(tmp_path, own_source.sasl_port, login)
     with pytest.raises(WrongCluster, match="not to another"):
         log_in(tmp_path, own_source.server.port, "", "another")
     with pytest.raises(Refused, match="is not a login name"):
