@@ -17,6 +17,7 @@ from charts.rendering import CHARTS, OPERATOR, RenderError, helm, leaves, nested
 from fakes.kubernetes.api import FakeKubeApi
 from fakes.kubernetes.controllers import Controllers
 from fakes.kubernetes.entities import EntityFixture
+from fakes.kubernetes.links import Links
 from fakes.kubernetes.world import KubeWorld
 
 Object = dict[str, Any]
@@ -395,6 +396,7 @@ def a_long_life() -> set[tuple[str, str]]:
         claims = EntityFixture(reconciler_type, world)
         claims.apply("payments", **({"deletionPolicy": "Delete"} if reconciler_type is TopicReconciler else {}))
         claims.reconcile()
+    Links(world=world).linked()
     world.api.remove(world.resource)
     world.run(reconciler, 40)
     asyncio.run(a_lease(api))
