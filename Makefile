@@ -27,7 +27,7 @@ $(BIN)/python:
 	$(PYTHON) -m venv $(VENV)
 
 $(STAMP): pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,dev]'
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,tables,dev]'
 	@touch $@
 
 # `make run` skips the test tools, which take most of the installation time.
@@ -92,7 +92,7 @@ bench-cluster: $(STAMP) ## measure partition moves, shutdowns, crashes and takeo
 	@PYTHONPATH=tests $(BIN)/python -m bench.run --cluster $(ARGS)
 
 e2e: $(STAMP) ## run the end-to-end tests on the cluster of KUBECONFIG, on kind, or on four local nodes (needs root; ARGS for pytest)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,dev,e2e]'
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,tables,dev,e2e]'
 	@$(BIN)/python -m e2e
 	@$(BIN)/python -m pytest --timeout=900 e2e $(ARGS)
 
