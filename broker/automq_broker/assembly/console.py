@@ -112,7 +112,7 @@ class BrokerConsole:
         from automq_broker.assembly.console_access import console_access
         from automq_broker.console.app import Console
         from automq_broker.console.cluster import ClusterViews
-        from automq_broker.console.schemas.registry import Registry
+        from automq_broker.schemas.registry import Registry
 
         views = ClusterViews(
             own=self._reporter,

@@ -13,11 +13,11 @@ from automq_broker.admin.http import CONSOLE_PATH, Request, Response, problem, t
 from automq_broker.console import guard
 from automq_broker.console.assets import Assets
 from automq_broker.console.calls import CallDispatcher, Views
-from automq_broker.console.schemas.registry import Registry
 from automq_broker.console.sessions import AccessPolicy, Credentials, Sessions, Visitor
 from automq_broker.console.values import Json, validation_message
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
+from automq_broker.schemas.registry import Registry
 from automq_broker.wire.codes import ErrorCode
 
 _CONCURRENCY_LIMITS: Final = {"logins": 4, "searches": 8, "calls": 19}

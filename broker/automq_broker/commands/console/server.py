@@ -18,12 +18,12 @@ from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.console.app import Console
 from automq_broker.console.calls import Views
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.schemas.registry import Registry
 from automq_broker.console.sessions import AccessPolicy
 from automq_broker.console.values import Json, View
 from automq_broker.contract.admin import Answer, Call
 from automq_broker.kafka_client.properties import login_of, target_of
 from automq_broker.kernel.errors import Refused, Retry
+from automq_broker.schemas.registry import Registry
 
 
 class _AnyAnswer(Answer):

@@ -8,7 +8,7 @@ import fastavro
 from fastavro.schema import SchemaParseException
 from pydantic_core import to_json
 
-from automq_broker.console.schemas.registry import Schema
+from automq_broker.schemas.registry import Schema
 
 
 class AvroReader:

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from automq_broker.console.scan import Decoded
-from automq_broker.console.schemas.registry import Registry, RegistryClient, Schema
 from automq_broker.kernel.errors import Retry
+from automq_broker.schemas.registry import Registry, RegistryClient, Schema
 
 _SCHEMAS_MAX: Final = 256
 _REASON_MAX: Final = 300

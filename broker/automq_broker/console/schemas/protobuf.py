@@ -14,7 +14,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 from pydantic_core import to_json
 
-from automq_broker.console.schemas.registry import Schema
+from automq_broker.schemas.registry import Schema
 
 _WELL_KNOWN: Final = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
 _DECIMAL_FIELDS: Final = (("value", 1, "TYPE_BYTES"), ("precision", 2, "TYPE_UINT32"), ("scale", 3, "TYPE_INT32"))
