@@ -106,7 +106,7 @@ docs-site: | $(BIN)/python ## build the manual as a searchable site in build/sit
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[docs]'
 	@$(BIN)/python tools/build_site.py
 
-images: ## build both images; with REGISTRY=... for PLATFORMS=linux/amd64,linux/arm64 (ARGS="--build-arg ..." for the builder)
+images: ## build the three images; with REGISTRY=... for PLATFORMS=linux/amd64,linux/arm64 (ARGS="--build-arg ..." for the builder)
 	@$(IMAGES) build $(ARGS)
 
 push: | $(filter images,$(MAKECMDGOALS)) ## push the images to REGISTRY=... and print the helm install command

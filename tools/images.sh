@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds or pushes the broker and operator images. `make images` and `make push` run it.
+# Builds or pushes the images of the broker, the operator and the table worker. `make images` and `make push` run it.
 #
 #   tools/images.sh build [OPTIONS OF THE BUILDER]
 #   tools/images.sh push
@@ -14,6 +14,7 @@
 # cannot hold a multi-platform image, and this way needs no other buildx driver.
 set -eu
 cd "$(dirname "$0")/.."
+NAMES="broker operator tables"
 
 fail() {
   echo "make: $*" >&2
@@ -29,6 +30,10 @@ platform_image() { echo "$REGISTRY/automq/$1:$TAG-$(echo "${2#linux/}" | tr / -)
 build_image() {
   dockerfile=Dockerfile.$1
   shift
+  if [ "$dockerfile" = Dockerfile.tables ]; then
+    dockerfile=Dockerfile.broker
+    set -- --build-arg EXTRAS=broker,tables "$@"
+  fi
   if ! is_docker; then
     "$BUILDER" build --layers --file "$dockerfile" "$@" .
   elif [ -n "$PLATFORMS" ]; then
@@ -40,17 +45,17 @@ build_image() {
 
 build_local() {
   case $PLATFORMS in *,*) fail "several PLATFORMS need a REGISTRY" ;; esac
-  for name in broker operator; do
+  for name in $NAMES; do
     # Kubernetes looks for automq/NAME under this full name; podman and buildah would put localhost/ before a short one.
     image=docker.io/automq/$name
     build_image "$name" ${PLATFORMS:+--platform "$PLATFORMS"} --tag "$image:$TAG" --tag "$image:latest" "$@"
   done
-  echo "Built automq/broker:$TAG and automq/operator:$TAG."
+  echo "Built automq/broker:$TAG, automq/operator:$TAG and automq/tables:$TAG."
 }
 
 build_for_registry() {
   for platform in $platforms; do
-    for name in broker operator; do
+    for name in $NAMES; do
       build_image "$name" --platform "$platform" --tag "$(platform_image "$name" "$platform")" "$@" ||
         fail "the $name image for $platform was not built. After \"exec format error\", install QEMU's binfmt handlers" \
           "or set PLATFORMS to this machine's platform (docs/deploy/install.md, Install)"
@@ -82,7 +87,7 @@ print_install() {
   grep -qxF "appVersion: $TAG" charts/automq-operator/Chart.yaml ||
     values="$values --set-string image.tag=$TAG --set-string brokerImage.tag=$TAG"
   echo
-  echo "Pushed $REGISTRY/automq/broker:$TAG and $REGISTRY/automq/operator:$TAG for $PLATFORMS. Install the operator with:"
+  echo "Pushed broker:$TAG, operator:$TAG and tables:$TAG to $REGISTRY/automq for $PLATFORMS. Install the operator with:"
   echo
   echo "  helm install automq-operator charts/automq-operator -n automq-system --create-namespace $values"
 }
@@ -104,8 +109,7 @@ fi
 platforms=$(echo "$PLATFORMS" | tr , ' ')
 
 if [ "$action" = push ]; then
-  push_image broker
-  push_image operator
+  for each in $NAMES; do push_image "$each"; done
   print_install
 elif [ -n "$REGISTRY" ]; then
   build_for_registry "$@"

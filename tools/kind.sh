@@ -22,7 +22,7 @@ if kind get clusters | grep -qx automq; then
 else
   kind create cluster --name automq --wait 3m
 fi
-kind load docker-image --name automq "automq/broker:$TAG" "automq/operator:$TAG"
+kind load docker-image --name automq "automq/broker:$TAG" "automq/operator:$TAG" "automq/tables:$TAG"
 
 examples/kind/first-record.sh
 

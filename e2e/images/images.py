@@ -2,7 +2,6 @@
 
 import os
 import platform
-import re
 import shlex
 import shutil
 import subprocess
@@ -27,6 +26,8 @@ MIRROR = "http://deb.debian.org/debian"
 BASE_PACKAGES = ("python3", "python3-venv", "ca-certificates")
 TOOLS_PACKAGES = ("kcat", "curl", "procps", "iproute2")
 CACHE_OF_IMAGES = CACHE / "images"
+EXTRAS = {"broker": "broker,clients", "operator": "operator", "tables": "broker,tables"}
+"""The extras of pyproject.toml that each of the product's images installs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +39,7 @@ class Image:
 
 
 def all_images() -> list[Image]:
-    """Return all images that the tests' pods need, building the missing ones."""
+    """Return the images that every node gets at its start, building the missing ones."""
     return [pause(), tools(), broker(), operator()]
 
 
@@ -79,19 +80,33 @@ def operator() -> Image:
     return _from_dockerfile("operator")
 
 
+def tables() -> Image:
+    """Return the image of the table worker. It is large, so only the tests that run a worker build and load it."""
+    return _from_dockerfile("tables")
+
+
+def build_options(name: str) -> list[str]:
+    """Return the options with which a builder makes one of the product's images."""
+    extras = [f"--build-arg=EXTRAS={EXTRAS[name]}"] if name == "tables" else []
+    return [f"--file={_dockerfile(name)}", *extras]
+
+
+def _dockerfile(name: str) -> Path:
+    return ROOT / ("Dockerfile.operator" if name == "operator" else "Dockerfile.broker")
+
+
 def described(name: str) -> Image:
-    """The image of Dockerfile.NAME, whether it is built or not."""
-    content = [ROOT / file for file in (f"Dockerfile.{name}", "pyproject.toml", "README.md", "LICENSE")]
+    """Return one of the product's images, whether it is built or not."""
+    content = [_dockerfile(name), *(ROOT / file for file in ("pyproject.toml", "README.md", "LICENSE"))]
     content += [path for part in ("broker", "operator") for path in (ROOT / part).rglob("*") if _is_source(path)]
     return _image(name, digest(ROOT, content, _digest_of_base(BASE_PACKAGES)))
 
 
 def make_environment() -> dict[str, str]:
     """Variables with which `make images` builds without a network: this machine's platform, our base image, local wheels."""
-    names = ("broker", "operator")
     options = [f"--build-arg=BASE_IMAGE={_base()}", "--pull-never", "--build-arg=PIP_NO_INDEX=1"]
-    options += [f"--volume={wheels(name)}:/wheels/{name}:ro" for name in names]
-    options += [f"--build-arg=PIP_FIND_LINKS={' '.join(f'/wheels/{name}' for name in names)}"]
+    options += [f"--volume={wheels(name)}:/wheels/{name}:ro" for name in EXTRAS]
+    options += [f"--build-arg=PIP_FIND_LINKS={' '.join(f'/wheels/{name}' for name in EXTRAS)}"]
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
     variables = {"BUILDER": "buildah", "PLATFORMS": f"linux/{architecture}", "ARGS": shlex.join(options)}
     return variables | buildah.environment()
@@ -115,28 +130,27 @@ def seaweedfs() -> Image:
 
 
 def _from_dockerfile(name: str) -> Image:
-    dockerfile, image = ROOT / f"Dockerfile.{name}", described(name)
-    with building(image.archive.parent, f"the {name}'s image from {dockerfile.name}") as folder:
+    image = described(name)
+    with building(image.archive.parent, f"the {name} image from {_dockerfile(name).name}") as folder:
         if folder:
             options = [f"--build-arg=BASE_IMAGE={_base()}", f"--volume={wheels(name)}:/wheels:ro"]
             offline = ["--build-arg=PIP_NO_INDEX=1", "--build-arg=PIP_FIND_LINKS=/wheels"]
-            say(buildah.buildah("build", *options, *offline, "--file", dockerfile, "--tag", image.name, ROOT))
+            say(buildah.buildah("build", *options, *offline, *build_options(name), "--tag", image.name, ROOT))
             buildah.save(image.name, folder / image.archive.name)
             buildah.buildah("rmi", image.name)
     return image
 
 
 def wheels(name: str) -> Path:
-    """Download the wheels that this Dockerfile installs, because the build itself has no network."""
-    (extras,) = re.findall(r"'\.\[(.+)\]'", (ROOT / f"Dockerfile.{name}").read_text())
+    """Download the wheels that this image installs, because the build itself has no network."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     wanted = [
         *project["build-system"]["requires"],
         *project["project"]["dependencies"],
-        *(each for extra in extras.split(",") for each in project["project"]["optional-dependencies"][extra]),
+        *(each for extra in EXTRAS[name].split(",") for each in project["project"]["optional-dependencies"][extra]),
     ]
     target = CACHE / "wheels" / digest(ROOT, [], PYTHON_VERSION, *wanted)
-    with building(target, f"the {name}'s wheels") as folder:
+    with building(target, f"the wheels of the {name} image") as folder:
         if folder:
             pip = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", f"--dest={folder}"]
             subprocess.run([*pip, f"--python-version={PYTHON_VERSION}", *wanted], check=True)

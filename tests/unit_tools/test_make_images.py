@@ -13,6 +13,11 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+SOURCES = {
+    "broker": "Dockerfile.broker",
+    "operator": "Dockerfile.operator",
+    "tables": "Dockerfile.broker --build-arg EXTRAS=broker,tables",
+}
 
 
 @pytest.fixture
@@ -49,9 +54,9 @@ def make(tmp_path):
 def test_docker_builds_and_pushes_both_platforms_under_the_version(make) -> None:
     done, commands = make("-j2", "images", "push", "REGISTRY=registry.example/team/")
     assert done.returncode == 0, done.stderr
-    for name in ("broker", "operator"):
+    for name, source in SOURCES.items():
         image = f"registry.example/team/automq/{name}:{VERSION}"
-        build = f"docker buildx build --load --file Dockerfile.{name} --platform"
+        build = f"docker buildx build --load --file {source} --platform"
         assert [each for each in commands if image in each] == [
             f"{build} linux/amd64 --tag {image}-amd64 .",
             f"{build} linux/arm64 --tag {image}-arm64 .",
@@ -66,7 +71,7 @@ def test_docker_builds_and_pushes_both_platforms_under_the_version(make) -> None
 
 def test_another_tag_appears_in_the_helm_command(make) -> None:
     done, commands = make("push", "REGISTRY=localhost:5000", "TAG=7", "BUILDER=podman")
-    assert commands[-1].endswith("docker://localhost:5000/automq/operator:7")
+    assert commands[-1].endswith("docker://localhost:5000/automq/tables:7")
     assert done.stdout.endswith("--set-string image.tag=7 --set-string brokerImage.tag=7\n")
 
 
@@ -88,11 +93,11 @@ def test_nothing_is_built_or_pushed_without_a_usable_registry(make, arguments, c
 def test_kind_gets_the_images_that_were_built_and_no_other_cluster_is_touched(make) -> None:
     done, commands = make("kind", "REGISTRY=registry.example")
     assert done.returncode == 0, done.stderr
-    for name, built in zip(("broker", "operator"), commands, strict=False):
+    for name, built in zip(SOURCES, commands, strict=False):
         assert f"--tag docker.io/automq/{name}:{VERSION} " in built
-    assert all(each.endswith("/a checkout/.cache/kind.kubeconfig]") for each in commands[2:])
-    assert commands[3].startswith("kind create cluster --name automq")
-    assert commands[4].startswith(
-        f"kind load docker-image --name automq automq/broker:{VERSION} automq/operator:{VERSION}"
+    assert all(each.endswith("/a checkout/.cache/kind.kubeconfig]") for each in commands[3:])
+    assert commands[4].startswith("kind create cluster --name automq")
+    assert commands[5].startswith(
+        f"kind load docker-image --name automq {' '.join(f'automq/{name}:{VERSION}' for name in SOURCES)}"
     )
     assert "automq consume demo" in commands[-1]
