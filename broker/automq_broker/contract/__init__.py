@@ -7,6 +7,7 @@ It imports no other broker package.
 - `environment`, `dynamic_configs` and `config_rows`: how settings are named, changed and shown.
 - `adopt`: the exit codes and report of `automq adopt`; `local`: the files of `automq up`.
 - `relay`: the settings, ports, key prefix and metrics of `automq relay`.
+- `tables`: the topic configs, status reports, port and metrics of `automq tables run`.
 - `capacity`: measured CPU cost per batch and per byte, used by `cost` and for the operator's CPU request.
 - `zones`: the syntax of the zone hint in `client.id` and of the map from CIDR ranges to zones.
 - `stop_signals` and `text`: signal and text-encoding rules that broker and operator share.

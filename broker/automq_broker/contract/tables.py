@@ -1,0 +1,346 @@
+"""The topic configs, status reports, port and metrics of the table worker (`automq tables run`).
+
+The worker publishes each table's offsets to the consumer group GROUP, with a `Report` as the metadata of partition 0.
+It never resumes from these offsets: the table holds the position. So a Kafka connection is enough to show the status.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+
+from automq_broker.contract.metrics import Kind, Metric
+
+CONFIG_PREFIX: Final = "automq.table.topic."
+ENABLE: Final = "automq.table.topic.enable"
+NAMESPACE: Final = "automq.table.topic.namespace"
+NAME: Final = "automq.table.topic.name"
+COMMIT_INTERVAL_MS: Final = "automq.table.topic.commit.interval.ms"
+PARTITION_BY: Final = "automq.table.topic.partition.by"
+VALUE_TYPE: Final = "automq.table.topic.convert.value.type"
+ERRORS_TOLERANCE: Final = "automq.table.topic.errors.tolerance"
+
+DEFAULTS: Final[Mapping[str, str]] = {
+    ENABLE: "false",
+    NAMESPACE: "",
+    NAME: "",
+    COMMIT_INTERVAL_MS: "300000",
+    PARTITION_BY: "day(_kafka.timestamp)",
+    VALUE_TYPE: "raw",
+    ERRORS_TOLERANCE: "invalid_data",
+}
+"""The default of each topic config. An empty namespace is the worker's first, and an empty name follows the topic's."""
+
+VALUE_TYPES: Final = ("raw", "string", "json", "by_schema_id", "by_latest_schema")
+TOLERANCES: Final = ("none", "invalid_data")
+COMMIT_INTERVAL_MS_MIN: Final = 100
+COMMIT_INTERVAL_MS_MAX: Final = 3_600_000
+IDENTIFIER: Final = re.compile(r"[a-z0-9_]{1,255}")
+"""Matches a whole namespace or table name. Every catalog and query engine keeps such names apart."""
+
+DEFAULT_NAMESPACE: Final = "default"
+ANY_NAMESPACE: Final = "*"
+
+GROUP: Final = "automq-tables"
+"""The consumer group in which the worker publishes offsets and reports."""
+
+REPORT_INTERVAL_S: Final = 30
+REPORT_LIFETIME_S: Final = 120
+"""The age after which a report no longer shows that a worker runs."""
+
+PORT: Final = 9647
+"""The default port of the worker's /healthz, /readyz and /metrics."""
+
+STOP_SECONDS: Final = 25
+"""The longest time that the worker takes to commit and exit after SIGTERM."""
+
+PROCESS_MEMORY_BYTES: Final = 512 << 20
+"""The memory to plan for each table process. The supervisor needs another SUPERVISOR_MEMORY_BYTES."""
+SUPERVISOR_MEMORY_BYTES: Final = 128 << 20
+
+VARIABLE_PREFIX: Final = "AUTOMQ_TABLES_"
+"""The prefix of the variables that stand in for options: --catalog is AUTOMQ_TABLES_CATALOG. None holds a secret."""
+
+REQUIRED_MODULES: Final = ("pyiceberg", "pyarrow", "confluent_kafka")
+INSTALL_HINT: Final = "Iceberg tables need the extra `tables`: run pip install '.[tables]' in the checkout"
+
+LOCAL_CATALOG: Final = "tables/catalog.db"
+LOCAL_WAREHOUSE: Final = "tables/warehouse"
+"""The SQLite catalog and the warehouse of `automq up --tables`, relative to its data directory."""
+
+_TERM: Final = re.compile(r"\s*(?:(\w+)\s*\(\s*([^(),]+?)\s*(?:,\s*([0-9]{1,9})\s*)?\)|([^(),]+?))\s*(,|\Z)")
+_PLAIN_TRANSFORMS: Final = ("identity", "year", "month", "day", "hour")
+_SIZED_TRANSFORMS: Final = ("bucket", "truncate")
+_PARTITION_BY_CHARACTERS_MAX: Final = 500
+
+
+class PartitionTerm(NamedTuple):
+    """One term of `partition.by`: an Iceberg transform, a field's dotted path, and the size for bucket and truncate."""
+
+    transform: str
+    field: str
+    size: int | None = None
+
+
+def parse_partition_by(text: str) -> tuple[PartitionTerm, ...]:
+    """Parse a list such as `[region, bucket(user.id, 16), month(ts)]`. Raises ValueError with the reason.
+
+    The brackets are optional, and an empty list means an unpartitioned table.
+    """
+    if len(text) > _PARTITION_BY_CHARACTERS_MAX:
+        raise ValueError(f"the list is longer than {_PARTITION_BY_CHARACTERS_MAX} characters")
+    rest = " ".join(text.split())
+    if rest.startswith("[") and rest.endswith("]"):
+        rest = rest[1:-1].strip()
+    terms: list[PartitionTerm] = []
+    while rest:
+        found = _TERM.match(rest)
+        if found is None or not (found[2] or found[4]).strip() or re.search(r"[\[\]]", found[0]):
+            raise ValueError(f"{rest!r} is not a field or a transform such as day(ts) or bucket(id, 16)")
+        size = None if found[3] is None else int(found[3])
+        term = PartitionTerm((found[1] or "identity").lower(), found[2] or found[4], size)
+        _check_term(term)
+        if term in terms:
+            raise ValueError(f"{found[0].strip(' ,')} is listed twice")
+        terms.append(term)
+        rest = rest[found.end() :].strip()
+    return tuple(terms)
+
+
+def _check_term(term: PartitionTerm) -> None:
+    if term.transform in _SIZED_TRANSFORMS:
+        if not term.size:
+            raise ValueError(f"{term.transform} needs a positive size, as in {term.transform}({term.field}, 16)")
+    elif term.transform not in _PLAIN_TRANSFORMS:
+        known = ", ".join(_PLAIN_TRANSFORMS + _SIZED_TRANSFORMS)
+        raise ValueError(f"{term.transform} is not a transform; use one of {known}")
+    elif term.size is not None:
+        raise ValueError(f"{term.transform} takes only a field")
+
+
+def table_name_of(topic: str) -> str:
+    """Return the default name of a topic's table: lower case, with underscores in place of dots and dashes.
+
+    If two topics get the same name, the second table halts until NAME or NAMESPACE tells them apart.
+    """
+    return re.sub(r"[^a-z0-9_]", "_", topic.lower())
+
+
+def is_enabled(configs: Mapping[str, str | None]) -> bool:
+    """Whether a topic with these configs has its table switched on."""
+    return (configs.get(ENABLE) or "").strip().lower() == "true"
+
+
+@dataclass(frozen=True, slots=True)
+class TableConfig:
+    """The table configs of one topic, parsed and with defaults applied. `namespace` is empty if the topic names none."""
+
+    namespace: str
+    name: str
+    commit_interval_ms: int
+    partition_by: tuple[PartitionTerm, ...]
+    value_type: str
+    keeps_bad_records: bool
+
+    @classmethod
+    def of(cls, topic: str, configs: Mapping[str, str | None]) -> "TableConfig":
+        """Parse a topic's configs. Raises ValueError that names the invalid config."""
+        given = {
+            key: default if (value := configs.get(key)) is None else value.strip() for key, default in DEFAULTS.items()
+        }
+        for key, value in given.items():
+            if problem := config_problem(key, value):
+                raise ValueError(f"{key}={value} is invalid: {problem}")
+        return cls(
+            namespace=given[NAMESPACE],
+            name=given[NAME] or table_name_of(topic),
+            commit_interval_ms=int(given[COMMIT_INTERVAL_MS]),
+            partition_by=parse_partition_by(given[PARTITION_BY]),
+            value_type=given[VALUE_TYPE].lower(),
+            keeps_bad_records=given[ERRORS_TOLERANCE].lower() != "none",
+        )
+
+
+def config_problem(key: str, value: str) -> str | None:
+    """Return why `value` is not valid for the topic config `key`, or None if it is valid."""
+    value = value.strip()
+    choices = {ENABLE: ("true", "false"), VALUE_TYPE: VALUE_TYPES, ERRORS_TOLERANCE: TOLERANCES}.get(key)
+    if choices and value.lower() not in choices:
+        return f"use one of {', '.join(choices)}"
+    if key in (NAMESPACE, NAME) and value and not IDENTIFIER.fullmatch(value):
+        return "use at most 255 lower-case letters, digits and underscores"
+    if key == COMMIT_INTERVAL_MS and not (
+        re.fullmatch(r"\+?[0-9]{1,18}", value) and COMMIT_INTERVAL_MS_MIN <= int(value) <= COMMIT_INTERVAL_MS_MAX
+    ):
+        return f"use a number from {COMMIT_INTERVAL_MS_MIN} to {COMMIT_INTERVAL_MS_MAX}"
+    if key == PARTITION_BY:
+        try:
+            parse_partition_by(value)
+        except ValueError as error:
+            return str(error)
+    return None
+
+
+class State(StrEnum):
+    """The state of one topic's table."""
+
+    STARTING = "starting"
+    """The worker is opening the table."""
+
+    RUNNING = "running"
+
+    WAITING = "waiting"
+    """A broker, the schema registry, the catalog or the warehouse cannot be used now."""
+
+    HALTED = "halted"
+    """Somebody has to act. The table resumes by itself once the cause is fixed."""
+
+    NO_WORKER = "no-worker"
+    """The table is switched on, but no worker has reported on it recently, or the worker has stopped."""
+
+    DISABLED = "disabled"
+    """The table is switched off. It keeps its rows and its position."""
+
+
+class Report(BaseModel):
+    """What the worker last said about one table. Its JSON form is the offset metadata of the topic's partition 0."""
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    state: State
+    reported_ms: int
+    table: str = ""
+    """The table as `namespace.name`."""
+
+    reason: str = ""
+    """Why the table is waiting or halted, and the fix."""
+
+    last_commit_ms: int | None = None
+    metadata_location: str = ""
+    """The table's current metadata file, which a query engine can read without the catalog."""
+
+    retention_ratio: float = 0.0
+    """The value of RETENTION_RATIO."""
+
+    def to_metadata(self) -> str:
+        """Return the JSON form, shortened to fit Kafka's default `offset.metadata.max.bytes` of 4096."""
+        report = self if len(self.metadata_location) <= 1024 else self.model_copy(update={"metadata_location": ""})
+        while len((text := report.model_dump_json(exclude_defaults=True)).encode()) > 4000 and report.reason:
+            report = report.model_copy(update={"reason": report.reason[: len(report.reason) * 3 // 4]})
+        return text
+
+    @classmethod
+    def from_metadata(cls, text: str | None) -> "Report | None":
+        """Return the report in an offset's metadata, or None if it holds anything else."""
+        try:
+            return cls.model_validate_json(text or "")
+        except ValidationError:
+            return None
+
+
+class PartitionOffsets(NamedTuple):
+    """The offsets of one partition. `end` is the last stable offset, and `published` is GROUP's offset, if it has one."""
+
+    start: int
+    end: int
+    published: int | None
+
+    @property
+    def lag(self) -> int:
+        """The number of offsets that the table has yet to commit."""
+        return max(0, self.end - max(self.start, self.published or 0))
+
+
+class TableStatus(BaseModel):
+    """The status of one topic's table, as `automq tables status --json` and the console show it."""
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    topic: str
+    table: str
+    state: State
+    reason: str
+    lag_records: int | None
+    """None if a partition has no leader at the moment."""
+
+    last_commit_ms: int | None
+    reported_ms: int | None
+    metadata_location: str
+    retention_ratio: float
+
+
+def table_status(
+    topic: str, configs: Mapping[str, str | None], report: Report | None, lag_records: int | None, now_ms: int
+) -> TableStatus | None:
+    """Combine a topic's configs with the worker's report. Returns None if the topic has never had a table."""
+    last = report or Report(state=State.NO_WORKER, reported_ms=0)
+    state, reason = last.state, last.reason
+    if not is_enabled(configs):
+        if report is None:
+            return None
+        state, reason = State.DISABLED, ""
+    elif state in (State.NO_WORKER, State.DISABLED) or now_ms - last.reported_ms > REPORT_LIFETIME_S * 1000:
+        state = State.NO_WORKER
+        reason = "no worker writes this table; start one with `automq tables run`, `automq up --tables` or spec.tables"
+    return TableStatus(
+        topic=topic,
+        table=last.table,
+        state=state,
+        reason=reason,
+        lag_records=lag_records,
+        last_commit_ms=last.last_commit_ms,
+        reported_ms=report.reported_ms if report else None,
+        metadata_location=last.metadata_location,
+        retention_ratio=last.retention_ratio,
+    )
+
+
+def _gauge(name: str, meaning: str) -> Metric:
+    return Metric(name, Kind.GAUGE, meaning, ("topic",))
+
+
+def _counter(name: str, meaning: str) -> Metric:
+    return Metric(name, Kind.COUNTER, meaning, ("topic",))
+
+
+LAG: Final = _gauge("automq_table_lag_records", "Offsets of the topic that are not committed to its table yet.")
+LAST_COMMIT: Final = _gauge(
+    "automq_table_last_commit_timestamp_seconds",
+    "Time of the table's last commit. An idle topic makes no commits. Absent before the first commit.",
+)
+BEHIND: Final = _gauge(
+    "automq_table_behind_seconds",
+    "Time for which the table has had lag without committing. It is 0 for an idle topic, and normally stays below "
+    "the commit interval.",
+)
+COMMIT_INTERVAL: Final = _gauge("automq_table_commit_interval_seconds", "The table's commit interval.")
+HALTED: Final = _gauge("automq_table_halted", "1 if the table cannot continue until somebody acts, otherwise 0.")
+WAITING: Final = _gauge(
+    "automq_table_waiting",
+    "1 if the table waits for a broker, the schema registry, the catalog or the warehouse, otherwise 0.",
+)
+RETENTION_RATIO: Final = _gauge(
+    "automq_table_retention_ratio",
+    "How much of the topic's retention, by time or by size, the records that are not in the table have used up, for "
+    "the worst partition. At 1, retention deletes records that the table lacks.",
+)
+ROWS: Final = _counter("automq_table_rows_total", "Rows committed, including bad rows.")
+BAD_ROWS: Final = _counter("automq_table_bad_rows_total", "Committed rows whose record could not be decoded.")
+COMMITS: Final = _counter("automq_table_commits_total", "Commits to the table.")
+RESTARTS: Final = Metric(
+    "automq_table_process_restarts_total", Kind.COUNTER, "Table processes that died or hung and were restarted."
+)
+CONNECTED: Final = Metric(
+    "automq_table_worker_connected",
+    Kind.GAUGE,
+    "1 if the worker's last attempt to list the topics succeeded, otherwise 0.",
+)
+
+METRICS: Final = (
+    *(LAG, LAST_COMMIT, BEHIND, COMMIT_INTERVAL, HALTED, WAITING, RETENTION_RATIO),
+    *(ROWS, BAD_ROWS, COMMITS, RESTARTS, CONNECTED),
+)
+"""The metrics on the worker's /metrics."""
