@@ -6,7 +6,7 @@ from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartitio
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
 from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicRequest
 from automq_broker.kafka_client.connection import checked, checked_topic
-from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
+from automq_broker.metadata.configs.topic import ALL_CONFIGS
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -110,7 +110,7 @@ def _inherited(row: Any) -> str | None:
     """Return a config's inherited value. Synonyms give the broker setting in its own unit and omit some defaults."""
     synonym = next((each for each in row.synonyms if each.source != _SET_FOR_TOPIC and each.value is not None), None)
     if synonym is None:
-        return TOPIC_CONFIGS[row.name].default if row.name in TOPIC_CONFIGS else None
+        return ALL_CONFIGS[row.name].default if row.name in ALL_CONFIGS else None
     factor = _MS_PER.get(synonym.name.rpartition(".")[2])
     return str(max(-1, int(synonym.value) * factor) if factor else synonym.value)
 

@@ -11,6 +11,7 @@ from automq_broker.link_control.context import Context, Linked, listed
 from automq_broker.link_control.discovery import discover, mismatch
 from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreatePartitions, SetConfigs
+from automq_broker.metadata.configs.table import is_table_config
 from automq_broker.metadata.control.topics import PARTITIONS_MAX
 from automq_broker.metadata.links import Link, LinkTopics, NewLinkedTopic, TopicState
 from automq_broker.metadata.rows import ResourceType, is_hidden_config
@@ -131,7 +132,9 @@ async def sync_configs(context: Context, link: Link, names: Sequence[str]) -> No
             if row is None or row.state not in _SYNCED:
                 continue
             upserts = {key: value for key, value in wanted.items() if present.get(key) != value}
-            deletes = tuple(key for key in present if key not in wanted and not is_hidden_config(key))
+            deletes = tuple(
+                key for key in present if not (key in wanted or is_hidden_config(key) or is_table_config(key))
+            )
             if upserts or deletes:
                 await context.metadata.submit(
                     SetConfigs(resource_type=ResourceType.TOPIC, resource_name=name, upserts=upserts, deletes=deletes)

@@ -66,6 +66,21 @@ def test_new_topics_partitions_and_configs_follow():
     run(scenario)
 
 
+def test_table_configs_are_neither_copied_nor_removed():
+    async def scenario(world):
+        enable, namespace = "automq.table.topic.enable", "automq.table.topic.namespace"
+        world.source.topics["t"].configs[namespace] = "theirs"
+        await world.create()
+        assert (await world.status()).topics[0].dropped_configs == (namespace,)
+        own = SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts={enable: "true"})
+        await world.cluster.control.submit(own)
+        world.source.topics["t"].configs["segment.ms"] = "7"
+        await world.until(lambda: "segment.ms" in configs_of(world))
+        assert [key for key in world.state.topic("t").configs if ".table." in key] == [enable]
+
+    run(scenario)
+
+
 def test_the_single_timestamp_limit_of_an_old_kafka_becomes_both_limits():
     source = {"message.timestamp.difference.max.ms": ConfigValue("9223372036854775807", False)}
     copied = copied_configs(source, lambda name: TOPIC_CONFIGS[name].default)

@@ -55,6 +55,8 @@ def test_every_change_of_a_linked_topic_is_refused_until_promotion():
         change = config_changes.Change(ResourceType.TOPIC, "t", {"retention.ms": "1"}, ())
         with pytest.raises(ClientFault, match="link old copies it"):
             await config_changes.apply(change, validate_only=False, context=context)
+        change = config_changes.Change(ResourceType.TOPIC, "t", {"automq.table.topic.enable": "true"}, ())
+        await config_changes.apply(change, validate_only=True, context=context)
         join = k24.AddPartitionsToTxnRequest(
             v3_and_below_transactional_id="id",
             v3_and_below_topics=[k24.AddPartitionsToTxnTopic(name="t", partitions=[0])],

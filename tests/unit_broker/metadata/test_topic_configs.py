@@ -2,7 +2,8 @@
 
 import pytest
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, ConfigType, parse, validate, value_of
+from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, parse, validate, value_of
+from automq_broker.metadata.configs.values import ConfigType
 from automq_broker.wire.codes import ErrorCode
 
 # Name, type, default, allowed values, broker setting; source: LogConfig.configDefCopy() and ServerTopicConfigSynonyms.

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Mapping
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigSynonym, ConfigType
 from automq_broker.handlers.context import BrokerConfigs, RequestContext
 from automq_broker.metadata.configs.group import GROUP_CONFIGS, GroupConfigKey, overrides
-from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, TopicConfig, plain
+from automq_broker.metadata.configs.topic import ALL_CONFIGS, TOPIC_CONFIGS, plain
+from automq_broker.metadata.configs.values import TopicConfig
 
 _TIMES = {
     "retention.ms": ("log.retention.ms", "log.retention.minutes", "log.retention.hours"),
@@ -25,8 +26,9 @@ def effective(configs: Mapping[str, str], name: str, broker: BrokerConfigs) -> s
 
 
 def topic_rows(configs: Mapping[str, str], context: RequestContext) -> list[ConfigRow]:
-    """Return the entries of all topic configs, sorted by name."""
-    return [_row(config, configs, context.services.broker_configs) for _, config in sorted(TOPIC_CONFIGS.items())]
+    """Return the entries of Kafka's topic configs and of the table configs that are set, sorted by name."""
+    names = sorted(name for name in ALL_CONFIGS if name in TOPIC_CONFIGS or name in configs)
+    return [_row(ALL_CONFIGS[name], configs, context.services.broker_configs) for name in names]
 
 
 def inherited(config: TopicConfig, broker: BrokerConfigs) -> tuple[str, ConfigSource]:

@@ -11,6 +11,7 @@ from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.configs import group as group_configs
 from automq_broker.metadata.configs import topic as topic_configs
+from automq_broker.metadata.configs.table import is_table_config
 from automq_broker.metadata.control.topics import check_name
 from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.telemetry import subscriptions
@@ -66,7 +67,8 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
     deletes = tuple(key for key in change.deletes if key in current)
     after = {key: value for key, value in {**current, **change.upserts}.items() if key not in deletes}
     if change.resource_type == ResourceType.TOPIC:
-        refuse_if_linked(change.resource_name, context)
+        if not all(map(is_table_config, (*change.upserts, *deletes))):
+            refuse_if_linked(change.resource_name, context)
         topic_configs.validate(after, only=change.upserts.keys())
     elif change.resource_type == ResourceType.GROUP:
         group_configs.validate(after, change.upserts.keys(), context.services.broker_configs.row)

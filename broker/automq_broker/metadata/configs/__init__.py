@@ -1,1 +1,1 @@
-"""The definitions and validation of Kafka's topic configs (`topic`) and group configs (`group`)."""
+"""The definitions and validation of Kafka's topic configs (`topic`), table configs (`table`) and group configs (`group`)."""

@@ -13,7 +13,7 @@ from typing import Final
 
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.metadata.configs.topic import INT_MAX, BadValue, ConfigType, Value, check_names, parse_as
+from automq_broker.metadata.configs.values import INT_MAX, BadValue, ConfigType, Value, check_names, parse_as
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode

@@ -7,76 +7,24 @@ unchanged. Values are stored as strings; `parse` converts them.
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
-from enum import IntEnum
 from typing import Final
 
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.kernel.spelling import with_suggestions
+from automq_broker.metadata.configs import table
+from automq_broker.metadata.configs.values import (
+    INT_MAX,
+    LONG_MAX,
+    BadValue,
+    ConfigType,
+    TopicConfig,
+    Value,
+    any_value,
+    check_names,
+    in_range,
+    one_of,
+    parse_as,
+)
 from automq_broker.wire.codes import ErrorCode
-
-INT_MAX: Final = (1 << 31) - 1
-LONG_MAX: Final = (1 << 63) - 1
-
-Value = bool | int | float | str | tuple[str, ...]
-
-
-class ConfigType(IntEnum):
-    """The data type of a config value, such as boolean or list, numbered as in DescribeConfigs responses."""
-
-    BOOLEAN = 1
-    STRING = 2
-    INT = 3
-    LONG = 5
-    DOUBLE = 6
-    LIST = 7
-
-
-class BadValue(ValueError):
-    """Raised when a config value is invalid.
-
-    The message is Kafka's.
-    """
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TopicConfig:
-    """The name, type, default, valid values and description of one Kafka topic config.
-
-    `synonym` is the broker setting that provides the default, or "".
-    """
-
-    name: str
-    type: ConfigType
-    default: str
-    check: Callable[[Value], None]
-    allowed: str
-    doc: str
-    synonym: str = ""
-
-
-def _any(value: Value) -> None:
-    """Accept any value of the right type."""
-
-
-def _range(low: float, high: float) -> tuple[Callable[[Value], None], str]:
-    def check(value: Value) -> None:
-        assert isinstance(value, int | float)
-        if value < low:
-            raise BadValue(f"Value must be at least {low}")
-        if value > high:
-            raise BadValue(f"Value must be no more than {high}")
-
-    return check, f"[{low},...]" if high >= INT_MAX else f"[{low},...,{high}]"
-
-
-def _one_of(*words: str) -> tuple[Callable[[Value], None], str]:
-    def check(value: Value) -> None:
-        for word in value if isinstance(value, tuple) else (value,):
-            if word not in words:
-                raise BadValue(f"String must be one of: {', '.join(words)}")
-
-    return check, f"[{', '.join(words)}]"
 
 
 def _check_gzip_level(value: Value) -> None:
@@ -96,8 +44,8 @@ def _check_replicas(value: Value) -> None:
         )
 
 
-_ANY = (_any, "")
-_BOOLEAN = (_any, "true, false")
+_ANY = (any_value, "")
+_BOOLEAN = (any_value, "true, false")
 _REPLICAS = (_check_replicas, "*, or [partitionId]:[brokerId],[partitionId]:[brokerId],...")
 _T = ConfigType
 _NO_SEGMENTS = "No effect: this broker has no segment files."
@@ -107,7 +55,7 @@ _Row = tuple[str, ConfigType, str | int, tuple[Callable[[Value], None], str], st
 
 _ROWS: Final[tuple[_Row, ...]] = (
     (
-        "cleanup.policy", _T.LIST, "delete", _one_of("compact", "delete"), "log.cleanup.policy",
+        "cleanup.policy", _T.LIST, "delete", one_of("compact", "delete"), "log.cleanup.policy",
         "delete: old records expire by time and size. compact: the last value of every key stays. Both may be set; "
         "an empty list keeps everything.",
     ),
@@ -116,83 +64,83 @@ _ROWS: Final[tuple[_Row, ...]] = (
         "Level for gzip where the broker compresses; -1 is the library's own default.",
     ),
     (
-        "compression.lz4.level", _T.INT, 9, _range(1, 17), "compression.lz4.level",
+        "compression.lz4.level", _T.INT, 9, in_range(1, 17), "compression.lz4.level",
         "Level for lz4 where the broker compresses.",
     ),
     (
         "compression.type", _T.STRING, "producer",
-        _one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), "compression.type",
+        one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), "compression.type",
         "producer keeps batches as they were sent, which is the cheapest; another codec makes the broker recompress.",
     ),
     (
-        "compression.zstd.level", _T.INT, 3, _range(-131072, 22), "compression.zstd.level",
+        "compression.zstd.level", _T.INT, 3, in_range(-131072, 22), "compression.zstd.level",
         "Level for zstd where the broker compresses.",
     ),
     (
-        "delete.retention.ms", _T.LONG, 86400000, _range(0, LONG_MAX), "log.cleaner.delete.retention.ms",
+        "delete.retention.ms", _T.LONG, 86400000, in_range(0, LONG_MAX), "log.cleaner.delete.retention.ms",
         "How long a tombstone of a compacted topic stays, so that a reader from the start still sees the deletion.",
     ),
     (
-        "file.delete.delay.ms", _T.LONG, 60000, _range(0, LONG_MAX), "log.segment.delete.delay.ms",
+        "file.delete.delay.ms", _T.LONG, 60000, in_range(0, LONG_MAX), "log.segment.delete.delay.ms",
         "No effect: expired objects stay in the bucket for a cluster-wide grace period.",
     ),
     (
-        "flush.messages", _T.LONG, LONG_MAX, _range(1, LONG_MAX), "log.flush.interval.messages",
+        "flush.messages", _T.LONG, LONG_MAX, in_range(1, LONG_MAX), "log.flush.interval.messages",
         "No effect: every record is durable before it is acknowledged.",
     ),
     (
-        "flush.ms", _T.LONG, LONG_MAX, _range(0, LONG_MAX), "log.flush.interval.ms",
+        "flush.ms", _T.LONG, LONG_MAX, in_range(0, LONG_MAX), "log.flush.interval.ms",
         "No effect: every record is durable before it is acknowledged.",
     ),
     (
         "follower.replication.throttled.replicas", _T.LIST, "", _REPLICAS, "",
         "No effect: there are no followers.",
     ),
-    ("index.interval.bytes", _T.INT, 4096, _range(0, INT_MAX), "log.index.interval.bytes", _NO_SEGMENTS),
+    ("index.interval.bytes", _T.INT, 4096, in_range(0, INT_MAX), "log.index.interval.bytes", _NO_SEGMENTS),
     (
         "leader.replication.throttled.replicas", _T.LIST, "", _REPLICAS, "",
         "No effect: there are no followers.",
     ),
     (
-        "local.retention.bytes", _T.LONG, -2, _range(-2, LONG_MAX), "log.local.retention.bytes",
+        "local.retention.bytes", _T.LONG, -2, in_range(-2, LONG_MAX), "log.local.retention.bytes",
         "No effect: only the WAL is local. -2 means retention.bytes.",
     ),
     (
-        "local.retention.ms", _T.LONG, -2, _range(-2, LONG_MAX), "log.local.retention.ms",
+        "local.retention.ms", _T.LONG, -2, in_range(-2, LONG_MAX), "log.local.retention.ms",
         "No effect: only the WAL is local. -2 means retention.ms.",
     ),
     (
-        "max.compaction.lag.ms", _T.LONG, LONG_MAX, _range(1, LONG_MAX), "log.cleaner.max.compaction.lag.ms",
+        "max.compaction.lag.ms", _T.LONG, LONG_MAX, in_range(1, LONG_MAX), "log.cleaner.max.compaction.lag.ms",
         "A record of a compacted topic is considered for compaction after this long at the latest.",
     ),
     (
-        "max.message.bytes", _T.INT, 1048588, _range(0, INT_MAX), "message.max.bytes",
+        "max.message.bytes", _T.INT, 1048588, in_range(0, INT_MAX), "message.max.bytes",
         "Largest record batch, as sent (compressed), that a producer may append.",
     ),
     (
-        "message.timestamp.after.max.ms", _T.LONG, 3600000, _range(0, LONG_MAX), "log.message.timestamp.after.max.ms",
+        "message.timestamp.after.max.ms", _T.LONG, 3600000, in_range(0, LONG_MAX), "log.message.timestamp.after.max.ms",
         "How far a record's timestamp may lie ahead of the broker's clock; ignored with LogAppendTime.",
     ),
     (
-        "message.timestamp.before.max.ms", _T.LONG, LONG_MAX, _range(0, LONG_MAX),
+        "message.timestamp.before.max.ms", _T.LONG, LONG_MAX, in_range(0, LONG_MAX),
         "log.message.timestamp.before.max.ms",
         "How far a record's timestamp may lie behind the broker's clock; ignored with LogAppendTime.",
     ),
     (
-        "message.timestamp.type", _T.STRING, "CreateTime", _one_of("CreateTime", "LogAppendTime"),
+        "message.timestamp.type", _T.STRING, "CreateTime", one_of("CreateTime", "LogAppendTime"),
         "log.message.timestamp.type",
         "CreateTime keeps the producer's timestamps; LogAppendTime replaces them with the broker's.",
     ),
     (
-        "min.cleanable.dirty.ratio", _T.DOUBLE, "0.5", _range(0, 1), "log.cleaner.min.cleanable.ratio",
+        "min.cleanable.dirty.ratio", _T.DOUBLE, "0.5", in_range(0, 1), "log.cleaner.min.cleanable.ratio",
         "Minimum fraction of uncompacted bytes at which the log cleaner compacts a partition.",
     ),
     (
-        "min.compaction.lag.ms", _T.LONG, 0, _range(0, LONG_MAX), "log.cleaner.min.compaction.lag.ms",
+        "min.compaction.lag.ms", _T.LONG, 0, in_range(0, LONG_MAX), "log.cleaner.min.compaction.lag.ms",
         "Minimum time that a record of a compacted topic stays uncompacted.",
     ),
     (
-        "min.insync.replicas", _T.INT, 1, _range(1, INT_MAX), "min.insync.replicas",
+        "min.insync.replicas", _T.INT, 1, in_range(1, INT_MAX), "min.insync.replicas",
         "No effect: one durable log replaces the replicas, so acks=all never waits for other brokers.",
     ),
     ("preallocate", _T.BOOLEAN, "false", _BOOLEAN, "log.preallocate", _NO_SEGMENTS),
@@ -213,17 +161,17 @@ _ROWS: Final[tuple[_Row, ...]] = (
         "Size of a partition beyond which its oldest data expires, a segment at a time; -1 sets no limit.",
     ),
     (
-        "retention.ms", _T.LONG, 604800000, _range(-1, LONG_MAX), "log.retention.ms",
+        "retention.ms", _T.LONG, 604800000, in_range(-1, LONG_MAX), "log.retention.ms",
         "Age beyond which data expires, a segment at a time, by its newest record; -1 keeps it for ever.",
     ),
     (
-        "segment.bytes", _T.INT, 1073741824, _range(1048576, INT_MAX), "log.segment.bytes",
+        "segment.bytes", _T.INT, 1073741824, in_range(1048576, INT_MAX), "log.segment.bytes",
         "Maximum size of the data that expires as one unit. A small value also makes compaction due sooner.",
     ),
-    ("segment.index.bytes", _T.INT, 10485760, _range(4, INT_MAX), "log.index.size.max.bytes", _NO_SEGMENTS),
-    ("segment.jitter.ms", _T.LONG, 0, _range(0, LONG_MAX), "log.roll.jitter.ms", _NO_SEGMENTS),
+    ("segment.index.bytes", _T.INT, 10485760, in_range(4, INT_MAX), "log.index.size.max.bytes", _NO_SEGMENTS),
+    ("segment.jitter.ms", _T.LONG, 0, in_range(0, LONG_MAX), "log.roll.jitter.ms", _NO_SEGMENTS),
     (
-        "segment.ms", _T.LONG, 604800000, _range(1, LONG_MAX), "log.roll.ms",
+        "segment.ms", _T.LONG, 604800000, in_range(1, LONG_MAX), "log.roll.ms",
         "Maximum time span of the data that expires as one unit. A small value also makes compaction due sooner.",
     ),
     (
@@ -238,10 +186,10 @@ TOPIC_CONFIGS: Final[Mapping[str, TopicConfig]] = {
     )
     for name, kind, default, (check, allowed), synonym, doc in _ROWS
 }
-"""All topic configs, in the order of their names."""
+"""Kafka's topic configs, in the order of their names."""
 
-_WHOLE: Final = re.compile(r"[+-]?[0-9]+")
-_DECIMAL: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?[fFdD]?")
+ALL_CONFIGS: Final[Mapping[str, TopicConfig]] = {**table.TABLE_CONFIGS, **TOPIC_CONFIGS}
+"""Every config that a topic may have."""
 
 
 def parse(name: str, text: str) -> Value:
@@ -249,29 +197,9 @@ def parse(name: str, text: str) -> Value:
 
     Raises ClientFault(INVALID_CONFIG) with Kafka's message for an unknown name, a wrong type or an invalid value.
     """
-    check_names("topic", (name,), TOPIC_CONFIGS)
-    config = TOPIC_CONFIGS[name]
+    check_names("topic", (name,), ALL_CONFIGS)
+    config = ALL_CONFIGS[name]
     return parse_as(config.type, config.check, name, text)
-
-
-def check_names(resource: str, names: Collection[str], known: Collection[str]) -> None:
-    """Raise ClientFault(INVALID_CONFIG) with Kafka's message, extended to all unknown names and their suggestions."""
-    if unknown := [name for name in names if name not in known]:
-        raise ClientFault(
-            ErrorCode.INVALID_CONFIG, f"Unknown {resource} config name: {with_suggestions(unknown, known)}"
-        )
-
-
-def parse_as(kind: ConfigType, check: Callable[[Value], None], name: str, text: str) -> Value:
-    """Like `parse`, for a config of any resource. `check` raises BadValue."""
-    try:
-        value = _PARSERS[kind](text.strip())
-        check(value)
-    except BadValue as error:
-        raise ClientFault(
-            ErrorCode.INVALID_CONFIG, f"Invalid value {text} for configuration {name}: {error}"
-        ) from error
-    return value
 
 
 def plain(name: str, text: str) -> str:
@@ -298,7 +226,7 @@ def validate(configs: Mapping[str, str], only: Collection[str] | None = None) ->
     stricter release never locks a topic.
     """
     changed = configs if only is None else only
-    check_names("topic", changed, TOPIC_CONFIGS)
+    check_names("topic", changed, ALL_CONFIGS)
     for name in changed:
         parse(name, configs[name])
     shortest, longest = value_of(configs, "min.compaction.lag.ms"), value_of(configs, "max.compaction.lag.ms")
@@ -315,42 +243,3 @@ def validate(configs: Mapping[str, str], only: Collection[str] | None = None) ->
             "Tiered Storage functionality is disabled in the broker. "
             "Topic cannot be configured with remote log storage.",
         )
-
-
-def _parse_boolean(text: str) -> bool:
-    if text.lower() not in ("true", "false"):
-        raise BadValue("Expected value to be either true or false")
-    return text.lower() == "true"
-
-
-def _parse_whole(text: str, high: int, kind: str) -> int:
-    value = int(text) if _WHOLE.fullmatch(text) and len(text) <= 20 else None
-    if value is None or not -high - 1 <= value <= high:
-        raise BadValue(f"Not a number of type {kind}")
-    return value
-
-
-def _parse_double(text: str) -> float:
-    if not _DECIMAL.fullmatch(text):
-        raise BadValue("Not a number of type DOUBLE")
-    return float(text.rstrip("fFdD"))
-
-
-def _parse_list(text: str) -> tuple[str, ...]:
-    """Parse a list and drop duplicates, as Kafka does. An empty string is an empty list; an empty item is refused."""
-    if not text:
-        return ()
-    words = tuple(dict.fromkeys(word.strip() for word in text.split(",")))
-    if "" in words:
-        raise BadValue("values must not be empty.")
-    return words
-
-
-_PARSERS: Final[Mapping[ConfigType, Callable[[str], Value]]] = {
-    _T.BOOLEAN: _parse_boolean,
-    _T.STRING: lambda text: text,
-    _T.INT: lambda text: _parse_whole(text, INT_MAX, "INT"),
-    _T.LONG: lambda text: _parse_whole(text, LONG_MAX, "LONG"),
-    _T.DOUBLE: _parse_double,
-    _T.LIST: _parse_list,
-}
