@@ -9,7 +9,16 @@ import time
 from pathlib import Path
 
 import pytest
-from commands.world import consume, produce, started
+from commands.world import automq, consume, produce, started
+from confluent_kafka.admin import (
+    AclBinding,
+    AclOperation,
+    AclPermissionType,
+    AdminClient,
+    NewTopic,
+    ResourcePatternType,
+    ResourceType,
+)
 
 _AT_THE_FIRST_REPORT = """
 import signal, sys
@@ -97,3 +106,25 @@ def test_no_line_is_sent_behind_a_record_that_failed_during_the_pause(tmp_path: 
         assert (sender.returncode, consume(broker, "t")) == (1, {0: "first"})
     finally:
         broker.stop()
+
+
+def test_a_denied_producer_id_is_reported_as_the_reason(tmp_path: Path) -> None:
+    rights = [
+        (ResourceType.TOPIC, "orders", AclOperation.DESCRIBE, AclPermissionType.ALLOW),
+        (ResourceType.TOPIC, "*", AclOperation.WRITE, AclPermissionType.DENY),
+        (ResourceType.BROKER, "kafka-cluster", AclOperation.IDEMPOTENT_WRITE, AclPermissionType.DENY),
+    ]
+    acls = [AclBinding(kind, name, ResourcePatternType.LITERAL, "User:*", "*", *rest) for kind, name, *rest in rights]
+    settings = {"authorizer.class.name": "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    broker = started(tmp_path, **settings)
+    try:
+        admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+        admin.create_topics([NewTopic("orders", 1)])["orders"].result(20)
+        for created in admin.create_acls(acls).values():
+            created.result(20)
+        ended = automq("produce", "orders", "--bootstrap-server", broker.bootstrap, text="one\n")
+    finally:
+        broker.stop()
+    assert ended.code == 1
+    assert "1 record was not acknowledged" in ended.err
+    assert "CLUSTER_AUTHORIZATION_FAILED" in ended.err

@@ -193,7 +193,7 @@ class _Sender:
     def send(self, lines: IO[bytes], separator: bytes | None, bar: Bar) -> None:
         """Send all lines, or stop at the first failure."""
         for number, line in enumerate(lines, 1):
-            self.ctrl_c.after(self._producer.poll, 0)  # a record may have failed while the input paused
+            self._serve(self._producer.poll, 0)  # a record may have failed while the input paused
             if self.failure is not None:
                 return
             text = line.removesuffix(b"\n").removesuffix(b"\r")
@@ -209,7 +209,7 @@ class _Sender:
 
     def finish(self) -> None:
         """Wait for the records in flight, in short steps so that Ctrl-C is handled."""
-        while self.ctrl_c.after(self._producer.flush, 0.2) > 0:
+        while self._serve(self._producer.flush, 0.2) > 0:
             continue
         self._ended = time.monotonic()
 
@@ -219,7 +219,7 @@ class _Sender:
         A second Ctrl-C ends the wait.
         """
         with suppress(KeyboardInterrupt):
-            if left := self.ctrl_c.after(self._producer.flush, 1.0):
+            if left := self._serve(self._producer.flush, 1.0):
                 click.echo(f"{left} still in flight; press Ctrl-C again to stop waiting", err=True)
             self.finish()
         self.failed += len(self._producer)
@@ -237,6 +237,14 @@ class _Sender:
             "records_per_s": self.records / seconds,
             "bytes_per_s": self.bytes / seconds,
         }
+
+    def _serve(self, serve: Callable[[float], int], timeout_s: float) -> int:
+        """Call the producer's `poll` or `flush`, and record a fatal error, such as a denied producer id, as the failure."""
+        try:
+            return self.ctrl_c.after(serve, timeout_s)
+        except library().KafkaException as error:
+            self.failure = self.failure or explain(self._cluster, error.args[0])
+            return len(self._producer)
 
     def _explain(self, error: Any, key: bytes | None, size: int) -> str:
         reason = explain(self._cluster, error)
@@ -262,7 +270,7 @@ class _Sender:
                 with translating_errors(self._cluster):
                     self._producer.produce(self._topic, value, key, on_delivery=delivered, **self._fixed)
             except BufferError:
-                self.ctrl_c.after(self._producer.poll, 0.1)
+                self._serve(self._producer.poll, 0.1)
                 if self.failure is not None:
                     return
             except Refused as refused:
