@@ -236,7 +236,7 @@ class Report(BaseModel):
     def from_metadata(cls, text: str | None) -> "Report | None":
         """Return the report in an offset's metadata, or None if it holds anything else."""
         try:
-            return cls.model_validate_json(text or "")
+            return cls.model_validate_json((text or "").rstrip("\0"))  # confluent-kafka appends a NUL
         except ValidationError:
             return None
 
