@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import click
-from automq_broker.contract import relay, stop_signals
+from automq_broker.contract import relay, stop_signals, tables
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import UP_LOCK_FILE
 from automq_broker.contract.zones import ZONE_HINT_KEY
@@ -22,7 +22,8 @@ from click.core import ParameterSource
 from automq_operator import loop
 from automq_operator.broker_api import BrokerApi
 from automq_operator.decide.model import FailoverPolicy, Policy
-from automq_operator.platforms.local import clock
+from automq_operator.platforms.local import clock, table_worker
+from automq_operator.platforms.local.companions import Companions, relays
 from automq_operator.platforms.local.fleet import Fleet
 from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import (
@@ -37,7 +38,6 @@ from automq_operator.platforms.local.layout import (
 from automq_operator.platforms.local.platform import LocalPlatform
 from automq_operator.platforms.local.processes import AUTOMQ
 from automq_operator.platforms.local.properties import BUCKET, LOG, PERSONAL, PLACES, is_for_one, key_of, split_setting
-from automq_operator.platforms.local.relays import Relays
 from automq_operator.platforms.local.shutdown import ClusterShutdown
 from automq_operator.report.screen import PlainReport, ScreenReport, say
 from automq_operator.spec.base import ZONES_MAX
@@ -58,6 +58,7 @@ Examples:
   automq up                         three brokers on 127.0.0.1:9092 to 9094, data in ./data
   automq up --brokers 5 --port 19092 --data /var/tmp/q
   automq up --zones 3               brokers in zones a, b and c, each with a relay
+  automq up --tables                also write topics to Iceberg tables in ./data/tables
   automq up --bucket 's3://my-bucket?region=eu-west-1' --wal s3     no disk at all
   automq up --set num.partitions=12 --set 1:broker.rack=a --set 2:broker.rack=b --set 3:broker.rack=b
   kill -9 $(pgrep -f $PWD/data/brokers/2/)     in another terminal, to watch a failover
@@ -76,6 +77,12 @@ Examples:
     "wants_relays",
     default=None,
     help="Run a relay beside each broker, which carries connections between zones through the bucket. Default: with --zones.",
+)
+@click.option(
+    "--tables",
+    "has_tables",
+    is_flag=True,
+    help=f"Run a worker that writes each topic with {tables.ENABLE}=true to an Iceberg table in DATA/tables.",
 )
 @click.option(
     "--data",
@@ -121,6 +128,7 @@ def command(
     brokers: int,
     zones: int | None,
     wants_relays: bool | None,
+    has_tables: bool,
     data: Path,
     bucket: str | None,
     wal: str,
@@ -138,6 +146,8 @@ def command(
     Exit codes: 0 every WAL is flushed; 1 failed, or a broker's WAL is not flushed and must be kept.
     """
     _check_zones(zones, brokers, wants_relays)
+    if has_tables and not table_worker.is_installed():
+        raise click.ClickException(tables.INSTALL_HINT)
     for setting in settings:
         _check_setting(setting, brokers)
     kind = ("s3.wal.path=s3",) if wal == "s3" else ()
@@ -159,6 +169,7 @@ def command(
                 named=named,
                 zones=zones or 0,
                 has_relays=zones is not None and wants_relays is not False,
+                has_tables=has_tables,
             )
         except (PortTakenError, PortsUnknownError, RunsElsewhereError) as error:
             raise click.ClickException(str(error)) from None
@@ -169,6 +180,7 @@ def command(
         if (first := layout.ports[1].kafka) != DEFAULT_PORT:
             say(f"clients need --bootstrap-server 127.0.0.1:{first}: by default they connect to port {DEFAULT_PORT}")
         _describe_zones(layout)
+        _describe_tables(layout)
         code = asyncio.run(_run(layout))
     raise SystemExit(code)
 
@@ -190,6 +202,15 @@ def _describe_zones(layout: Layout) -> None:
     say(f"a client names its zone in its id: client.id=my-app&{ZONE_HINT_KEY}={ZONE_NAMES[0]}")
     if layout.has_relays:
         say(f"it then reaches other zones through a relay, unless the id also has &{relay.OPT_OUT}")
+
+
+def _describe_tables(layout: Layout) -> None:
+    """Print where the tables are, and how a topic gets one."""
+    if layout.tables_port:
+        folder = layout.data / tables.LOCAL_WAREHOUSE / tables.DEFAULT_NAMESPACE
+        say(f"topics with {tables.ENABLE}=true become Iceberg tables in {folder}")
+        log = table_worker.table_worker(layout).log
+        say(f"table worker: log in {log}, metrics at http://127.0.0.1:{layout.tables_port}/metrics")
 
 
 def _named_places(bucket: str | None) -> frozenset[str]:
@@ -305,7 +326,7 @@ async def _run(layout: Layout) -> int:
     api = BrokerApi(layout.admin_pages, token="")  # the platform reads the token on each poll
     fleet = Fleet(layout, api, ended)
     platform = LocalPlatform(layout, fleet, api)
-    relays = Relays(layout)
+    relaying, writing = Companions(relays(layout)), Companions([table_worker.table_worker(layout)])
     forced = _on_signals(stop)
     console = f"http://127.0.0.1:{layout.ports[1].admin}"
     heading = f"Console {console}   Kafka {layout.bootstrap}   data {layout.data}   Ctrl-C stops"
@@ -316,15 +337,18 @@ async def _run(layout: Layout) -> int:
             ),
             name="operator",
         )
-        relaying = asyncio.create_task(relays.run(reporter.say), name="relays")
+        companions = [asyncio.create_task(each.run(reporter.say), name="companions") for each in (relaying, writing)]
         stopping = asyncio.create_task(stop.wait(), name="stop")
         await asyncio.wait({reconciling, stopping}, return_when=asyncio.FIRST_COMPLETED)
-        stopping.cancel()
-        reconciling.cancel()
-        relaying.cancel()
-        await asyncio.gather(reconciling, relaying, return_exceptions=True)
+        for task in (stopping, reconciling, *companions):
+            task.cancel()
+        await asyncio.gather(reconciling, *companions, return_exceptions=True)
+    if layout.tables_port:
+        say("stopping the table worker, which commits the rows that it has read")
+    # ORDER: the worker needs the brokers to publish its last offsets.
+    await writing.stop(forced)
     shutdown = ClusterShutdown(layout, fleet, await platform.look_last(), forced)
-    _, unflushed = await asyncio.gather(relays.stop(), shutdown.run(api))
+    _, unflushed = await asyncio.gather(relaying.stop(), shutdown.run(api))
     _warn_of_unflushed(unflushed, layout.data)
     return 1 if unflushed else 0
 

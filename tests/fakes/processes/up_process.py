@@ -113,10 +113,10 @@ class UpProcess:
         self.process.kill()
 
     def end_leftovers(self) -> None:
-        """SIGKILL every broker and relay that still holds its lock: a test that failed must not leave a cluster behind."""
+        """SIGKILL every process of the cluster that still holds its lock: a failed test must not leave a cluster behind."""
         if self.process is not None:
             self.process.kill()  # it would start them again
-        for lock in self.data.glob("brokers/*/*.lock"):
+        for lock in (*self.data.glob("brokers/*/*.lock"), self.data / "up" / "tables.lock"):
             process = find(lock, lock)
             if process is not None:
                 process.signal(signal.SIGKILL)

@@ -5,5 +5,6 @@ An unresponsive process is only suspected. Brokers outlive a killed `automq up`,
 locks.
 
 `platform` implements loop.Platform on top of `fleet` and `processes`. `layout`, `properties`, `generated_files`,
-`known_clusters` and `data_directory` manage the data directory, and `shutdown` shuts the cluster down.
+`known_clusters` and `data_directory` manage the data directory, and `shutdown` shuts the cluster down. `companions` runs
+the relays and the `table_worker`.
 """

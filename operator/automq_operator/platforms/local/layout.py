@@ -1,9 +1,10 @@
 """The data directory of `automq up`: a directory for each broker, the secrets, the ports and the cluster's addresses.
 
 cluster.json  admin.token        for `automq cluster` and other commands
-up/           up.lock  ports.json  memory.json  clusters.json  inter-broker.secret  adopters/
+up/           up.lock  ports.json  memory.json  clusters.json  inter-broker.secret  adopters/  tables.lock  tables.log
 brokers/N/    server.properties  process.lock  broker.log  wal/  relay.lock  relay.log
 bucket/       unless another bucket is named
+tables/       catalog.db  warehouse/, with --tables
 """
 
 import hashlib
@@ -18,7 +19,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from automq_broker.contract import relay
+from automq_broker.contract import relay, tables
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 from automq_broker.contract.text import utf8_of
@@ -84,6 +85,8 @@ class Layout:
     zones: int = 0
     """The number of zones over which the brokers are spread in turn; 0 if they have no zones."""
     has_relays: bool = False
+    tables_port: int = 0
+    """The port of the table worker's metrics; 0 without a worker."""
 
     def zone_of(self, node_id: int) -> str:
         """Return a broker's zone, or "" if it has none."""
@@ -190,6 +193,7 @@ def lay_out(
     named: frozenset[str] = frozenset(),
     zones: int = 0,
     has_relays: bool = False,
+    has_tables: bool = False,
 ) -> Layout:
     """Choose ports, create secrets and write every broker's properties file.
 
@@ -210,6 +214,7 @@ def lay_out(
         named=named,
         zones=zones,
         has_relays=has_relays,
+        tables_port=_free_port(tables.PORT, _all_of(known)) if has_tables else 0,
         left_out={node_id: each for node_id, each in known.items() if node_id not in ports},
     )
     if not any(_running(data, node_id) for node_id in known):
@@ -323,11 +328,15 @@ def _choose_ports(data: Path, brokers: int, asked: _First, *, has_relays: bool) 
         elif node_id not in running:
             known[node_id] = _choose_again(node_id, asked, known[node_id], taken)
     if has_relays:
-        taken |= {number for each in known.values() for number in asdict(each).values()}
+        taken |= _all_of(known)
         for node_id in range(1, brokers + 1):
             known[node_id] = _with_relay_ports(known[node_id], taken)
     write_whole(path, json.dumps({node: _as_dict(each) for node, each in known.items()}, indent=2))
     return known
+
+
+def _all_of(known: Mapping[int, Ports]) -> set[int]:
+    return {number for each in known.values() for number in asdict(each).values()}
 
 
 def _with_relay_ports(ports: Ports, taken: set[int]) -> Ports:
