@@ -4,6 +4,7 @@
 #   zones: [eu-central-1a, eu-central-1b]
 #   wal: {storageClassName: gp3, size: 10Gi}
 #   relay: {enabled: true}
+#   tables: {catalog: {uri: https://catalog.example.com, secret: catalog}}
 #   autoscaling: {mode: Watermark, minReplicas: 3, maxReplicas: 12}
 #   security: {tls: {issuerRef: {name: company-ca, kind: ClusterIssuer}}, authorization: {}}
 

@@ -30,6 +30,10 @@ brokerImage:
   # -- Tag of the broker image for new clusters without `spec.version`. If empty, the chart's appVersion is used.
   tag: ""
 
+# -- Full name of the table worker's image, for clusters without `spec.tables.image`. If empty, it is `brokerImage` with
+# `tables` in place of `broker`, as `make images push` names it.
+tablesImage: ""
+
 # -- Pull Secrets of the operator, the console and the uninstall check. Each AutoMQCluster names its own in
 # `spec.brokers.template.imagePullSecrets`.
 imagePullSecrets: []

@@ -94,6 +94,7 @@ def from_nothing(resource: dict[str, Any], settings: Settings) -> list[str]:
     installation = Installation(
         image_repository=settings.image_repository,
         version=settings.version,
+        tables_image=settings.default_tables_image,
         namespace=settings.namespace,
         dynamic_configs=DYNAMIC_CONFIGS,
     )

@@ -38,6 +38,7 @@ NAMESPACE: Final = Kind("v1", "Namespace", "namespaces", is_namespaced=False)
 NODE: Final = Kind("v1", "Node", "nodes", is_namespaced=False)
 EVENT: Final = Kind("events.k8s.io/v1", "Event", "events")
 STATEFUL_SET: Final = Kind("apps/v1", "StatefulSet", "statefulsets")
+DEPLOYMENT: Final = Kind("apps/v1", "Deployment", "deployments")
 DISRUPTION_BUDGET: Final = Kind("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets")
 NETWORK_POLICY: Final = Kind("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies")
 ATTACHMENT: Final = Kind("storage.k8s.io/v1", "VolumeAttachment", "volumeattachments", is_namespaced=False)
@@ -66,12 +67,13 @@ MANIFEST_KINDS: Final = (
     DISRUPTION_BUDGET,
     STATEFUL_SET,
 )
-"""The kinds that every cluster's manifests contain. POD_MONITOR, CERTIFICATE and TLS_ROUTE are optional additions."""
+"""The kinds that every cluster's manifests contain. Some have POD_MONITOR, CERTIFICATE, TLS_ROUTE, DEPLOYMENT or USER too."""
 
 KINDS: Final = {
     each.kind: each
     for each in (
         *MANIFEST_KINDS,
+        DEPLOYMENT,
         POD,
         SECRET,
         CLAIM,

@@ -12,6 +12,8 @@ PREFIX: Final = "automq.io"
 FIELD_MANAGER: Final = "automq-operator"
 LOADED_IMAGE: Final = "automq/broker"
 """The default repository of the brokers' image. It names an image that was loaded onto the nodes."""
+LOADED_TABLES_IMAGE: Final = "automq/tables"
+"""The same for the table worker's image."""
 FINALIZER: Final = f"{PREFIX}/stop-brokers"
 """Finalizer of an AutoMQCluster. Only the reconcile loop adds and removes it; kopf adds no finalizer."""
 POD_FINALIZER: Final = f"{PREFIX}/see-its-end"
@@ -99,6 +101,7 @@ RELAY_ADMIN_PORT: Final = 9645
 RELAY_ADMIN_PORT_NAME: Final = "relay-admin"
 RELAY_PORT: Final = 9646
 """The port on which a relay accepts other relays and the brokers."""
+TABLES_PORT: Final = 9647
 RELAY_PORTS_PER_LISTENER: Final = 1000
 RELAY_CLIENT_PORTS: Final = range(20_000, 28_000)
 """The ports on which a relay accepts clients. They are enough for the eight listeners that a cluster may have."""
@@ -106,6 +109,7 @@ RELAY_CLIENT_PORTS: Final = range(20_000, 28_000)
 CONTAINER: Final = "broker"
 ADOPTER: Final = "adopter"
 RELAY: Final = "relay"
+TABLES: Final = "tables"
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 CLAIM: Final = "wal"
 USER_ID: Final = 65532
@@ -116,6 +120,10 @@ TLS_DIR: Final = "/etc/automq/tls"
 TLS_VOLUME: Final = "automq-tls"
 OAUTH_DIR: Final = "/etc/automq/oauth"
 AWS_DIR: Final = "/etc/automq/aws"
+KAFKA_DIR: Final = "/etc/automq/kafka"
+"""The table worker's Kafka client settings."""
+TABLES_DIR: Final = "/etc/automq/tables"
+"""The table worker's files for the catalog, the warehouse and the Schema Registry."""
 DATA_DIR: Final = "/var/lib/automq"
 WAL_DIR: Final = "/var/lib/automq-wal"
 WAL_DEVICE: Final = "/dev/wal"
@@ -163,6 +171,11 @@ def adopter_selector(cluster: str) -> dict[str, str]:
     return selector(cluster) | {"app.kubernetes.io/component": ADOPTER}
 
 
+def table_worker_selector(cluster: str) -> dict[str, str]:
+    """Return the labels of the table worker's pods. They have another name label, so the operator's pod watch skips them."""
+    return {NAME_LABEL: "automq-tables", INSTANCE_LABEL: cluster, "app.kubernetes.io/component": TABLES}
+
+
 def labels(cluster: str) -> dict[str, str]:
     """Return the labels that every object of the cluster has."""
     return {
@@ -187,6 +200,12 @@ def cluster_named_by(resource: Mapping[str, Any]) -> tuple[str, str]:
     metadata = resource["metadata"]
     given = metadata.get("labels") or {}
     return str(given.get(CLUSTER_NAMESPACE_LABEL) or metadata.get("namespace", "")), str(given.get(CLUSTER_LABEL, ""))
+
+
+def is_part_of_cluster(resource: Mapping[str, Any]) -> bool:
+    """Whether the operator created this AutoMQUser for an AutoMQCluster's own use."""
+    given = resource["metadata"].get("labels") or {}
+    return labels(given.get(CLUSTER_LABEL, "")).items() <= given.items()
 
 
 def is_orphan(obj: Mapping[str, Any], given: Mapping[str, str]) -> bool:
@@ -298,12 +317,22 @@ def authorities(cluster: str) -> str:
 
 def is_loaded_image(image: str) -> bool:
     """Whether the image must not be pulled: a runtime would ask Docker Hub, where the name does not belong to the project."""
-    return image.partition("@")[0].partition(":")[0] == LOADED_IMAGE
+    return image.partition("@")[0].partition(":")[0] in (LOADED_IMAGE, LOADED_TABLES_IMAGE)
 
 
 def service_account(cluster: str) -> str:
     """Return the name of the ServiceAccount of the brokers and adopters."""
     return f"{cluster}-broker"
+
+
+def table_worker(cluster: str) -> str:
+    """Return the name of the table worker's Deployment, ServiceAccount, AutoMQUser and Kafka user."""
+    return f"{cluster}-{TABLES}"
+
+
+def table_worker_monitor(cluster: str) -> str:
+    """Return the name of the table worker's PodMonitor. The brokers' has the cluster's name, which never has a dot."""
+    return f"{cluster}.{TABLES}"
 
 
 def config_file(node_id: int | str) -> str:

@@ -57,6 +57,7 @@ def platform_of(
             image_repository=settings.image_repository,
             version=settings.version,
             namespace=settings.namespace,
+            tables_image=settings.default_tables_image,
             adopter_priority_class=settings.adopter_priority_class,
             monitoring_labels=settings.monitoring_labels,
             dynamic_configs=DYNAMIC_CONFIGS,

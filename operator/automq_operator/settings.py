@@ -34,6 +34,8 @@ class Settings(BaseModel):
     """The broker image without its tag."""
     version: str = metadata.version("automq")
     """The broker image tag for resources that specify none."""
+    tables_image: str = ""
+    """The table worker's image for resources that specify none. If empty, it follows from the broker image."""
     adopter_priority_class: str = ""
     """The PriorityClass of adopter pods, with preemptionPolicy Never. Empty if none could be created."""
     monitoring_labels: Json[dict[str, str]] = Field(default_factory=dict)
@@ -45,6 +47,13 @@ class Settings(BaseModel):
     """
     port: int = Field(default=8080, ge=1, le=65535)
     """The port that serves /healthz and /metrics."""
+
+    @property
+    def default_tables_image(self) -> str:
+        """The table worker's image: the given one, or else the one that `make push` puts beside the broker image."""
+        parent, _, name = self.image_repository.rpartition("/")
+        repository = f"{parent}/{names.TABLES}" if parent and name == names.CONTAINER else names.LOADED_TABLES_IMAGE
+        return self.tables_image or f"{repository}:{self.version}"
 
     @property
     def namespaces(self) -> tuple[str, ...]:

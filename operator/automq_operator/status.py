@@ -189,7 +189,8 @@ class AutoMQClusterStatus(_Part):
 
     Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable, WALRetained,
     VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
-    ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady.
+    ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady,
+    and one with spec.tables has TablesReady.
     """
 
 

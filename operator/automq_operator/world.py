@@ -446,6 +446,8 @@ class World:
     """A description of what the platform waits for before brokers can start or be reached."""
     listener_problem: str = ""
     """Why a listener for clients outside is not set up as the resource asks, as "Reason: message"."""
+    table_worker_problem: str | None = None
+    """Why the table worker does not run, as "Reason: message"; "" if it runs; None if the cluster has none."""
     held: str = ""
     """Why nothing may be changed: the cluster is paused, or its bucket belongs to another resource."""
     is_ending: bool = False

@@ -30,6 +30,7 @@ WIDE: Object = {
     "zones": ["eu-central-1a", "eu-central-1b"],
     "clientZones": {"podRanges": False, "subnets": [{"zone": "eu-central-1a", "cidrs": ["10.0.0.0/19"]}]},
     "relay": {"enabled": True, "resources": {"requests": {"cpu": 1}}, "s3": {"bucket": "orders-relay"}},
+    "tables": {"catalog": {"uri": "https://lake.example", "secret": "catalog"}, "namespaces": ["analytics"]},
     "wal": {"storageClassName": "gp3", "size": "20Gi", "retain": {"whenScaled": "Retain"}},
     "storage": {"s3": {"bucket": "orders-kafka", "prefix": "kafka/orders", "region": "eu-central-1"}},
     "listeners": [

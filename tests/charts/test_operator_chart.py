@@ -117,6 +117,7 @@ OTHER_VALUES: dict[str, Any] = {
     "brokerImage.registry": "registry.example",
     "brokerImage.repository": "other/broker",
     "brokerImage.tag": "7",
+    "tablesImage": "registry.example/tables:7",
     "imagePullSecrets": [{"name": "registry"}],
     "watchNamespaces": ["shop"],
     "applicationNamespaces": ["web"],
@@ -221,12 +222,13 @@ IN_NAMESPACES = {
     "automq.io/automqclusters/finalizers": "update",
     "automq.io/automqtopics": "list patch watch",
     "automq.io/automqtopics/status": "patch",
-    "automq.io/automqusers": "list patch watch",
+    "automq.io/automqusers": SHAPED,
     "automq.io/automqusers/status": "patch",
     "automq.io/automqlinks": "list watch",
     "automq.io/automqlinks/status": "patch",
     "/pods": "create delete get list watch",
     "apps/statefulsets": "create list patch watch",
+    "apps/deployments": SHAPED,
     "/configmaps": SHAPED,
     "/services": SHAPED,
     "/serviceaccounts": SHAPED,
@@ -281,7 +283,10 @@ def test_an_application_namespace_gets_a_role_for_topics_users_and_secrets_only(
     roles = {each["metadata"]["namespace"]: rights(each) for each in found if each["kind"] == "Role"}
     assert roles["a"] == IN_NAMESPACES
     claims = {key: each for key, each in IN_NAMESPACES.items() if "automqtopics" in key or "automqusers" in key}
-    assert roles["web"] == claims | {"/secrets": "create get patch", "events.k8s.io/events": "create"}
+    assert roles["web"] == claims | {"automq.io/automqusers": "list patch watch"} | {
+        "/secrets": "create get patch",
+        "events.k8s.io/events": "create",
+    }
     assert sorted(each["metadata"]["namespace"] for each in found if each["kind"] == "RoleBinding") == sorted(roles)
     container = one(found, "Deployment")["spec"]["template"]["spec"]["containers"][0]
     settings = settings_from({each["name"]: each["value"] for each in container["env"] if "value" in each})
@@ -364,6 +369,9 @@ class RecordingKubeApi(FakeKubeApi):
         return True
 
 
+LAKE = {"catalog": {"uri": "https://lake.example"}}
+
+
 def a_long_life() -> set[tuple[str, str]]:
     """Return every API call of an operator whose cluster is created with its own CA, scales, loses a node and is deleted."""
     api = RecordingKubeApi()
@@ -397,6 +405,10 @@ def a_long_life() -> set[tuple[str, str]]:
         claims.apply("payments", **({"deletionPolicy": "Delete"} if reconciler_type is TopicReconciler else {}))
         claims.reconcile()
     Links(world=world).linked()
+    scram = [{"name": "client", "port": 9092, "authentication": ["ScramSha512"]}]
+    for listeners, tables in ((None, LAKE), (scram, LAKE), (scram, None)):
+        world.change(tables=tables, **({"listeners": listeners} if listeners else {}))
+        world.run(reconciler, 2)
     world.api.remove(world.resource)
     world.run(reconciler, 40)
     asyncio.run(a_lease(api))

@@ -136,6 +136,11 @@ WRONG = [
     ({"relay": {}, "listeners": [{"name": "a", "type": "LoadBalancer"}]}, "relay needs a listener of type Internal"),
     ({"relay": {}, "listeners": [{"name": "a", "port": 21000}]}, "reserved for the relay"),
     ({"clientZones": {"subnets": [{"zone": "a", "cidrs": ["10.0.0.0"]}]}}, "'10.0.0.0' does not match"),
+    ({"tables": {"catalog": {"uri": "sqlite:///lake.db"}}}, "'sqlite:///lake.db' does not match"),
+    ({"tables": {"catalog": {"uri": "https://me:secret@lake"}}}, "@lake' does not match"),
+    ({"tables": {"catalog": {"uri": "https://lake", "properties": {"token": "t"}}}}, "properties has a secret"),
+    ({"tables": {"catalog": {"uri": "https://lake"}, "s3": {"endpoint": "http://s3"}}}, "needs tables.s3.region"),
+    ({"tables": {"catalog": {"uri": "https://lake"}, "namespaces": ["a b"]}}, "'a b' does not match"),
 ]
 
 

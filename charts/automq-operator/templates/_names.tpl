@@ -86,6 +86,10 @@ env:
     value: {{ ternary .Values.brokerImage.repository (printf "%s/%s" .Values.brokerImage.registry .Values.brokerImage.repository) (empty .Values.brokerImage.registry) | quote }}
   - name: AUTOMQ_OPERATOR_VERSION
     value: {{ default .Chart.AppVersion .Values.brokerImage.tag | quote }}
+  {{- with .Values.tablesImage }}
+  - name: AUTOMQ_OPERATOR_TABLES_IMAGE
+    value: {{ . | quote }}
+  {{- end }}
   - name: AUTOMQ_OPERATOR_ADOPTER_PRIORITY_CLASS
     value: {{ include "automq-operator.priorityClass" . | quote }}
   - name: AUTOMQ_OPERATOR_INTERVAL_SECONDS

@@ -11,6 +11,9 @@
 - apiGroups: [automq.io]
   resources: [automqtopics, automqusers]
   verbs: [list, watch, patch]
+- apiGroups: [automq.io]  # the table worker's user
+  resources: [automqusers]
+  verbs: [create, delete]
 - apiGroups: [automq.io]
   resources: [automqlinks]
   verbs: [list, watch]
@@ -26,6 +29,9 @@
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [list, watch, create, patch]
+- apiGroups: [apps]  # the table worker
+  resources: [deployments]
+  verbs: [list, watch, create, patch, delete]
 - apiGroups: [""]
   resources: [configmaps, services, serviceaccounts]
   verbs: [list, watch, create, patch, delete]

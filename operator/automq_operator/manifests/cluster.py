@@ -23,6 +23,8 @@ class Installation:
 
     image_repository: str
     version: str
+    tables_image: str = ""
+    """The table worker's image, with its tag."""
     namespace: str = ""
     adopter_priority_class: str = ""
     """PriorityClass with preemptionPolicy Never; "" in installations that may not make one."""
@@ -98,6 +100,8 @@ class Cluster:
     """True while the spec turns the relay on, but the brokers' release may not have it (observe.zone_traffic)."""
     has_relay_pods: bool = False
     """Whether a pod runs a relay, as pods do until their turn in the rollout that turns it off."""
+    served_ports: frozenset[str] = frozenset()
+    """The names of the ports that all broker pods have. A new listener is among them only after the rollout."""
 
     @property
     def relay(self) -> Relay | None:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from automq_operator import names
-from automq_operator.manifests import brokers, certificates, config, policies, routes, services
+from automq_operator.manifests import brokers, certificates, config, policies, routes, services, table_worker
 from automq_operator.manifests.cluster import Cluster, Manifest
 
 
@@ -45,7 +45,7 @@ def manifests(cluster: Cluster, existing: Mapping[str, RetainedFields] | None = 
                 former_placement=kept.former_placement,
             )
         )
-    return found
+    return [*found, *table_worker.manifests(cluster)]
 
 
 def internal_secret(cluster: Cluster, secret: str, token: str) -> Manifest:

@@ -62,7 +62,12 @@ def revision(cluster: Cluster) -> str:
 def account_digest(cluster: Cluster) -> str:
     """Return a digest of the ServiceAccount's annotations, or "" if it has none."""
     annotations = cluster.spec.brokers.template.service_account.annotations
-    return config.digest(json.dumps(annotations, sort_keys=True)) if annotations else ""
+    return digest_of(annotations) if annotations else ""
+
+
+def digest_of(annotations: dict[str, str]) -> str:
+    """Return the value of names.ACCOUNT for a ServiceAccount with these annotations."""
+    return config.digest(json.dumps(annotations, sort_keys=True))
 
 
 def _template(cluster: Cluster) -> Manifest:
@@ -97,7 +102,17 @@ def pod_defaults(cluster: Cluster) -> Manifest:
     """Return the pod spec fields that brokers and adopters share."""
     given = cluster.spec.brokers.template
     return {
-        "serviceAccountName": names.service_account(cluster.name),
+        **restricted_pod(names.service_account(cluster.name)),
+        **({"imagePullSecrets": given.image_pull_secrets} if given.image_pull_secrets else {}),
+        "nodeSelector": given.node_selector,
+        **({"tolerations": given.tolerations} if given.tolerations else {}),
+    }
+
+
+def restricted_pod(account: str) -> Manifest:
+    """Return the fields of a pod spec that runs as a non-root user, with this ServiceAccount but without its API token."""
+    return {
+        "serviceAccountName": account,
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
         "securityContext": {
@@ -108,9 +123,6 @@ def pod_defaults(cluster: Cluster) -> Manifest:
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        **({"imagePullSecrets": given.image_pull_secrets} if given.image_pull_secrets else {}),
-        "nodeSelector": given.node_selector,
-        **({"tolerations": given.tolerations} if given.tolerations else {}),
     }
 
 
@@ -214,13 +226,21 @@ def _broker(cluster: Cluster) -> Manifest:
             {"name": "admin", "containerPort": names.ADMIN_PORT},
         ],
         "resources": cluster.resources,
-        # Startup and liveness probes check only the event loop, so neither a bucket outage nor a recovery kills a
-        # broker.
+        **probes(),
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        **added,
+    }
+
+
+def probes() -> Manifest:
+    """Return a container's probes of its port `admin`.
+
+    Startup and liveness probes check only the event loop, so neither a bucket outage nor a recovery kills the process.
+    """
+    return {
         "startupProbe": _probe("/healthz", period_s=2, failures=60),
         "livenessProbe": _probe("/healthz", period_s=10, failures=6),
         "readinessProbe": _probe("/readyz", period_s=3, failures=2),
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        **added,
     }
 
 

@@ -1,4 +1,4 @@
-"""The PodDisruptionBudget, ServiceAccount, NetworkPolicies and PodMonitor of a cluster's brokers."""
+"""The PodDisruptionBudget, ServiceAccounts, NetworkPolicies and PodMonitors of a cluster's brokers and table worker."""
 
 from automq_operator import names
 from automq_operator.manifests.cluster import Cluster, Manifest
@@ -25,9 +25,14 @@ def disruption_budget(cluster: Cluster) -> Manifest:
 
 
 def service_account(cluster: Cluster) -> Manifest:
-    """Return the brokers' ServiceAccount. It mounts no token; cloud providers inject what its annotations ask for."""
-    metadata = cluster.metadata(names.service_account(cluster.name))
+    """Return the brokers' ServiceAccount."""
     annotations = cluster.spec.brokers.template.service_account.annotations
+    return service_account_named(cluster, names.service_account(cluster.name), annotations)
+
+
+def service_account_named(cluster: Cluster, name: str, annotations: dict[str, str]) -> Manifest:
+    """Return a ServiceAccount. It mounts no token; cloud providers inject what its annotations ask for."""
+    metadata = cluster.metadata(name)
     metadata |= {"annotations": annotations} if annotations else {}
     return {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata, "automountServiceAccountToken": False}
 
@@ -53,6 +58,12 @@ def network_policies(cluster: Cluster) -> list[Manifest]:
         _policy(cluster, names.CONTAINER, names.selector(cluster.name), brokers),
         _policy(cluster, names.ADOPTER, names.adopter_selector(cluster.name), []),
     ]
+
+
+def table_worker_policy(cluster: Cluster) -> Manifest:
+    """Return the table worker's NetworkPolicy. Its only port is open to those who may reach the brokers' admin port."""
+    metrics = {"from": _admin_peers(cluster, []), "ports": [_port(names.TABLES_PORT)]}
+    return _policy(cluster, names.TABLES, names.table_worker_selector(cluster.name), [metrics])
 
 
 def _has_relays(cluster: Cluster) -> bool:
@@ -88,21 +99,30 @@ def _port(number: int) -> Manifest:
 
 
 def pod_monitor(cluster: Cluster) -> Manifest:
-    """The PodMonitor for all brokers. The operator finds it by its own labels, so those cannot be overridden."""
+    """Return the PodMonitor for all brokers and their relays."""
+    endpoints = [{"port": "admin", "path": "/metrics"}]
+    relays = [_with_own_job(cluster, names.RELAY_ADMIN_PORT_NAME, names.RELAY)] if _has_relays(cluster) else []
+    return _monitor(cluster, cluster.name, names.selector(cluster.name), [*endpoints, *relays])
+
+
+def table_worker_monitor(cluster: Cluster) -> Manifest:
+    """Return the table worker's PodMonitor."""
+    name, selector = names.table_worker_monitor(cluster.name), names.table_worker_selector(cluster.name)
+    return _monitor(cluster, name, selector, [_with_own_job(cluster, "admin", names.TABLES)])
+
+
+def _monitor(cluster: Cluster, name: str, selector: dict[str, str], endpoints: list[Manifest]) -> Manifest:
+    """Return a PodMonitor. The operator finds it by its own labels, so those cannot be overridden."""
     labels = {**cluster.installation.monitoring_labels, **cluster.spec.monitoring.labels, **names.labels(cluster.name)}
     return {
         "apiVersion": "monitoring.coreos.com/v1",
         "kind": "PodMonitor",
-        "metadata": cluster.metadata(cluster.name, labels),
-        "spec": {
-            "selector": {"matchLabels": names.selector(cluster.name)},
-            "podMetricsEndpoints": [{"port": "admin", "path": "/metrics"}, *_relay_endpoints(cluster)],
-        },
+        "metadata": cluster.metadata(name, labels),
+        "spec": {"selector": {"matchLabels": selector}, "podMetricsEndpoints": endpoints},
     }
 
 
-def _relay_endpoints(cluster: Cluster) -> list[Manifest]:
-    """Return the relays' endpoint. It has its own job, or alerts and dashboards would count each relay as a broker."""
-    job = {"action": "replace", "targetLabel": "job", "replacement": f"{cluster.namespace}/{cluster.name}/relay"}
-    endpoint = {"port": names.RELAY_ADMIN_PORT_NAME, "path": "/metrics", "relabelings": [job]}
-    return [endpoint] if _has_relays(cluster) else []
+def _with_own_job(cluster: Cluster, port: str, suffix: str) -> Manifest:
+    """Return an endpoint with its own job label, or alerts and dashboards would count each of its targets as a broker."""
+    job = {"action": "replace", "targetLabel": "job", "replacement": f"{cluster.namespace}/{cluster.name}/{suffix}"}
+    return {"port": port, "path": "/metrics", "relabelings": [job]}

@@ -19,7 +19,7 @@ from automq_operator.manifests.pods import GRACE_S, account_digest, grace_s, rev
 from automq_operator.observe.api.ownership import is_left_behind
 from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.brokers.cluster_id import configured_id
-from automq_operator.observe.pods.brokers import node_id_of
+from automq_operator.observe.pods.brokers import common_ports, node_id_of
 from automq_operator.observe.pods.cpu_request import millicores
 from automq_operator.observe.pods.scheduling import former_placement
 from automq_operator.observe.secrets.certificates import trusted_by_clients
@@ -166,6 +166,7 @@ def cluster_of(look: Snapshot, installation: Installation, memory: Memory) -> Cl
         authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
         needed_millicores=millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0,
         has_relay_pods=any(relay.is_in(each["spec"]) for each in look.pods),
+        served_ports=frozenset(common_ports(look.pods)),
     )
     cluster = _as_it_runs(replace(cluster, is_relay_withheld=is_relay_withheld(look, cluster)), look)
     return replace(cluster, cluster_id=configured_id(look, cluster))

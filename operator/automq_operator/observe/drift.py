@@ -20,6 +20,7 @@ from automq_operator.observe.listeners.retained_ports import with_former_ports
 from automq_operator.observe.pods.brokers import certificate_secrets, node_id_of
 from automq_operator.observe.secrets import rotation
 from automq_operator.observe.secrets.certificates import stale_certificates
+from automq_operator.observe.table_worker import without_premature
 from automq_operator.quantity import size_bytes
 from automq_operator.world import StaleObject
 
@@ -31,7 +32,7 @@ def wanted_objects(look: Snapshot, cluster: Cluster) -> list[Manifest]:
     found = with_former_ports(manifests(cluster, existing_of(look, cluster)), look, cluster)
     # SAFETY: a route to a Service that belongs to another cluster would expose that cluster.
     found = [each for each in found if each["kind"] != "TLSRoute" or each["metadata"]["name"] not in look.taken]
-    found = with_existing_classes(found, look)
+    found = without_premature(with_existing_classes(found, look), look, cluster)
     found = guarded(found, look, cluster) + older_configurations(look, cluster, _used(look))
     if unknown_addresses(cluster):
         return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]

@@ -21,5 +21,12 @@ def is_ready(node: Object | None) -> bool:
     return bool(condition(node, "Ready").get("status") == "True")
 
 
+def is_rolled_out(deployment: Object) -> bool:
+    """Whether the Deployment's only pod has the current template and is ready."""
+    status = deployment.get("status") or {}
+    is_current = status.get("observedGeneration") == deployment["metadata"].get("generation")
+    return is_current and all(status.get(each) == 1 for each in ("replicas", "updatedReplicas", "readyReplicas"))
+
+
 def node_name(pod: Object) -> str:
     return str(pod.get("spec", {}).get("nodeName") or "")

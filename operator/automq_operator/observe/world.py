@@ -17,6 +17,7 @@ from automq_operator.manifests import zones
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.manifests.config import dynamic, unknown_addresses
 from automq_operator.manifests.pods import revision
+from automq_operator.observe import table_worker
 from automq_operator.observe.api.autoscalers import refusal
 from automq_operator.observe.api.events import missing, refused, unprovided
 from automq_operator.observe.api.snapshot import Snapshot
@@ -112,6 +113,7 @@ def world_of(
         is_ending=ends,
         waits="" if ends else _awaited(look, cluster),
         listener_problem="" if ends else listener_problem(look, cluster),
+        table_worker_problem=None if ends else table_worker.problem(look, cluster),
         rolls_downwards=True,
         unplaced=_unplaced(look, waited),
         stateful_sets=tuple(stateful_set_of(look, each) for each in look.stateful_sets),

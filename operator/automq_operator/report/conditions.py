@@ -31,7 +31,7 @@ class ConditionValue:
 
 
 def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: float) -> list[ConditionValue]:
-    """Return the seven conditions that are always present, followed by those that are present only while true."""
+    """Return the seven conditions that are always present, followed by those that are present only at times."""
     down = not_serving(world, now)
     recovering = [each for each in planned.memory.recoveries if not each.is_done]
     moves = _why_progressing(world, planned)
@@ -45,7 +45,16 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: f
         ConditionValue("ReconciliationPaused", bool(world.held), "Held" if world.held else "Active", world.held),
         available,
         *_optional_conditions(world, planned, failures),
+        *_tables_ready(world),
     ]
+
+
+def _tables_ready(world: World) -> list[ConditionValue]:
+    """Return the TablesReady condition if the cluster has a table worker. It is about the worker, not about each table."""
+    if world.table_worker_problem is None:
+        return []
+    reason, _, message = world.table_worker_problem.partition(": ")
+    return [ConditionValue("TablesReady", not reason, reason or "WorkerRuns", message)]
 
 
 def _ready(world: World, planned: Plan, down: list[int], available: ConditionValue, now: float) -> ConditionValue:

@@ -19,6 +19,7 @@ from automq_operator.spec.listeners import Advertised, Listener
 from automq_operator.spec.relay import ClientZones, Relay
 from automq_operator.spec.security import GeneratedAuthority, IssuerRef, Security, TlsCertificate
 from automq_operator.spec.storage import S3, Bucket, Storage
+from automq_operator.spec.tables import Tables
 from automq_operator.spec.topic import AutoMQTopicSpec
 from automq_operator.spec.user import AutoMQUserSpec
 from automq_operator.spec.versions import SECURE_VERSION, VERSION, secure_defaults
@@ -61,6 +62,7 @@ __all__ = [
     "Relay",
     "Security",
     "Storage",
+    "Tables",
     "Template",
     "TlsCertificate",
     "Wal",

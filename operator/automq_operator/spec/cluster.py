@@ -15,6 +15,7 @@ from automq_operator.spec.monitoring import Monitoring
 from automq_operator.spec.relay import ClientZones, Relay
 from automq_operator.spec.security import Security
 from automq_operator.spec.storage import Storage
+from automq_operator.spec.tables import Tables
 from automq_operator.spec.wal import Wal
 
 
@@ -93,6 +94,11 @@ class AutoMQClusterSpec(Part):
     may.
 
     Removing a namespace deletes its users from the cluster and keeps its topics. A change restarts no broker.
+    """
+    tables: Tables | None = None
+    """A worker that writes topics to Apache Iceberg tables. The topic config automq.table.topic.enable selects the topics.
+
+    If unset, no worker runs, and existing tables stay. A change restarts no broker.
     """
     autoscaling: Autoscaling = Autoscaling()
     """How the number of brokers is determined."""

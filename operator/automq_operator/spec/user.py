@@ -9,7 +9,8 @@ from pydantic import AfterValidator, Field
 from automq_operator import quantity
 from automq_operator.spec.base import KEY, ObjectName, Part, with_rules
 
-_Name = Annotated[str, Field(pattern=r"^([^*]+\*?|\*)$", max_length=249)]
+AclName = Annotated[str, Field(pattern=r"^([^*]+\*?|\*)$", max_length=249)]
+"""The name of a resource in an ACL: literal, a prefix that ends with *, or * alone."""
 
 Operation = Literal[
     "All",
@@ -101,11 +102,11 @@ class Allowed(Part):
     A name that ends with * is a prefix.
     """
 
-    topics: Annotated[list[_Name], Field(max_length=50)] = []
+    topics: Annotated[list[AclName], Field(max_length=50)] = []
     """Names of topics."""
-    groups: Annotated[list[_Name], Field(max_length=50)] = []
+    groups: Annotated[list[AclName], Field(max_length=50)] = []
     """Names of consumer groups."""
-    transactional_ids: Annotated[list[_Name], Field(max_length=50)] = []
+    transactional_ids: Annotated[list[AclName], Field(max_length=50)] = []
     """Transactional ids of producers."""
     cluster: bool = False
     """Whether the operations apply to the cluster resource. Create on the cluster allows creating any topic."""

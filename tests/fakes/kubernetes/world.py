@@ -170,9 +170,9 @@ class KubeWorld:
         self.terminated.append(name)
 
     def change(self, **spec: Any) -> None:
-        """Change the resource's spec, like `kubectl apply`."""
+        """Change the resource's spec, like `kubectl apply`. None removes a field."""
         resource = asyncio.run(self.api.get(kube.CLUSTER, "shop", "orders"))
-        resource["spec"] |= spec
+        resource["spec"] = {key: each for key, each in (resource["spec"] | spec).items() if each is not None}
         self.api.put(resource)
 
     @property
@@ -210,6 +210,7 @@ class KubeWorld:
             installation=Installation(
                 image_repository="automq/broker",
                 version=version,
+                tables_image=f"automq/tables:{version}",
                 dynamic_configs=dynamic,
                 adopter_priority_class=priority_class,
                 is_ipv6=is_ipv6,

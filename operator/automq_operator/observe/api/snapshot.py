@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -14,6 +14,7 @@ from automq_operator.observe.api.bucket_location import Location, buckets_of, us
 from automq_operator.observe.api.events import WarningEvents, explained, may_explain, newest
 from automq_operator.observe.api.internal_secret import unusable_keys
 from automq_operator.observe.api.ownership import is_foreign, mark
+from automq_operator.observe.fields import is_rolled_out
 from automq_operator.observe.nodes.client_zones import WantedZoneMap
 from automq_operator.world import Proof
 
@@ -44,6 +45,10 @@ class Snapshot:
     claims: list[Object] = field(default_factory=list)
     objects: list[Object] = field(default_factory=list)
     """All other objects that the operator creates for the cluster."""
+    table_pods: list[Object] = field(default_factory=list)
+    """The table worker's pods, with explanations. They are read only while its Deployment is not rolled out."""
+    is_table_user_taken: bool | None = False
+    """Whether somebody else has created an AutoMQUser with the table worker's name; None if that is unknown."""
     route_kind: Kind | None = kube.TLS_ROUTE
     """The version of TLSRoute that the API server serves; None if it serves none."""
     taken: Mapping[str, str] = field(default_factory=dict)
@@ -291,7 +296,7 @@ async def take_snapshot(
     # ORDER: before any call to the API server. A pod that is replaced during such a call would be in neither list.
     departed = await shared.views.departed(kube.POD, namespace, name)
     complaints = await shared.complaints(namespace) if may_explain(stateful_sets, pods) else {}
-    return Snapshot(
+    snapshot = Snapshot(
         resource=resource,
         rivals=await _rivals(shared, resource),
         stateful_sets=stateful_sets,
@@ -312,6 +317,40 @@ async def take_snapshot(
         may_hold_pods="deletionTimestamp" in resource["metadata"] and await shared.may("patch", kube.POD),
         autoscalers=await _autoscalers(shared, namespace, name),
     )
+    return await _with_table_worker(snapshot, api, shared)
+
+
+async def _with_table_worker(look: Snapshot, api: KubeApi, shared: SharedCaches) -> Snapshot:
+    """Add the table worker's Deployment, AutoMQUser and pods.
+
+    As with `_add_ons`, unreadable objects count as missing, so the brokers do not depend on these permissions.
+    """
+    namespace, cluster = look.resource["metadata"]["namespace"], look.resource["metadata"]["name"]
+    users = await _of_table_worker(shared, kube.USER, namespace, cluster) if await shared.has_kind(kube.USER) else None
+    own_users = [each for each in users or () if names.is_part_of_cluster(each)]
+    deployments = await _of_table_worker(shared, kube.DEPLOYMENT, namespace, cluster) or []
+    pods: list[Object] = []
+    if not all(map(is_rolled_out, deployments)):
+        with suppress(KubeError):
+            found = await api.list_all(kube.POD, namespace, names.selector_text(names.table_worker_selector(cluster)))
+            pods = [explained(each, (), await shared.complaints(namespace)) for each in found]
+    return replace(
+        look,
+        objects=[*look.objects, *deployments, *own_users],
+        table_pods=pods,
+        is_table_user_taken=None if users is None else users != own_users,
+    )
+
+
+async def _of_table_worker(shared: SharedCaches, kind: Kind, namespace: str, cluster: str) -> list[Object] | None:
+    """Return the object of this kind that has the worker's name, if there is one; None if the kind is unreadable."""
+    name = names.table_worker(cluster)
+    try:
+        cached = await shared.views.one(kind, namespace, name)
+        found = [cached] if cached else await shared.views.of(kind, namespace, cluster)
+    except (ForbiddenError, NotFoundError, UnavailableError):
+        return None
+    return [each for each in found if (each["metadata"]["namespace"], each["metadata"]["name"]) == (namespace, name)]
 
 
 async def _route_kind(shared: SharedCaches) -> Kind | None:

@@ -186,9 +186,9 @@ def quick_ends(pod: Object, last: Object) -> int:
 
 
 def container_status(pod: Object) -> Object:
-    """Return the status of the broker or adopter container. It is found by name, since a webhook may have added others."""
+    """Return the status of the operator's own container. It is found by name, since a webhook may have added others."""
     statuses = pod.get("status", {}).get("containerStatuses") or ()
-    return next((each for each in statuses if each.get("name") in (names.CONTAINER, names.ADOPTER)), {})
+    return next((each for each in statuses if each.get("name") in (names.CONTAINER, names.ADOPTER, names.TABLES)), {})
 
 
 def terminated(pod: Object) -> Object:

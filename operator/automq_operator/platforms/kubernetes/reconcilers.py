@@ -25,7 +25,7 @@ class Reconcilers(Workers[Reconciler]):
     def on_change(self, kind: Kind, obj: Object, before: Object | None) -> None:
         """See Workers."""
         metadata = obj["metadata"]
-        if kind in kube.ENTITY_KINDS:
+        if kind in kube.ENTITY_KINDS and not names.is_part_of_cluster(obj):
             return
         if kind is kube.CLUSTER:
             # This includes a deletion: the reconciler then finds no resource and exits.

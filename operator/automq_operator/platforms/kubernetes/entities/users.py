@@ -87,7 +87,9 @@ class UserReconciler(EntityReconciler):
             resource = by_uid[user.uid]
             # ORDER: the finalizer is added before the user is created, so that no deletion of the resource is missed.
             # No finalizer may block an application namespace, so only `_left_over` finds deleted resources there.
-            await self.entities.hold(resource, self.finalizer, is_held=not is_from_application_namespace(resource))
+            # The same holds for a cluster's own user, which is deleted after the cluster, when no operator may be left.
+            is_held = not is_from_application_namespace(resource) and not names.is_part_of_cluster(resource)
+            await self.entities.hold(resource, self.finalizer, is_held=is_held)
             verdicts[user.uid], found = await self._logins.prepare(user, resource, cluster)
             if found is not None:
                 wanted.append(found)

@@ -1,0 +1,83 @@
+"""Decides which of the table worker's objects may be applied now, and says why the worker does not run."""
+
+from typing import Final
+
+from automq_operator import kube, names
+from automq_operator.kube import Object
+from automq_operator.manifests import table_login
+from automq_operator.manifests.cluster import Cluster, Manifest
+from automq_operator.observe.api.snapshot import Snapshot
+from automq_operator.observe.fields import condition, is_rolled_out
+from automq_operator.observe.pods.containers import cannot_start, container_status, last_line, terminated
+
+_NO_LISTENER: Final = (
+    "NoListener: the worker needs a listener of type Internal that takes a password, or a client certificate of the "
+    "generated CA. A listener without authentication is enough if security.authorization is not set"
+)
+_SET_A_REGISTRY: Final = (
+    f"ErrImageNeverPull: {names.LOADED_TABLES_IMAGE} without a registry is never pulled: set tablesImage in the "
+    "operator's chart or tables.image to an image in your registry, or load the image onto every node"
+)
+
+
+def without_premature(wanted: list[Manifest], look: Snapshot, cluster: Cluster) -> list[Manifest]:
+    """Leave out the worker's AutoMQUser if its name may be taken, and a new Deployment until the user has its Secret.
+
+    The kubelet retries a missing Secret with a backoff of up to two minutes, which would delay the worker's start.
+    """
+    withheld = set() if look.is_table_user_taken is False else {kube.USER.kind}
+    if (
+        table_login.has_user(cluster)
+        and not look.named(kube.DEPLOYMENT)
+        and not _user(look).get("status", {}).get("secret")
+    ):
+        withheld.add(kube.DEPLOYMENT.kind)
+    return [each for each in wanted if each["kind"] not in withheld]
+
+
+def problem(look: Snapshot, cluster: Cluster) -> str | None:
+    """Return why the worker does not run as the spec asks, as "Reason: message"; "" if it does; None without spec.tables."""
+    if cluster.spec.tables is None:
+        return None
+    if table_login.listener(cluster) is None:
+        return _NO_LISTENER
+    name = names.table_worker(cluster.name)
+    if table_login.has_user(cluster):
+        if look.is_table_user_taken:
+            return f"NameTaken: AutoMQUser {name} exists and does not belong to this cluster: rename or delete it"
+        if look.is_table_user_taken is None:
+            return "UserNotReady: the operator cannot read AutoMQUsers: check that their CRD is installed, and its RBAC rules"
+        if (ready := condition(_user(look), "Ready")).get("status") != "True":
+            return f"UserNotReady: AutoMQUser {name}: {ready.get('message', 'it is being created')}"
+    return _why_not_rolled_out(look, name)
+
+
+def _why_not_rolled_out(look: Snapshot, name: str) -> str:
+    deployment = look.named(kube.DEPLOYMENT).get(name)
+    if deployment is not None and is_rolled_out(deployment):
+        return ""
+    if (refusal := condition(deployment, "ReplicaFailure")).get("status") == "True":
+        return f"PodNotCreated: {refusal.get('message', '')}"
+    return next(
+        filter(None, map(_why_stuck, look.table_pods)), f"Starting: Deployment {name} has no ready pod of this spec"
+    )
+
+
+def _user(look: Snapshot) -> Object:
+    return next(iter(look.named(kube.USER).values()), {})
+
+
+def _why_stuck(pod: Object) -> str:
+    if "deletionTimestamp" in pod["metadata"]:
+        return ""
+    if (scheduled := condition(pod, "PodScheduled")).get("status") == "False":
+        return f"Unschedulable: {scheduled.get('message', '')}"
+    if why := cannot_start(pod):
+        is_unloaded = any(names.is_loaded_image(each["image"]) for each in pod["spec"]["containers"])
+        return _SET_A_REGISTRY if is_unloaded and why.startswith("ErrImageNeverPull") else why
+    end = terminated(pod)
+    if not end or container_status(pod).get("ready"):
+        return ""
+    if end.get("reason") == "OOMKilled":
+        return "OOMKilled: the worker ran out of memory: raise tables.resources, or lower tables.processes"
+    return f"WorkerExits: the worker exited with status {end.get('exitCode')}: {last_line(pod)}"
