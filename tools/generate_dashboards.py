@@ -16,12 +16,14 @@ from tools.dashboards.brokers import BROKERS_PAGE  # noqa: E402
 from tools.dashboards.cost import COST_PAGE  # noqa: E402
 from tools.dashboards.grafana import as_grafana  # noqa: E402
 from tools.dashboards.operator import OPERATOR_PAGE  # noqa: E402
+from tools.dashboards.tables import TABLES_PAGE  # noqa: E402
 from tools.dashboards.wal import LOG_PAGE  # noqa: E402
 
 PAGES: Final = {
     "automq-cluster/files/dashboards/brokers.json": BROKERS_PAGE,
     "automq-cluster/files/dashboards/wal-and-upload.json": LOG_PAGE,
     "automq-cluster/files/dashboards/cost.json": COST_PAGE,
+    "automq-cluster/files/dashboards/tables.json": TABLES_PAGE,
     "automq-operator/files/dashboards/operator.json": OPERATOR_PAGE,
 }
 

@@ -245,3 +245,36 @@ AutoMQRolloutHalted:
 AutoMQReconciliationPaused:
   fires: {at: 5h, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="ReconciliationPaused"}': "1x400"}, with: {resource: kafka/orders}}
   silent: {at: 5h, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="ReconciliationPaused"}': "0x400"}}
+AutoMQTableWorkerDown:
+  fires: {at: 12m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="TablesReady"}': "1 0x60"}, with: {resource: kafka/orders}}
+  silent: {at: 20m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="TablesReady"}': "0x5 1x60"}}
+AutoMQTableHalted:
+  fires: {at: 4m, series: {'automq_table_halted{pod="t0",topic="clicks"}': "0 1x10"}, with: {topic: clicks}}
+  silent: {at: 4m, series: {'automq_table_halted{pod="t0",topic="clicks"}': "0 1 0x10"}}
+AutoMQTableNotCommitting:
+  fires:
+    at: 23m
+    series: {'automq_table_behind_seconds{pod="t0",topic="clicks"}': "0+60x30", 'automq_table_commit_interval_seconds{pod="t0",topic="clicks"}': "300x30"}
+    with: {topic: clicks}
+  silent:  # a long interval, and a halted table, which has its own alert
+    at: 29m
+    series:
+      'automq_table_behind_seconds{pod="t0",topic="clicks"}': "0+60x30"
+      'automq_table_commit_interval_seconds{pod="t0",topic="clicks"}': "3600x30"
+      'automq_table_behind_seconds{pod="t0",topic="views"}': "0+60x30"
+      'automq_table_commit_interval_seconds{pod="t0",topic="views"}': "300x30"
+      'automq_table_halted{pod="t0",topic="views"}': "1x30"
+AutoMQTableLagGrows:
+  fires:
+    at: 130m
+    series: {'automq_table_lag_records{pod="t0",topic="clicks"}': "0+50000x140", 'automq_table_commits_total{pod="t0",topic="clicks"}': "0+1x140"}
+    with: {topic: clicks}
+  silent:  # a backfill
+    at: 130m
+    series: {'automq_table_lag_records{pod="t0",topic="clicks"}': "90000000-50000x140", 'automq_table_commits_total{pod="t0",topic="clicks"}': "0+1x140"}
+AutoMQTableNearRetention:
+  fires: {at: 8m, series: {'automq_table_retention_ratio{pod="t0",topic="clicks"}': "0.6 0.7x10"}, with: {topic: clicks}}
+  silent: {at: 8m, series: {'automq_table_retention_ratio{pod="t0",topic="clicks"}': "0.9 0.8 0.7 0.6x10"}}
+AutoMQTableWorkerDisconnected:
+  fires: {at: 12m, series: {'automq_table_worker_connected{pod="t0"}': "1 0x20"}}
+  silent: {at: 12m, series: {'automq_table_worker_connected{pod="t0"}': "0x5 1x20"}}

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator
 
-from automq_broker.contract import relay
+from automq_broker.contract import relay, tables
 from automq_broker.contract.metrics import METRICS, Kind
 from automq_operator.report import metrics as operator_metrics
 from prometheus_client.metrics import MetricWrapperBase
@@ -23,7 +23,7 @@ _PARTS = {
 
 
 def _brokers() -> Iterator[tuple[str, set[str]]]:
-    for metric in (*METRICS, *relay.METRICS):
+    for metric in (*METRICS, *relay.METRICS, *tables.METRICS):
         for part in _PARTS.get(metric.kind, ("",)):
             yield metric.name + part, {*metric.labels} | ({"le"} if part == "_bucket" else set())
 
@@ -47,8 +47,9 @@ def of_target(name: str) -> set[str] | None:
 
 
 def job_of(metric: str, job: str) -> str:
-    """Return the job label of a cluster's metric. The PodMonitor gives the relays their own."""
-    return f"{job}/relay" if any(each.name == metric for each in relay.METRICS) else job
+    """Return the job label of a cluster's metric. The PodMonitors give the relays and the table worker their own."""
+    own = {"relay": relay.METRICS, "tables": tables.METRICS}
+    return next((f"{job}/{name}" for name, metrics in own.items() for each in metrics if each.name == metric), job)
 
 
 def selectors(query: str) -> Iterator[tuple[str, dict[str, str]]]:

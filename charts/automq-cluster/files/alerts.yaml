@@ -305,3 +305,53 @@ groups:
           summary: The source of link {{ $labels.link }} has records beyond the cut-over
           description: "Offsets that only the source has: {{ $value }}. Consumers of this cluster will never read them."
           runbook_url: RUNBOOKS/AutoMQLinkStrayWrites.md
+  - name: automq-tables
+    rules:
+      - alert: AutoMQTableHalted
+        expr: max by (topic) (automq_table_halted{job="NAMESPACE/NAME/tables"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The table of topic {{ $labels.topic }} has halted
+          description: It gets no rows until somebody fixes the cause. Other tables continue.
+          runbook_url: RUNBOOKS/AutoMQTableHalted.md
+      - alert: AutoMQTableNotCommitting
+        expr: >-
+          (max by (topic) (automq_table_behind_seconds{job="NAMESPACE/NAME/tables"})
+          > 2 * max by (topic) (automq_table_commit_interval_seconds{job="NAMESPACE/NAME/tables"})
+          or max by (topic) (automq_table_waiting{job="NAMESPACE/NAME/tables"}) == 1)
+          unless max by (topic) (automq_table_halted{job="NAMESPACE/NAME/tables"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The table of topic {{ $labels.topic }} is not committing
+          description: It waits for a broker, the registry, the catalog or the warehouse, or has missed two commit intervals.
+          runbook_url: RUNBOOKS/AutoMQTableNotCommitting.md
+      - alert: AutoMQTableLagGrows
+        # The lag drops at each commit, so the rule compares its minimums. A commit interval is at most one hour.
+        expr: >-
+          min by (topic) (min_over_time(automq_table_lag_records{job="NAMESPACE/NAME/tables"}[1h]))
+          > min by (topic) (min_over_time(automq_table_lag_records{job="NAMESPACE/NAME/tables"}[1h] offset 1h)) + 1000000
+          and max by (topic) (increase(automq_table_commits_total{job="NAMESPACE/NAME/tables"}[1h])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The table of topic {{ $labels.topic }} is falling behind
+          description: The worker commits, but the lag has stayed above {{ $value | humanize }} records for an hour, and grows.
+          runbook_url: RUNBOOKS/AutoMQTableLagGrows.md
+      - alert: AutoMQTableNearRetention
+        expr: max by (topic) (automq_table_retention_ratio{job="NAMESPACE/NAME/tables"}) >= 0.7
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Retention may soon delete records of {{ $labels.topic }} that are not in its table
+          description: The oldest record that the table lacks is at {{ $value | humanizePercentage }} of the topic's retention.
+          runbook_url: RUNBOOKS/AutoMQTableNearRetention.md
+      - alert: AutoMQTableWorkerDisconnected
+        expr: max(automq_table_worker_connected{job="NAMESPACE/NAME/tables"}) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The table worker of NAMESPACE/NAME cannot use the brokers
+          description: The worker runs, but the brokers do not respond or refuse its login. No table gets new rows.
+          runbook_url: RUNBOOKS/AutoMQTableWorkerDisconnected.md

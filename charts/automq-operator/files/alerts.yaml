@@ -150,6 +150,14 @@ groups:
           summary: The rollout of {{ $labels.resource }} is halted
           description: A broker is unhealthy, possibly because of the change, or the brokers refuse a new retention setting.
           runbook_url: RUNBOOKS/AutoMQRolloutHalted.md
+      - alert: AutoMQTableWorkerDown
+        expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="TablesReady"}) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The table worker of {{ $labels.resource }} is not running as specified
+          description: Its Iceberg tables may get no new rows. The cluster's condition TablesReady gives the reason.
+          runbook_url: RUNBOOKS/AutoMQTableWorkerDown.md
       - alert: AutoMQReconciliationPaused
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="ReconciliationPaused"}) == 1
         for: 4h
