@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from automq_broker.console import brokers, groups, records, sending, topics, users
+from automq_broker.console import brokers, groups, records, sending, tables, topics, users
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.schemas.process import DecodingProcess
 from automq_broker.console.sessions import AccessPolicy, Visitor
@@ -34,6 +34,7 @@ KAFKA_CALLS: Final[dict[str, tuple[type[Question], Callable[[Client, Any], Await
     "group": (groups.GroupRequest, groups.describe),
     "reset-offsets": (groups.Reset, groups.reset),
     "topic-groups": (TopicRequest, groups.of_topic),
+    "topic-table": (TopicRequest, tables.of_topic),
     "delete-group": (groups.GroupRequest, groups.delete),
     "users": (EmptyRequest, users.listing),
     "create-user": (users.CreateUser, users.create),

@@ -81,7 +81,7 @@ async def _listing(client: Client, topic: str | None) -> Json:
 
 async def describe(client: Client, request: GroupRequest) -> Json:
     """Describe a group: its members, and its position in each partition."""
-    address = await _coordinator(client, request.group)
+    address = await coordinator_of(client, request.group)
     listed = await client.ask(ListGroupsRequest(), address)
     row = next((each for each in listed.groups if each.group_id == request.group), None)
     if row is None and listed.error_code:
@@ -115,7 +115,7 @@ def _partition(partition: TopicPartition, position: Position | None, end: int | 
 async def reset(client: Client, request: Reset) -> Json:
     """Reset a group's offsets. The coordinator refuses while the group has members."""
     move = set_start_offsets if request.is_share else commit
-    coordinator = await _coordinator(client, request.group)
+    coordinator = await coordinator_of(client, request.group)
     await _check_in_range(client, request)
     await move(client, coordinator, request.group, request.topic, request.offsets)
     return {}
@@ -123,7 +123,7 @@ async def reset(client: Client, request: Reset) -> Json:
 
 async def delete(client: Client, request: GroupRequest) -> Json:
     """Delete a group and its offsets. The coordinator refuses while the group has members."""
-    coordinator = await _coordinator(client, request.group)
+    coordinator = await coordinator_of(client, request.group)
     (result,) = (await client.ask(DeleteGroupsRequest(groups_names=[request.group]), coordinator)).results
     if result.error_code == ErrorCode.NON_EMPTY_GROUP:
         raise ClientFault(result.error_code, "the group has members: stop its consumers first")
@@ -175,7 +175,8 @@ async def list_at(client: Client, address: Address) -> Listed:
     return Listed(response.groups, committed, codes.message(response.error_code) if response.error_code else "")
 
 
-async def _coordinator(client: Client, group: str) -> Address:
+async def coordinator_of(client: Client, group: str) -> Address:
+    """Return the address of a group's coordinator."""
     found = checked(await client.ask(FindCoordinatorRequest(key=group)))
     return found.host, found.port
 

@@ -6,7 +6,9 @@ from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartitio
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
 from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicRequest
 from automq_broker.kafka_client.connection import checked, checked_topic
+from automq_broker.metadata.configs import table
 from automq_broker.metadata.configs.topic import ALL_CONFIGS
+from automq_broker.metadata.configs.values import TopicConfig
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
@@ -83,13 +85,19 @@ async def partitions(client: Client, request: Partitions) -> Json:
 
 async def configs(client: Client, request: TopicRequest) -> Json:
     """Return each topic config with its value, its description, and the default that applies if the topic does not set it."""
-    resource = DescribeConfigsResource(
-        resource_type=_TOPIC_RESOURCE, resource_name=request.topic, configuration_keys=None
-    )
+    described = {row.name: _config(row) for row in await config_rows(client, request.topic)}
+    # Brokers describe a table config only where it is set, but the user must be able to set it here.
+    unset = [_unset(config) for config in table.SUPPORTED if config.name not in described]
+    return {"configs": [*described.values(), *unset]}
+
+
+async def config_rows(client: Client, topic: str) -> list[Any]:
+    """Return the entries of a topic's DescribeConfigs response."""
+    resource = DescribeConfigsResource(resource_type=_TOPIC_RESOURCE, resource_name=topic, configuration_keys=None)
     response = await client.ask(
         DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
     )
-    return {"configs": [_config(row) for row in checked_topic(response.results[0], request.topic).configs]}
+    return list(checked_topic(response.results[0], topic).configs)
 
 
 def _config(row: Any) -> Json:
@@ -103,6 +111,17 @@ def _config(row: Any) -> Json:
         "description": description,
         # Brokers accept Kafka's replication, segment file and tiered storage configs only for compatibility.
         "has_effect": not (description.startswith("No effect") or row.name.startswith("remote.")),
+    }
+
+
+def _unset(config: TopicConfig) -> Json:
+    return {
+        "name": config.name,
+        "value": config.default,
+        "is_set": False,
+        "default": config.default,
+        "description": config.doc,
+        "has_effect": True,
     }
 
 

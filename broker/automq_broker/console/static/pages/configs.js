@@ -24,6 +24,8 @@ export function valueWithUnit(name, value) {
   return readable ? html`${readable}<p class="hint"><code>${value}</code></p>` : html`<code>${value || "–"}</code>`;
 }
 
+const isOfTable = (row) => row.name.startsWith("automq.table.topic.");
+
 export function Configs({ topic }) {
   const poll = usePoll(
     (signal) => call("configs", { topic }, signal),
@@ -64,7 +66,7 @@ export function Configs({ topic }) {
   function show({ configs }) {
     const rows = configs
       .filter((row) => showsAll || row.has_effect || row.is_set || row.name in edits)
-      .toSorted((a, b) => b.is_set - a.is_set || a.name.localeCompare(b.name));
+      .toSorted((a, b) => b.is_set - a.is_set || isOfTable(a) - isOfTable(b) || a.name.localeCompare(b.name));
     const changed = rows
       .filter((row) => row.name in edits && edits[row.name] !== row.value)
       .map((row) => ({ ...row, next: valueOf(row) }));

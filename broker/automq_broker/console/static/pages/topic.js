@@ -14,6 +14,7 @@ import { TopicGroups } from "./groups.js";
 import { LinkedTopicNote } from "./links.js";
 import { Records } from "./records.js";
 import { DeleteTopic, GrowTopic, SendRecord } from "./topic-actions.js";
+import { TopicTable } from "./topic-table.js";
 import { sizeColumns } from "./topics.js";
 
 const TABS = { records: "Records", partitions: "Partitions", groups: "Groups", configs: "Configs" };
@@ -39,6 +40,7 @@ export function Topic({ name, tab: requested }) {
       <${Action} label="Produce a record" tone="primary" content=${SendRecord} onDone=${setSent} ...${given} />
     <//>
     <${LinkedTopicNote} topic=${name} />
+    <${TopicTable} topic=${name} />
     <${Tabs} label="Topic" tabs=${TABS} current=${tab} href=${(each) => link("topic", { name, tab: each })} />
     <${Loaded} poll=${poll} show=${show} />`;
 }
