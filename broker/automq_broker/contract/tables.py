@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from automq_broker.contract.metrics import Kind, Metric
+from automq_broker.contract.table_partitioning import DEFAULT_PARTITION_BY, PartitionTerm, parse_partition_by
 
 CONFIG_PREFIX: Final = "automq.table.topic."
 ENABLE: Final = "automq.table.topic.enable"
@@ -28,7 +29,7 @@ DEFAULTS: Final[Mapping[str, str]] = {
     NAMESPACE: "",
     NAME: "",
     COMMIT_INTERVAL_MS: "300000",
-    PARTITION_BY: "day(_kafka.timestamp)",
+    PARTITION_BY: DEFAULT_PARTITION_BY,
     VALUE_TYPE: "raw",
     ERRORS_TOLERANCE: "invalid_data",
 }
@@ -70,55 +71,6 @@ INSTALL_HINT: Final = "Iceberg tables need the extra `tables`: run pip install '
 LOCAL_CATALOG: Final = "tables/catalog.db"
 LOCAL_WAREHOUSE: Final = "tables/warehouse"
 """The SQLite catalog and the warehouse of `automq up --tables`, relative to its data directory."""
-
-_TERM: Final = re.compile(r"\s*(?:(\w+)\s*\(\s*([^(),]+?)\s*(?:,\s*([0-9]{1,9})\s*)?\)|([^(),]+?))\s*(,|\Z)")
-_PLAIN_TRANSFORMS: Final = ("identity", "year", "month", "day", "hour")
-_SIZED_TRANSFORMS: Final = ("bucket", "truncate")
-_PARTITION_BY_CHARACTERS_MAX: Final = 500
-
-
-class PartitionTerm(NamedTuple):
-    """One term of `partition.by`: an Iceberg transform, a field's dotted path, and the size for bucket and truncate."""
-
-    transform: str
-    field: str
-    size: int | None = None
-
-
-def parse_partition_by(text: str) -> tuple[PartitionTerm, ...]:
-    """Parse a list such as `[region, bucket(user.id, 16), month(ts)]`. Raises ValueError with the reason.
-
-    The brackets are optional, and an empty list means an unpartitioned table.
-    """
-    if len(text) > _PARTITION_BY_CHARACTERS_MAX:
-        raise ValueError(f"the list is longer than {_PARTITION_BY_CHARACTERS_MAX} characters")
-    rest = " ".join(text.split())
-    if rest.startswith("[") and rest.endswith("]"):
-        rest = rest[1:-1].strip()
-    terms: list[PartitionTerm] = []
-    while rest:
-        found = _TERM.match(rest)
-        if found is None or not (found[2] or found[4]).strip() or re.search(r"[\[\]]", found[0]):
-            raise ValueError(f"{rest!r} is not a field or a transform such as day(ts) or bucket(id, 16)")
-        size = None if found[3] is None else int(found[3])
-        term = PartitionTerm((found[1] or "identity").lower(), found[2] or found[4], size)
-        _check_term(term)
-        if term in terms:
-            raise ValueError(f"{found[0].strip(' ,')} is listed twice")
-        terms.append(term)
-        rest = rest[found.end() :].strip()
-    return tuple(terms)
-
-
-def _check_term(term: PartitionTerm) -> None:
-    if term.transform in _SIZED_TRANSFORMS:
-        if not term.size:
-            raise ValueError(f"{term.transform} needs a positive size, as in {term.transform}({term.field}, 16)")
-    elif term.transform not in _PLAIN_TRANSFORMS:
-        known = ", ".join(_PLAIN_TRANSFORMS + _SIZED_TRANSFORMS)
-        raise ValueError(f"{term.transform} is not a transform; use one of {known}")
-    elif term.size is not None:
-        raise ValueError(f"{term.transform} takes only a field")
 
 
 def table_name_of(topic: str) -> str:
@@ -219,15 +171,15 @@ class Report(BaseModel):
     """Why the table is waiting or halted, and the fix."""
 
     last_commit_ms: int | None = None
-    metadata_location: str = ""
-    """The table's current metadata file, which a query engine can read without the catalog."""
+    location: str = ""
+    """The table's directory in the warehouse."""
 
     retention_ratio: float = 0.0
     """The value of RETENTION_RATIO."""
 
     def to_metadata(self) -> str:
         """Return the JSON form, shortened to fit Kafka's default `offset.metadata.max.bytes` of 4096."""
-        report = self if len(self.metadata_location) <= 1024 else self.model_copy(update={"metadata_location": ""})
+        report = self if len(self.location) <= 1024 else self.model_copy(update={"location": ""})
         while len((text := report.model_dump_json(exclude_defaults=True)).encode()) > 4000 and report.reason:
             report = report.model_copy(update={"reason": report.reason[: len(report.reason) * 3 // 4]})
         return text
@@ -268,7 +220,7 @@ class TableStatus(BaseModel):
 
     last_commit_ms: int | None
     reported_ms: int | None
-    metadata_location: str
+    location: str
     retention_ratio: float
 
 
@@ -293,7 +245,7 @@ def table_status(
         lag_records=lag_records,
         last_commit_ms=last.last_commit_ms,
         reported_ms=report.reported_ms if report else None,
-        metadata_location=last.metadata_location,
+        location=last.location,
         retention_ratio=last.retention_ratio,
     )
 
