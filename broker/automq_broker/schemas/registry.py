@@ -24,6 +24,9 @@ _ANSWER_BYTES_MAX: Final = 4 << 20
 _REFERENCES_MAX: Final = 100
 _UNAVAILABLE: Final = (408, 429, 502, 503, 504)
 """HTTP statuses that mean the registry is unavailable. A 500 may concern a single schema and must not block the others."""
+_SCHEMA_NOT_FOUND: Final = 40403
+MALFORMED: Final = (ValueError, TypeError, LookupError, EOFError, ArithmeticError, RecursionError, MemoryError)
+"""Exceptions that the libraries raise for a malformed schema or payload."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,29 +50,63 @@ class Schema(NamedTuple):
     references: dict[str, str]
 
 
+class RegistryError(ValueError):
+    """Raised when the server refuses a request, fails, or does not respond like a schema registry."""
+
+
 class UnknownSchemaError(ValueError):
-    """Raised when the schema registry has no such schema, or hides it from this user."""
+    """Raised when the server responds with 404, or with 403 if `is_hidden`.
+
+    `is_confirmed` means that the response had a schema registry's error code for a missing schema. A wrong URL also
+    gives a 404, but without that code.
+    """
+
+    def __init__(self, message: str, *, is_hidden: bool, is_confirmed: bool) -> None:
+        super().__init__(message)
+        self.is_hidden = is_hidden
+        self.is_confirmed = is_confirmed
+
+
+class SchemaTooLargeError(ValueError):
+    """Raised when a schema exceeds the limit on its size or on the number of its references."""
 
 
 class RegistryClient:
     """A client that fetches schemas from a Confluent-compatible schema registry.
 
-    Raises ValueError if a schema cannot be fetched, and Retry while the registry is unavailable.
+    Raises ValueError if a schema cannot be fetched, and Retry while the registry is unavailable. The references of a
+    JSON Schema are fetched only with `json_references`.
     """
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: Registry, *, json_references: bool = False) -> None:
         self._registry = registry
+        self._json_references = json_references
         self._outage = ""
         self._paused_until = 0.0
 
     def schema(self, schema_id: int | UUID, subject: str = "") -> Schema:
         """Fetch a schema with all its references. Ids are unique only within a context, which `subject` selects."""
         path = f"/schemas/{'guids' if isinstance(schema_id, UUID) else 'ids'}/{schema_id}"
-        if subject and isinstance(schema_id, int):
+        if not subject or isinstance(schema_id, UUID):
+            return self._schema_at(path)
+        try:
+            return self._schema_at(f"{path}?subject={quote(subject, safe='')}")
+        except UnknownSchemaError as in_subject:
             # Some registries refuse the request if the schema belongs to another subject, as with RecordNameStrategy.
-            with contextlib.suppress(UnknownSchemaError):
-                return self._schema_at(f"{path}?subject={quote(subject, safe='')}")
-        return self._schema_at(path)
+            try:
+                return self._schema_at(path)
+            except UnknownSchemaError as error:
+                raise (in_subject if in_subject.is_hidden else error) from None
+
+    def latest_id(self, subject: str) -> int:
+        """Return the id of the subject's latest schema."""
+        return int(self._get(f"/subjects/{quote(subject, safe='')}/versions/latest")["id"])
+
+    def check_url(self) -> None:
+        """Raise RegistryError unless the server is a schema registry."""
+        status, body = self._request("/schemas/types")
+        if status != http.client.OK or not isinstance(_json_of(body), list):
+            raise RegistryError(f"the server did not list its schema types ({status}); check the schema registry's URL")
 
     def _schema_at(self, path: str) -> Schema:
         found = self._get(path)
@@ -78,8 +115,9 @@ class RegistryClient:
         if schema_type == "PROTOBUF":  # some registries refuse this format for the other types
             found = self._get(f"{path}{'&' if '?' in path else '?'}format=serialized")
             query += "&format=serialized"
-        references = {} if schema_type == "JSON" else self._references(found, query, set())
-        return Schema(schema_type, found["schema"], references)
+        if schema_type == "JSON" and not self._json_references:
+            return Schema(schema_type, found["schema"], {})
+        return Schema(schema_type, found["schema"], self._references(found, query, set()))
 
     def _references(self, schema: dict[str, Any], query: str, seen: set[str]) -> dict[str, str]:
         texts: dict[str, str] = {}
@@ -88,13 +126,16 @@ class RegistryClient:
                 continue
             seen.add(each["name"])
             if len(seen) > _REFERENCES_MAX:
-                raise ValueError(f"the schema refers to more than {_REFERENCES_MAX} schemas")
+                raise SchemaTooLargeError(f"the schema refers to more than {_REFERENCES_MAX} schemas")
             found = self._get(f"/subjects/{quote(each['subject'], safe='')}/versions/{int(each['version'])}?{query}")
             texts |= self._references(found, query, seen)
             texts[each["name"]] = found["schema"]
         return texts
 
     def _get(self, path: str) -> dict[str, Any]:
+        return _schema_of(*self._request(path), path)
+
+    def _request(self, path: str) -> tuple[int, bytes]:
         if time.monotonic() < self._paused_until:
             raise Retry(self._outage)
         try:
@@ -103,7 +144,7 @@ class RegistryClient:
             raise self._pause(f"cannot reach the schema registry: {error}") from error
         if status in _UNAVAILABLE:
             raise self._pause(f"the schema registry returned {status} {http.client.responses[status]}")
-        return _schema_of(status, body, path)
+        return status, body
 
     def _pause(self, outage: str) -> Retry:
         self._outage = outage
@@ -124,12 +165,21 @@ class RegistryClient:
 
 
 def _schema_of(status: int, body: bytes, path: str) -> dict[str, Any]:
+    found = _json_of(body)
     if status != http.client.OK:
-        error = UnknownSchemaError if status in (http.client.NOT_FOUND, http.client.FORBIDDEN) else ValueError
-        raise error(f"the schema registry returned {status} {http.client.responses.get(status, '')} for {path}")
+        message = f"the schema registry returned {status} {http.client.responses.get(status, '')} for {path}"
+        if status not in (http.client.NOT_FOUND, http.client.FORBIDDEN):
+            raise RegistryError(message)
+        is_confirmed = isinstance(found, dict) and found.get("error_code") == _SCHEMA_NOT_FOUND
+        raise UnknownSchemaError(message, is_hidden=status == http.client.FORBIDDEN, is_confirmed=is_confirmed)
     if len(body) > _ANSWER_BYTES_MAX:
-        raise ValueError(f"the schema registry's response is larger than {_ANSWER_BYTES_MAX >> 20} MiB")
+        raise SchemaTooLargeError(f"the schema registry's response is larger than {_ANSWER_BYTES_MAX >> 20} MiB")
+    if isinstance(found, dict) and "schema" in found:
+        return found
+    raise RegistryError(f"the response for {path} is not a schema; check the schema registry's URL")
+
+
+def _json_of(body: bytes) -> object:
     with contextlib.suppress(ValueError):
-        if isinstance(found := json.loads(body), dict) and "schema" in found:
-            return found
-    raise ValueError(f"the response for {path} is not a schema; check the schema registry's URL")
+        return json.loads(body)
+    return None

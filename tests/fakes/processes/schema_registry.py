@@ -1,4 +1,4 @@
-"""The part of Confluent's Schema Registry API that serializers and the console use, over https on loopback, with a login."""
+"""The part of Confluent's Schema Registry API that serializers, the console and tables use, over https on loopback, with a login."""
 
 import json
 import ssl
@@ -38,8 +38,12 @@ class SchemaRegistry:
         self._schemas.append(stored)
         return stored
 
-    def find(self, path: list[str], query: str) -> dict[str, Any] | None:
+    def find(self, path: list[str], query: str) -> Any:
         match path:
+            case ["schemas", "types"]:
+                return ["AVRO", "JSON", "PROTOBUF"]
+            case ["subjects", subject, "versions", "latest"]:
+                return next((each for each in reversed(self._schemas) if each["subject"] == subject), None)
             case ["schemas", "ids" | "guids" as by, value]:
                 wanted = {by.removesuffix("s"): value}
                 if subject := parse_qs(query).get("subject"):

@@ -1,6 +1,6 @@
 """Decoding of Avro, Protobuf and JSON Schema keys and values to JSON, using a Confluent-compatible schema registry.
 
-`registry` fetches schemas and `decoder` selects the reader. A few bytes of Avro can make a decoder allocate all memory,
+`decoder` fetches the schema and selects the reader. A few bytes of Avro can make a decoder allocate all memory,
 and a deeply nested record can overflow its stack. Records are therefore decoded in a child process (`process`), and
 only that process imports the readers (`avro`, `protobuf`) and their libraries.
 """

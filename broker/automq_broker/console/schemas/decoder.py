@@ -1,4 +1,4 @@
-"""Decoding of Confluent's wire format: byte 0 and a schema id, or byte 1 and a GUID, before the payload or in a header."""
+"""Selection of the reader for a key or value in Confluent's wire format."""
 
 import json
 from collections import Counter
@@ -9,7 +9,8 @@ from uuid import UUID
 
 from automq_broker.console.scan import Decoded
 from automq_broker.kernel.errors import Retry
-from automq_broker.schemas.registry import Registry, RegistryClient, Schema
+from automq_broker.schemas.framing import unframe
+from automq_broker.schemas.registry import MALFORMED, Registry, RegistryClient, Schema
 
 _SCHEMAS_MAX: Final = 256
 _REASON_MAX: Final = 300
@@ -18,8 +19,6 @@ _FALSE_GUIDS_MAX: Final = 8
 
 After this many unknown GUIDs, a subject's payloads are no longer checked for one.
 """
-_MALFORMED: Final = (ValueError, TypeError, LookupError, EOFError, ArithmeticError, RecursionError, MemoryError)
-"""Exceptions that the libraries raise for a malformed schema or payload."""
 
 
 class _Reader(NamedTuple):
@@ -42,7 +41,7 @@ class Decoder:
 
     def decode(self, data: bytes, header: bytes | None, subject: str = "") -> Decoded | None:
         """Decode a key or value. Return None if it refers to no schema."""
-        schema_id, payload = _unframed(data, header)
+        schema_id, payload = unframe(data, header)
         is_guess = isinstance(schema_id, UUID) and not header
         if not schema_id or (is_guess and self._false_guids[subject] >= _FALSE_GUIDS_MAX):
             return None
@@ -56,28 +55,15 @@ class Decoder:
             return Decoded(f"{reader.format}, schema {schema_id}", json=reader.read(payload))
         except Retry as error:
             return Decoded(f"schema {schema_id}", error=str(error))
-        except _MALFORMED as error:
+        except MALFORMED as error:
             return Decoded(f"schema {schema_id}", error=f"the record does not match the schema ({_reason(error)})")
 
     def _load(self, schema_id: int | UUID, subject: str) -> _Reader | str:
         """Return a reader for the schema, or an error message."""
         try:
             return _reader_of(self._client.schema(schema_id, subject))
-        except _MALFORMED as error:
+        except MALFORMED as error:
             return _reason(error)
-
-
-def _unframed(data: bytes, header: bytes | None) -> tuple[int | UUID, bytes]:
-    """Return the schema id and the payload.
-
-    Id 0 means no schema: small 8-byte integers, which are common keys, start that way.
-    """
-    framed = (header or b"") + data
-    if len(header or data) >= 17 and framed[0] == 1:
-        return UUID(bytes=framed[1:17]), framed[17:]
-    if len(framed) >= 5 and framed[0] == 0:
-        return int.from_bytes(framed[1:5]), framed[5:]
-    return 0, data
 
 
 def _reader_of(schema: Schema) -> _Reader:

@@ -1,99 +1,17 @@
 """Conversion of Protobuf messages to JSON, with the field names of the .proto file and with default values included."""
 
-import contextlib
-import importlib
-import re
-from base64 import b64decode
-from io import BytesIO
-from typing import Any, Final
-
-import fastavro
-from google.protobuf import json_format, message_factory
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message import DecodeError
 from pydantic_core import to_json
 
+from automq_broker.schemas.protobuf import ProtobufFile
 from automq_broker.schemas.registry import Schema
-
-_WELL_KNOWN: Final = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
-_DECIMAL_FIELDS: Final = (("value", 1, "TYPE_BYTES"), ("precision", 2, "TYPE_UINT32"), ("scale", 3, "TYPE_INT32"))
 
 
 class ProtobufReader:
     """Decodes the messages of one .proto file to JSON."""
 
     def __init__(self, schema: Schema) -> None:
-        self._references = schema.references
-        self._pool = DescriptorPool()
-        self._added: set[str] = set()
-        self._file = _parsed(schema.text)
-        self._add("schema", self._file)
+        self._file = ProtobufFile(schema)
 
     def __call__(self, payload: bytes) -> bytes:
         """Decode one message, which is preceded by the indexes that select its type."""
-        stream = BytesIO(payload)
-        descriptor = self._pool.FindMessageTypeByName(self._type_name(stream))
-        try:
-            fields = json_format.MessageToDict(
-                message_factory.GetMessageClass(descriptor).FromString(stream.read()),
-                always_print_fields_with_no_presence=True,
-                preserving_proto_field_name=True,
-                descriptor_pool=self._pool,
-            )
-        except (DecodeError, json_format.Error) as error:
-            raise ValueError(str(error)) from error
-        return to_json(fields)
-
-    def _type_name(self, stream: BytesIO) -> str:
-        """Read the message type: a count, then an index for each nesting level.
-
-        A count of 0 means the file's first message.
-        """
-        names, messages = [self._file.package], self._file.message_type
-        count = _zigzag(stream)
-        for index in (_zigzag(stream) for _ in range(count)) if count else (0,):
-            if not 0 <= index < len(messages):
-                raise ValueError(f"the schema has no message at index {index}")
-            names.append(messages[index].name)
-            messages = messages[index].nested_type
-        return ".".join(filter(None, names))
-
-    def _add(self, name: str, file: Any) -> None:
-        """Add a file and its imports to the pool, under the name by which it is imported.
-
-        Registries do not keep a file's own name.
-        """
-        self._added.add(name)
-        for each in file.dependency:
-            if each not in self._added:
-                self._add(each, _parsed(self._references[each]) if each in self._references else _built_in(each))
-        file.name = name
-        self._pool.AddSerializedFile(file.SerializeToString())
-
-
-def _zigzag(stream: BytesIO) -> int:
-    return int(fastavro.schemaless_reader(stream, "int", None))
-
-
-def _parsed(text: str) -> Any:
-    try:
-        return FileDescriptorProto.FromString(b64decode(text, validate=True))
-    except (ValueError, DecodeError):
-        raise ValueError("the schema registry does not serve Protobuf with format=serialized") from None
-
-
-def _built_in(name: str) -> Any:
-    """Return a file that schemas import without a reference.
-
-    An empty file is enough for those that only define options, such as confluent/meta.proto.
-    """
-    if match := _WELL_KNOWN.fullmatch(name):
-        with contextlib.suppress(ModuleNotFoundError):
-            module = importlib.import_module(f"google.{match[1]}.{match[2]}_pb2")
-            return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
-    if name == "confluent/type/decimal.proto":
-        fields = [{"name": n, "number": at, "type": t, "label": "LABEL_OPTIONAL"} for n, at, t in _DECIMAL_FIELDS]
-        messages = [{"name": "Decimal", "field": fields}]
-        return FileDescriptorProto(package="confluent.type", syntax="proto3", message_type=messages)
-    return FileDescriptorProto()
+        return to_json(self._file.fields_of(*self._file.select(payload)))

@@ -6,15 +6,16 @@ from typing import Any, Final, Protocol
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from automq_broker.tables.rows.columns import SECONDS, TIMESTAMP
+
 Headers = Sequence[tuple[str, bytes | None]]
 
-_TIMESTAMP: Final = pa.timestamp("us", "UTC")
 _HEADERS: Final = pa.list_(pa.struct([("key", pa.string()), ("value", pa.binary())]))
-KAFKA_TYPE: Final = pa.struct(
+_KAFKA: Final = pa.struct(
     [
         ("partition", pa.int32()),
         ("offset", pa.int64()),
-        ("timestamp", _TIMESTAMP),
+        ("timestamp", TIMESTAMP),
         ("key", pa.binary()),
         ("headers", _HEADERS),
         ("schema_id", pa.string()),
@@ -22,8 +23,9 @@ KAFKA_TYPE: Final = pa.struct(
     ]
 )
 _NO_TIMESTAMP: Final = -1
-_LAST_MS: Final = 253_402_300_799_999
-"""The end of the year 9999."""
+_LAST_MS: Final = SECONDS.stop * 1000 - 1
+_UNREADABLE: Final = [(None, None)]
+"""Replaces the headers of a message if confluent-kafka cannot decode them."""
 
 
 class KafkaRecord(Protocol):
@@ -35,6 +37,20 @@ class KafkaRecord(Protocol):
     def key(self) -> bytes | None: ...
     def value(self) -> bytes | None: ...
     def headers(self) -> Headers | None: ...
+    def set_headers(self, headers: Any, /) -> None: ...
+
+
+def read_headers(records: Sequence[KafkaRecord]) -> list[Headers | None]:
+    """Return the headers of each record, or None for a record that has a header key which is not UTF-8."""
+    result: list[Headers | None] = []
+    for record in records:
+        try:
+            headers: Any = record.headers() or ()
+        except (SystemError, UnicodeDecodeError):
+            # SAFETY: the message has cached a list with a null pointer as the key. Using it would crash the process.
+            record.set_headers(headers := _UNREADABLE)
+        result.append(None if headers == _UNREADABLE else headers)
+    return result
 
 
 def kafka_column(records: Sequence[KafkaRecord], headers: Sequence[Headers | None], schema_id: str | None) -> Any:
@@ -48,10 +64,10 @@ def kafka_column(records: Sequence[KafkaRecord], headers: Sequence[Headers | Non
     arrays = [
         pa.array([each.partition() for each in records], pa.int32()),
         pa.array([each.offset() for each in records], pa.int64()),
-        pc.multiply(pc.if_else(is_valid, milliseconds, None), 1000).view(_TIMESTAMP),
+        pc.multiply(pc.if_else(is_valid, milliseconds, None), 1000).view(TIMESTAMP),
         pa.array([each.key() for each in records], pa.binary()),
         pa.array(headers, _HEADERS),
         pa.repeat(pa.scalar(schema_id, pa.string()), len(records)),
         pc.if_else(pc.or_(is_valid, pc.equal(milliseconds, _NO_TIMESTAMP)), None, milliseconds),
     ]
-    return pa.StructArray.from_arrays(arrays, fields=list(KAFKA_TYPE))
+    return pa.StructArray.from_arrays(arrays, fields=list(_KAFKA))

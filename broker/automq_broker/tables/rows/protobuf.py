@@ -1,0 +1,155 @@
+"""The columns of a Protobuf message type.
+
+ptars decodes the messages to Arrow. It gets a simplified copy of the type, with only numbers, strings, bytes, lists and
+messages that are not recursive. Enums, maps, defaults and well-known types are converted here, one column at a time,
+so that their values can be checked.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+import ptars
+import pyarrow as pa
+import pyarrow.compute as pc
+from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+
+from automq_broker.schemas.protobuf import ProtobufFile
+from automq_broker.tables.rows import columns
+from automq_broker.tables.rows.columns import Build, Location
+from automq_broker.tables.rows.readers import Read
+
+_UNSIGNED: Final = {
+    Field.TYPE_UINT32: pa.int64(),
+    Field.TYPE_FIXED32: pa.int64(),
+    Field.TYPE_UINT64: pa.decimal128(20, 0),
+    Field.TYPE_FIXED64: pa.decimal128(20, 0),
+}
+_JSON_TYPES: Final = frozenset(f"google.protobuf.{name}" for name in ("Struct", "Value", "ListValue"))
+_WRAPPED: Final = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
+
+
+def protobuf_reader(file: ProtobufFile, descriptor: Any) -> Read:
+    """Return the reader of a message type. Its fields become columns."""
+    simplifier = _Simplifier(file)
+    name, build = simplifier.message(descriptor, Location())
+    simplified = DescriptorPool().AddSerializedFile(simplifier.simplified.SerializeToString())
+    handler = ptars.HandlerPool([simplified]).get_for_message(simplified.message_types_by_name[name])
+
+    def read(payloads: Sequence[bytes]) -> Any:
+        try:
+            batch = handler.list_to_record_batch(payloads)
+        except BaseException as error:
+            # ptars panics on a length near 2**64. The class of that exception cannot be imported.
+            if isinstance(error, ValueError) or type(error).__name__ == "PanicException":
+                raise ValueError(f"the value does not match its Protobuf schema: {error}") from None
+            raise
+        return build(batch.to_struct_array())
+
+    return read
+
+
+class _Simplifier:
+    """Derives the simplified file for ptars, and the builders that convert its arrays to the columns.
+
+    The file has proto2 syntax, so ptars returns null for every absent field.
+    """
+
+    def __init__(self, file: ProtobufFile) -> None:
+        self._file = file
+        self.simplified = FileDescriptorProto(name="simplified.proto", syntax="proto2")
+
+    def message(self, descriptor: Any, at: Location) -> tuple[str, Build]:
+        """Add a copy of a message type. Return the copy's name and the builder of the struct."""
+        copy = self.simplified.message_type.add(name=f"M{len(self.simplified.message_type)}")
+        at, builds = at.inside(descriptor.full_name), []
+        is_entry = descriptor.GetOptions().map_entry
+        for field in descriptor.fields:
+            added = copy.field.add(name=f"f{field.number}", number=field.number, label=Field.LABEL_OPTIONAL)
+            builds.append(self._field(field, added, at.child(field.name), is_entry=is_entry))
+        return copy.name, partial(_structs, builds, at.column_names(each.name for each in descriptor.fields), at)
+
+    def _field(self, field: Any, added: Any, at: Location, *, is_entry: bool) -> Build:
+        if field.is_repeated:
+            added.label = Field.LABEL_REPEATED
+            if field.message_type is not None and field.message_type.GetOptions().map_entry:
+                return partial(_maps, self._value(field, added, at), at)
+            return partial(_lists, self._value(field, added, at.child("element")))
+        build = self._value(field, added, at)
+        if field.message_type is not None or (field.has_presence and not is_entry):
+            return build
+        default = field.default_value
+        return lambda array: build(array.fill_null(pa.scalar(default, array.type)) if array.null_count else array)
+
+    def _value(self, field: Any, added: Any, at: Location) -> Build:
+        """Set the type of the field's copy, and return the builder for single values of the field."""
+        added.type = field.type
+        if field.type == Field.TYPE_GROUP:
+            raise ValueError(f"its field {field.name} is a group")
+        if field.type == Field.TYPE_ENUM:
+            added.type = Field.TYPE_INT32
+            values = field.enum_type.values
+            numbers, names = [each.number for each in values], [each.name for each in values]
+            return partial(_enums, pa.array(numbers, pa.int32()), pa.array(names, pa.string()))
+        if field.type != Field.TYPE_MESSAGE:
+            return partial(pc.cast, target_type=_UNSIGNED[field.type]) if field.type in _UNSIGNED else lambda same: same
+        descriptor = field.message_type
+        if descriptor.full_name in at.enclosing or descriptor.full_name in _JSON_TYPES:
+            added.type = Field.TYPE_BYTES
+            return columns.checked(partial(_json_texts, partial(self._file.fields_of, descriptor)), at)
+        name, build = self.message(descriptor, at)
+        added.type_name = f".{name}"
+        if descriptor.full_name not in _WELL_KNOWN:
+            return build
+        convert = columns.checked(_WELL_KNOWN[descriptor.full_name], at)
+        return lambda array: convert(build(array))
+
+
+def _structs(builds: list[Build], names: list[str], at: Location, array: Any) -> Any:
+    arrays = [build(array.field(index)) for index, build in enumerate(builds)]
+    return columns.struct_array(arrays, names, len(array), array.is_null() if array.null_count else None, at)
+
+
+def _lists(element: Build, array: Any) -> Any:
+    return pa.ListArray.from_arrays(array.offsets, element(array.values))
+
+
+def _maps(entry: Build, at: Location, array: Any) -> Any:
+    keys, values = entry(array.values).flatten()
+    pairs = pa.table({"row": array.value_parent_indices(), "key": keys})
+    if len(pairs.group_by(["row", "key"], use_threads=False).aggregate([])) < len(keys):
+        raise at.error("the map has the same key twice")  # DuckDB refuses to read such a file
+    return pa.MapArray.from_arrays(array.offsets, keys, values)
+
+
+def _enums(numbers: Any, names: Any, array: Any) -> Any:
+    """Return the names of the values. A number that has no name is returned as text."""
+    texts = names.take(pc.index_in(array, numbers))
+    return texts if texts.null_count == array.null_count else pc.coalesce(texts, array.cast(pa.string()))
+
+
+def _json_texts(decode: Callable[[bytes], Any], array: Any) -> Any:
+    return columns.json_array(None if each is None else decode(each) for each in array.to_pylist())
+
+
+def _timestamps(array: Any) -> Any:
+    """Return microseconds, the finest unit of Iceberg's format 2. The remaining nanoseconds are dropped."""
+    seconds, nanos = array.flatten()
+    columns.check_range(seconds, columns.SECONDS, "in the years 1 to 9999")
+    columns.check_range(nanos, range(1_000_000_000), "a number of nanoseconds within a second")
+    return pc.add(pc.multiply(seconds, 1_000_000), pc.divide(nanos, 1000)).view(columns.TIMESTAMP)
+
+
+def _decimals(array: Any) -> Any:
+    """Return text, because each value of Confluent's decimal type has its own scale."""
+    texts = [each and columns.decimal_text(each["value"], each["scale"]) for each in array.to_pylist()]
+    return pa.array(texts, pa.string())
+
+
+_WELL_KNOWN: Final[dict[str, Build]] = {
+    "google.protobuf.Timestamp": _timestamps,
+    "confluent.type.Decimal": _decimals,
+    **{f"google.protobuf.{name}Value": lambda array: array.flatten()[0] for name in _WRAPPED},
+}
