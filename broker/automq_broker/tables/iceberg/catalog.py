@@ -1,0 +1,184 @@
+"""The REST and SQLite catalogs, reduced to three operations: load, create and a conditional commit."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+import pydantic
+from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
+from pyiceberg.catalog import Catalog as IcebergCatalog
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import (
+    CommitFailedException,
+    ForbiddenError,
+    NamespaceAlreadyExistsError,
+    NoSuchNamespaceError,
+    NoSuchTableError,
+    OAuthError,
+    RESTError,
+    TableAlreadyExistsError,
+    UnauthorizedError,
+)
+from pyiceberg.exceptions import ValidationError as MetadataError
+from pyiceberg.schema import Schema
+from pyiceberg.table import Table
+from pyiceberg.table.update import TableRequirement, TableUpdate
+from pyiceberg.typedef import EMPTY_DICT, Properties
+
+from automq_broker.tables.errors import HaltedError, UnavailableError
+from automq_broker.tables.iceberg.settings import CatalogSettings, is_secret
+from automq_broker.tables.iceberg.warehouse import Warehouse
+
+TableName = tuple[str, str]
+"""A namespace and a table. Dots separate the levels of a nested namespace."""
+
+_CATALOG_NAME = "default"
+"""The name under which a SQLite file lists the tables. Other programs need the same name to find them."""
+_MAX_REASON = 500
+
+
+class Catalog:
+    """A connection to a catalog, for one thread. Its methods raise UnavailableError, whose message holds no secret."""
+
+    def __init__(self, settings: CatalogSettings) -> None:
+        try:
+            settings.check()
+            properties = settings.read_properties()
+        except ValueError as error:
+            raise UnavailableError(str(error)) from None
+        self.is_sqlite = settings.sqlite_file is not None
+        self.does_own_upkeep = properties.get("rest.signing-name") == "s3tables"
+        secrets = {value for name, value in properties.items() if is_secret(name)}
+        secrets |= {value.partition(":")[2] for value in secrets} | {value.partition(" ")[2] for value in secrets}
+        self._secrets = sorted(
+            filter(None, secrets | {quote(each, safe="") for each in secrets}), key=len, reverse=True
+        )
+        self._failures: tuple[type[Exception], ...] = (
+            *(OSError, EOFError, RESTError, NoSuchNamespaceError, MetadataError, NotImplementedError),
+            *(BotoCoreError, ClientError, pydantic.ValidationError),
+        )
+        properties = {
+            "s3.connect-timeout": str(settings.timeout_s),
+            "s3.request-timeout": str(settings.timeout_s),
+            **properties,
+            **({"warehouse": settings.warehouse_location} if settings.warehouse_location else {}),
+            "py-io-impl": f"{Warehouse.__module__}.{Warehouse.__name__}",
+        }
+        self.client: IcebergCatalog
+        if settings.sqlite_file is None:
+            with self.failures("connect to the catalog"):
+                self.client = _RestClient(settings, properties)
+        else:
+            from automq_broker.tables.iceberg import sqlite  # noqa: PLC0415  # a REST catalog needs no SQLAlchemy
+
+            self._failures += (sqlite.SQLAlchemyError,)
+            with self.failures(f"open the catalog {settings.sqlite_file}"):
+                self.client = sqlite.SqliteClient(_CATALOG_NAME, settings.sqlite_file, settings.timeout_s, properties)
+
+    def load(self, name: TableName) -> Table | None:
+        """Return the current state of a table, or None if it does not exist."""
+        with self.failures(f"load the table {'.'.join(name)}"), suppress(NoSuchTableError):
+            return self.client.load_table(_identifier(name))
+        return None
+
+    def create(self, name: TableName, schema: Schema, properties: dict[str, str]) -> None:
+        """Create a table and its namespace. Does nothing if the table exists."""
+        identifier = _identifier(name)
+        with self.failures(f"create the table {'.'.join(name)}"), suppress(TableAlreadyExistsError):
+            # The namespace is checked first, because the login may lack the right to create namespaces.
+            for namespace in (identifier[:depth] for depth in range(1, len(identifier))):
+                try:
+                    self.client.load_namespace_properties(namespace)
+                except NoSuchNamespaceError:
+                    with suppress(NamespaceAlreadyExistsError):
+                        self.client.create_namespace(namespace)
+            self.client.create_table(identifier, schema, properties=properties)
+
+    def commit(
+        self, table: Table, requirements: Sequence[TableRequirement], updates: Sequence[TableUpdate]
+    ) -> Table | None:
+        """Send one commit and return the table after it, or None for a conflict.
+
+        SAFETY: neither a conflict nor an error proves that the commit failed. A proxy may have sent the request twice, and
+        a request may be applied after its timeout. The caller must load the table to find out, and must delete nothing.
+        """
+        with self.failures(f"commit to the table {'.'.join(table.name())}"):
+            try:
+                response = self.client.commit_table(table, tuple(requirements), tuple(updates))
+            except (CommitFailedException, NoSuchTableError):
+                return None
+        return Table(table.name(), response.metadata, response.metadata_location, table.io, self.client, table.config)
+
+    @contextmanager
+    def failures(self, action: str) -> Iterator[None]:
+        """Turn the errors of the catalog and the warehouse into UnavailableError."""
+        try:
+            yield
+        except self._failures as error:
+            # The cause is dropped, because a traceback would print it with its secrets.
+            raise UnavailableError(f"cannot {action}: {self._describe(error)}") from None
+
+    def close(self) -> None:
+        """Close the connections."""
+        self.client.close()
+
+    def _describe(self, error: Exception) -> str:
+        if isinstance(error, pydantic.ValidationError):  # its text quotes the response, which may hold a token
+            return "the response is not that of an Iceberg REST catalog"
+        reason = str(getattr(error, "orig", None) or error)
+        for secret in self._secrets:
+            reason = reason.replace(secret, "[hidden]")
+        if isinstance(error, OAuthError | UnauthorizedError | ForbiddenError):
+            reason = f"the catalog refuses the login: {reason}"
+        return " ".join(reason.split())[:_MAX_REASON] or type(error).__name__
+
+
+def open_catalog(settings: CatalogSettings) -> Catalog:
+    """Read the secret files and connect to the catalog. Raises UnavailableError."""
+    return Catalog(settings)
+
+
+def _identifier(name: TableName) -> tuple[str, ...]:
+    identifier = (*name[0].split("."), name[1])
+    if any(part in ("", ".", "..") or set(part) & set("/\\?#%") for part in identifier):
+        raise HaltedError(f"{'.'.join(name)!r} is not a valid table name")
+    return identifier
+
+
+class _RestClient(RestCatalog):
+    """pyiceberg's REST client, with a timeout on every request."""
+
+    def __init__(self, settings: CatalogSettings, properties: dict[str, str]) -> None:
+        self._request_options: dict[str, Any] = {"timeout": settings.timeout_s}
+        if settings.ca_file is not None:
+            self._request_options["verify"] = str(settings.ca_file)
+        options: dict[str, Any] = {"rest.sigv4.max-retries": "0", **properties, "uri": settings.uri}
+        if "token" not in properties and "credential" not in properties:
+            options["auth"] = {"type": "noop"}  # the default sends "Bearer None"
+        super().__init__(_CATALOG_NAME, **options)
+
+    def close(self) -> None:
+        self._session.close()
+
+    def _config_headers(self, session: Any) -> None:
+        # This is the only hook that sees a session before it requests an OAuth token.
+        super()._config_headers(session)
+        session.request = partial(session.request, **self._request_options)
+
+    def _init_sigv4(self, session: Any) -> None:
+        import boto3  # noqa: PLC0415  # only SigV4 needs it
+
+        aws = boto3.Session(profile_name=self.properties.get("client.profile-name"))
+        if "client.access-key-id" not in self.properties and aws.get_credentials() is None:
+            raise NoCredentialsError
+        if not (self.properties.get("rest.signing-region") or self.properties.get("client.region") or aws.region_name):
+            raise UnavailableError("SigV4 needs a region: set the catalog property rest.signing-region")
+        super()._init_sigv4(session)
+
+    def _load_file_io(self, properties: Properties = EMPTY_DICT, location: str | None = None) -> Warehouse:
+        return Warehouse({**self.properties, **properties})
+
+    def _warn_oauth_tokens_deprecation(self) -> None:
+        """Use the catalog's own token endpoint without a warning if `oauth2-server-uri` is not set."""

@@ -1,0 +1,160 @@
+"""Schema evolution: columns are added or widened, and never removed, renamed or narrowed."""
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+from pyiceberg import types
+from pyiceberg.schema import Schema, index_by_id
+from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
+
+from automq_broker.tables.errors import HaltedError
+
+RECORD_COLUMNS = ("_kafka", "_error", "_raw")
+"""The columns that do not come from a record's value. They stay behind the others."""
+
+INITIAL_SCHEMA = Schema(
+    NestedField(
+        1,
+        "_kafka",
+        StructType(
+            NestedField(2, "partition", types.IntegerType()),
+            NestedField(3, "offset", types.LongType()),
+            NestedField(4, "timestamp", types.TimestamptzType()),
+        ),
+    )
+)
+"""The schema of a table before its first row."""
+
+_PRIMITIVES: dict[pa.DataType, IcebergType] = {
+    pa.bool_(): types.BooleanType(),
+    pa.int32(): types.IntegerType(),
+    pa.int64(): types.LongType(),
+    pa.float32(): types.FloatType(),
+    pa.float64(): types.DoubleType(),
+    pa.date32(): types.DateType(),
+    pa.time64("us"): types.TimeType(),
+    pa.timestamp("us"): types.TimestampType(),
+    pa.timestamp("us", "UTC"): types.TimestamptzType(),
+    pa.string(): types.StringType(),
+    pa.large_string(): types.StringType(),
+    pa.binary(): types.BinaryType(),
+    pa.large_binary(): types.BinaryType(),
+}
+_WIDENINGS = ((types.IntegerType(), types.LongType()), (types.FloatType(), types.DoubleType()))
+
+
+def evolve(schema: Schema, last_column_id: int, rows: pa.Schema) -> tuple[NestedField, ...]:
+    """Return the columns of `schema`, extended so that they hold `rows`. New fields get ids above `last_column_id`.
+
+    Raises HaltedError, which names the field, if Iceberg does not allow the change.
+    """
+    for field_id, field in index_by_id(schema).items():
+        name = schema.find_column_name(field_id) or field.name
+        if field.required and not (field.name == "key" and "." in name):  # the key of a map is always required
+            raise HaltedError(
+                f"the column {name} is required, but any field of a record can be missing: make it optional"
+            )
+    columns = _Evolution(last_column_id).fields(schema.fields, list(rows), "")
+    known = {field.field_id for field in schema.fields}
+    added = [field for field in columns if field.field_id not in known and field.name not in RECORD_COLUMNS]
+    others = [field for field in columns if field not in added]
+    split = next((index for index, field in enumerate(others) if field.name in RECORD_COLUMNS), len(others))
+    return (*others[:split], *added, *others[split:])
+
+
+def conform(rows: pa.Table, target: pa.Schema) -> pa.Table:
+    """Return `rows` with the columns and types of `target`. Fields are matched by name, and missing ones are null."""
+    names = set(rows.schema.names)
+    columns = [
+        rows[field.name].cast(field.type) if field.name in names else pa.nulls(len(rows), field.type)
+        for field in target
+    ]
+    return pa.Table.from_arrays(columns, schema=target)
+
+
+def with_current_names(rows: pa.RecordBatch, schema: Schema) -> pa.Table:
+    """Rename the fields of rows from a data file to the names that their ids have in `schema`.
+
+    Another program may have renamed or dropped a column since the file was written.
+    """
+    current = index_by_id(schema)
+
+    def renamed(field: pa.Field) -> pa.Field:
+        field_id = int(field.metadata[b"PARQUET:field_id"])
+        return pa.field(current[field_id].name if field_id in current else f".{field_id}", retyped(field.type))
+
+    def retyped(kind: pa.DataType) -> pa.DataType:
+        if pa.types.is_struct(kind):
+            return pa.struct([renamed(field) for field in kind])
+        if pa.types.is_map(kind):
+            return pa.map_(retyped(kind.key_type), retyped(kind.item_type))
+        return pa.list_(retyped(kind.value_type)) if pa.types.is_list(kind) else kind
+
+    fields = [renamed(field) for field in rows.schema]
+    columns = [column.view(field.type) for column, field in zip(rows.columns, fields, strict=True)]
+    return pa.Table.from_arrays(columns, schema=pa.schema(fields))
+
+
+class _Evolution:
+    def __init__(self, last_column_id: int) -> None:
+        self._last_id = last_column_id
+
+    def fields(self, existing: Sequence[NestedField], incoming: list[pa.Field], prefix: str) -> list[NestedField]:
+        merged = {field.name: field for field in existing}
+        spellings = {name.lower(): name for name in merged}
+        for field in incoming:
+            path = prefix + field.name
+            old = merged.get(field.name)
+            if old is not None:
+                merged[field.name] = old.model_copy(update={"field_type": self._type(old.field_type, field.type, path)})
+            elif (other := spellings.setdefault(field.name.lower(), field.name)) != field.name:
+                raise HaltedError(
+                    f"the field {path} differs only in case from the column {prefix}{other}, and query engines ignore case. "
+                    "Rename the column in the table"
+                )
+            else:
+                merged[field.name] = NestedField(self._next_id(), field.name, self._type(None, field.type, path))
+        return list(merged.values())
+
+    def _type(self, old: IcebergType | None, new: pa.DataType, path: str) -> IcebergType:
+        if pa.types.is_struct(new) and new.num_fields and isinstance(old, StructType | None):
+            return StructType(*self.fields(() if old is None else old.fields, list(new), f"{path}."))
+        if pa.types.is_map(new) and isinstance(old, MapType | None):
+            key = self._type(None if old is None else old.key_type, new.key_type, f"{path}.key")
+            value = self._type(None if old is None else old.value_type, new.item_type, f"{path}.value")
+            if old is None:
+                return MapType(self._next_id(), key, self._next_id(), value, value_required=False)
+            if key != old.key_type:  # Iceberg does not widen the keys of a map
+                raise _incompatible(f"{path}.key", old.key_type, key)
+            return MapType(old.key_id, key, old.value_id, value, value_required=False)
+        if pa.types.is_list(new) and isinstance(old, ListType | None):
+            element = self._type(None if old is None else old.element_type, new.value_type, f"{path}.element")
+            return ListType(self._next_id() if old is None else old.element_id, element, element_required=False)
+        primitive = types.DecimalType(new.precision, new.scale) if pa.types.is_decimal128(new) else _PRIMITIVES.get(new)
+        if old is None:
+            if primitive is None:
+                raise HaltedError(f"the field {path} has the type {new}, which a table cannot hold")
+            return primitive
+        if primitive is not None and _widens(old, primitive):
+            return primitive
+        if primitive is not None and (primitive == old or _widens(primitive, old)):
+            return old
+        raise _incompatible(path, old, primitive or new)
+
+    def _next_id(self) -> int:
+        self._last_id += 1
+        return self._last_id
+
+
+def _widens(narrow: IcebergType, wide: IcebergType) -> bool:
+    if isinstance(narrow, types.DecimalType) and isinstance(wide, types.DecimalType):
+        return narrow.scale == wide.scale and narrow.precision < wide.precision
+    return (narrow, wide) in _WIDENINGS
+
+
+def _incompatible(path: str, old: object, new: object) -> HaltedError:
+    old_name, new_name = (str(kind).partition("<")[0] for kind in (old, new))
+    return HaltedError(
+        f"the field {path} has the type {new_name}, but its column has the type {old_name}, and Iceberg cannot change "
+        "that. Rename the column in the table, and the field gets a new column"
+    )

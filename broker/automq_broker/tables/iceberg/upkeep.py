@@ -1,0 +1,41 @@
+"""Runs a table's upkeep jobs in short turns between commits."""
+
+import time
+from collections.abc import Iterator
+
+from automq_broker.tables.iceberg.cleanup import Cleanup
+from automq_broker.tables.iceberg.compaction import Compaction
+from automq_broker.tables.iceberg.settings import UpkeepSettings
+from automq_broker.tables.iceberg.table import OwnedTable
+
+TURN_S = 2.0
+
+
+class Upkeep:
+    """The upkeep of one table. A table that is dropped and created again needs a new instance."""
+
+    def __init__(self, table: OwnedTable, settings: UpkeepSettings) -> None:
+        self._table = table
+        self._uuid = table.metadata.table_uuid
+        self._enabled = settings.enabled and not table.catalog.does_own_upkeep
+        cleanup = Cleanup(table, settings)
+        compaction = Compaction(table, settings.join_files)
+        self._jobs = (cleanup.delete_files, cleanup.expire_snapshots, compaction.steps, cleanup.find_orphans)
+        self._running: dict[int, Iterator[None]] = {}
+
+    def run(self) -> None:
+        """Give each job its share of a turn. A job that fails starts again in a later turn. Raises UnavailableError."""
+        if not self._enabled or self._table.metadata.properties.get("gc.enabled", "").lower() == "false":
+            return
+        end_s = time.monotonic() + TURN_S
+        with self._table.catalog.failures(f"maintain the table {self._table.name}"):
+            for index, job in enumerate(self._jobs):
+                if self._table.metadata.table_uuid != self._uuid:
+                    return
+                now_s = time.monotonic()
+                deadline_s = now_s + max(end_s - now_s, TURN_S / 2) / 2
+                steps = self._running.pop(index, None) or job()
+                for _ in steps:
+                    if time.monotonic() >= deadline_s:
+                        self._running[index] = steps
+                        break
