@@ -27,7 +27,8 @@ class AvroSchema(NamedTuple):
     @property
     def is_bytes(self) -> bool:
         """Whether the payload is the datum itself. Confluent's serializers write no length prefix for `bytes`."""
-        return bool(self.type == "bytes")
+        is_plain = isinstance(self.type, dict) and "logicalType" not in self.type
+        return bool((self.type["type"] if is_plain else self.type) == "bytes")
 
 
 def load_avro(schema: Schema) -> AvroSchema:

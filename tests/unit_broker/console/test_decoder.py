@@ -51,6 +51,7 @@ def prefix(registry: SchemaRegistry, avro: object = None, **more: object) -> byt
     [
         ("string", b"\x04\xc3\xa4", '"ä"'),
         ("bytes", b"\xff\x00", '"ff00"'),
+        ({"type": "bytes"}, b"\xff\x00", '"ff00"'),
         (["null", "bytes"], b"\x02\x02\xff", '"ff"'),
         ("float", b"\x00\x00\xc0\x7f", '"NaN"'),
         (LINKED, b"\x02\x00", '{"next":{"next":null}}'),

@@ -99,7 +99,7 @@ def _structs(builds: list[Build], names: list[str], at: Location, rows: Sequence
 
 def _scalar(definition: dict[str, Any]) -> Build:
     """Return the builder of a type without members. As Avro specifies, an unknown logical type is ignored."""
-    kind, logical = definition["type"], definition.get("logicalType")
+    kind, logical = definition["type"], str(definition.get("logicalType"))
     if (kind, logical) in _TIMES:
         return partial(_times, *_TIMES[kind, logical])
     if (kind, logical) == ("int", "date"):

@@ -1,6 +1,7 @@
 """The column `_kafka`, which holds everything of a record except its value."""
 
 from collections.abc import Sequence
+from operator import methodcaller
 from typing import Any, Final, Protocol
 
 import pyarrow as pa
@@ -26,6 +27,11 @@ _NO_TIMESTAMP: Final = -1
 _LAST_MS: Final = SECONDS.stop * 1000 - 1
 _UNREADABLE: Final = [(None, None)]
 """Replaces the headers of a message if confluent-kafka cannot decode them."""
+_headers_of: Final = methodcaller("headers")
+"""For a key that is not UTF-8, confluent-kafka sets an exception and still returns a result.
+
+Once the interpreter has optimized a direct call, it no longer notices that, and the exception surfaces in later code.
+"""
 
 
 class KafkaRecord(Protocol):
@@ -45,7 +51,7 @@ def read_headers(records: Sequence[KafkaRecord]) -> list[Headers | None]:
     result: list[Headers | None] = []
     for record in records:
         try:
-            headers: Any = record.headers() or ()
+            headers: Any = _headers_of(record) or ()
         except (SystemError, UnicodeDecodeError):
             # SAFETY: the message has cached a list with a null pointer as the key. Using it would crash the process.
             record.set_headers(headers := _UNREADABLE)

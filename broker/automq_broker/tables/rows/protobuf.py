@@ -12,15 +12,22 @@ from typing import Any, Final
 import ptars
 import pyarrow as pa
 import pyarrow.compute as pc
+from google.protobuf import message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError
 
 from automq_broker.schemas.protobuf import ProtobufFile
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.columns import Build, Location
 from automq_broker.tables.rows.readers import Read
 
+_UNCHECKED_BYTES_MAX: Final = 8192
+"""ptars skips unknown groups recursively, and overflows the stack on a long message that only opens groups.
+
+So protobuf, which limits the depth, parses each longer message first.
+"""
 _UNSIGNED: Final = {
     Field.TYPE_UINT32: pa.int64(),
     Field.TYPE_FIXED32: pa.int64(),
@@ -37,13 +44,17 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any) -> Read:
     name, build = simplifier.message(descriptor, Location())
     simplified = DescriptorPool().AddSerializedFile(simplifier.simplified.SerializeToString())
     handler = ptars.HandlerPool([simplified]).get_for_message(simplified.message_types_by_name[name])
+    parse = message_factory.GetMessageClass(simplified.message_types_by_name[name]).FromString
 
     def read(payloads: Sequence[bytes]) -> Any:
         try:
+            for payload in payloads:
+                if len(payload) > _UNCHECKED_BYTES_MAX:
+                    parse(payload)
             batch = handler.list_to_record_batch(payloads)
         except BaseException as error:
             # ptars panics on a length near 2**64. The class of that exception cannot be imported.
-            if isinstance(error, ValueError) or type(error).__name__ == "PanicException":
+            if isinstance(error, ValueError | DecodeError) or type(error).__name__ == "PanicException":
                 raise ValueError(f"the value does not match its Protobuf schema: {error}") from None
             raise
         return build(batch.to_struct_array())
@@ -97,8 +108,9 @@ class _Simplifier:
             return partial(pc.cast, target_type=_UNSIGNED[field.type]) if field.type in _UNSIGNED else lambda same: same
         descriptor = field.message_type
         if descriptor.full_name in at.enclosing or descriptor.full_name in _JSON_TYPES:
-            added.type = Field.TYPE_BYTES
-            return columns.checked(partial(_json_texts, partial(self._file.fields_of, descriptor)), at)
+            added.type, added.label = Field.TYPE_BYTES, Field.LABEL_REPEATED
+            texts = partial(_json_texts, partial(self._file.fields_of, descriptor))
+            return columns.checked(texts if field.is_repeated else lambda array: texts(_merged(array)), at)
         name, build = self.message(descriptor, at)
         added.type_name = f".{name}"
         if descriptor.full_name not in _WELL_KNOWN:
@@ -132,6 +144,11 @@ def _enums(numbers: Any, names: Any, array: Any) -> Any:
 
 def _json_texts(decode: Callable[[bytes], Any], array: Any) -> Any:
     return columns.json_array(None if each is None else decode(each) for each in array.to_pylist())
+
+
+def _merged(array: Any) -> Any:
+    """Join the occurrences of a message field that is not repeated. Protobuf merges them."""
+    return pa.array([b"".join(each) if each else None for each in array.to_pylist()], pa.binary())
 
 
 def _timestamps(array: Any) -> Any:

@@ -44,7 +44,7 @@ class RegistryReaders:
 
     def __init__(self, topic: str, registry: Registry | None) -> None:
         self._subject = f"{topic}-value"
-        self._registry_client = registry and RegistryClient(registry, json_references=True)
+        self._registry_client = RegistryClient(registry, json_references=True) if registry else None
         self._load = lru_cache(_SCHEMAS_MAX)(self._load_schema)
         self._missing: dict[int | UUID, str] = {}
         self._latest_id = 0
@@ -74,6 +74,8 @@ class RegistryReaders:
                     self._latest_id = client.latest_id(self._subject)
                 self._latest_until = time.monotonic() + _LATEST_TTL_S
             return self._load(self._latest_id)(_FIRST_MESSAGE)[0]
+        except SchemaTooLargeError as error:
+            return _unusable(f"{self._subject}/latest", error)
         except UnknownSchemaError as error:
             raise UnavailableError(f"register a schema for the subject {self._subject}: {error}") from error
 
