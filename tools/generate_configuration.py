@@ -7,7 +7,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "broker"), str(ROOT / "operator")]
 
 from automq_broker.adapters.bucket.uri import QUERY_KEYS  # noqa: E402
-from automq_broker.contract import relay  # noqa: E402
+from automq_broker.contract import relay, tables  # noqa: E402
 from automq_broker.contract.metrics import METRICS, Metric  # noqa: E402
 from automq_broker.settings.loading.ignored_keys import ignorable_keys, why_ignored  # noqa: E402
 from automq_broker.settings.loading.load import ALIASES, GROUPS  # noqa: E402
@@ -133,7 +133,16 @@ Each [relay](relay.md) serves these metrics, and the process metrics, at `GET /m
 | Name | Type | Labels | Description |
 |---|---|---|---|
 """
-    return head + _metric_rows(METRICS) + of_relays + _metric_rows(relay.METRICS) + _of_the_operator()
+    of_tables = f"""
+## Table worker metrics
+
+The [table worker](table-worker.md) serves these metrics, and the process metrics, at `GET /metrics` on port {tables.PORT}.
+
+| Name | Type | Labels | Description |
+|---|---|---|---|
+"""
+    sections = (head, METRICS), (of_relays, relay.METRICS), (of_tables, tables.METRICS)
+    return "".join(title + _metric_rows(known) for title, known in sections) + _of_the_operator()
 
 
 def _metric_rows(known: tuple[Metric, ...]) -> str:

@@ -236,7 +236,10 @@ def table_status(
         state, reason = State.DISABLED, ""
     elif state in (State.NO_WORKER, State.DISABLED) or now_ms - last.reported_ms > REPORT_LIFETIME_S * 1000:
         state = State.NO_WORKER
-        reason = "no worker writes this table; start one with `automq tables run`, `automq up --tables` or spec.tables"
+        reason = (
+            "no worker reports on this table; a running one finds it within seconds, and `automq tables run`, "
+            "`automq up --tables` or spec.tables starts one"
+        )
     return TableStatus(
         topic=topic,
         table=last.table,

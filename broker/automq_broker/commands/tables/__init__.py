@@ -1,0 +1,23 @@
+"""`automq tables`: write topics to Apache Iceberg tables."""
+
+import click
+
+from automq_broker.commands.tables.reset import reset
+from automq_broker.commands.tables.run import run
+from automq_broker.commands.tables.status import status
+
+
+@click.group(
+    epilog="""\b
+Examples:
+  automq topic create clicks --config automq.table.topic.enable=true
+  automq tables run --catalog sqlite:lake/catalog.db
+  automq tables status
+"""
+)
+def command() -> None:
+    """Write topics to Apache Iceberg tables, exactly once."""
+
+
+for _each in (run, status, reset):
+    command.add_command(_each)

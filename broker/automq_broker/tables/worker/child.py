@@ -1,0 +1,156 @@
+"""The main module of a table process, which runs one thread per table and reports their progress to the supervisor."""
+
+import logging
+import os
+import queue
+import signal
+import threading
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import cache
+from typing import IO, Any, Final
+
+from automq_broker.adapters.process.logging_setup import set_up_logging
+from automq_broker.contract.tables import State
+from automq_broker.tables.iceberg.catalog import open_catalog
+from automq_broker.tables.iceberg.position import Source
+from automq_broker.tables.iceberg.writer import TableWriter
+from automq_broker.tables.rows.converter import RowConverter
+from automq_broker.tables.worker.cluster import Cluster
+from automq_broker.tables.worker.messages import Connections, Job, Progress, receive, send
+from automq_broker.tables.worker.parent import attach_to_parent
+from automq_broker.tables.worker.quarantine import Quarantine, notes_directory
+from automq_broker.tables.worker.reader import Reader
+from automq_broker.tables.worker.task import Dependencies, TableTask
+
+log = logging.getLogger("automq.tables")
+
+_REPORT_S: Final = 0.25
+_STUCK_REPORTS: Final = 2400
+"""A step that outlasts this many reports (ten minutes) ends the process, because a thread cannot be interrupted."""
+_BUG_RETRY_S: Final = 30.0
+
+
+class TableThread:
+    """Runs the task of one topic, and replaces the task when the job changes."""
+
+    def __init__(self, job: Job, connections: Connections, cluster: Cluster) -> None:
+        self._connections = connections
+        self._cluster = cluster
+        self._wanted: Job | None = job
+        self._changed = threading.Event()
+        self.progress = Progress(job=job)
+        self.reports_in_step = 0
+        self._thread = threading.Thread(target=self._run, name=f"table-{job.topic}", daemon=True)
+        self._thread.start()
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the thread still runs."""
+        return self._thread.is_alive()
+
+    def assign(self, job: Job | None) -> None:
+        """Have the thread commit and continue with another job, or end if `job` is None."""
+        if job != self._wanted:
+            self._wanted = job
+            self._changed.set()
+
+    def _run(self) -> None:
+        while (job := self._wanted) is not None:
+            try:
+                self._work_on(job)
+            except Exception as error:  # noqa: BLE001 - the top of a thread: a bug must halt only its own table
+                log.exception("internal error", extra={"topic": job.topic})
+                reason = f"internal error ({type(error).__name__}); see the worker's log"
+                self.progress = replace(self.progress, job=job, state=State.HALTED, reason=reason)
+                self._pause(_BUG_RETRY_S)
+
+    def _work_on(self, job: Job) -> None:
+        connections = self._connections
+        catalog = cache(lambda: open_catalog(connections.catalog))
+        task = TableTask(job, _dependencies(job, connections, self._cluster, catalog))
+        before = self.progress
+        task.progress = replace(task.progress, rows=before.rows, bad_rows=before.bad_rows, commits=before.commits)
+        try:
+            while self._wanted == job:
+                delay_s = task.step()
+                self.progress = task.progress
+                self._pause(delay_s)
+            task.finish()
+            self.progress = task.progress
+        finally:
+            task.close()
+            if catalog.cache_info().currsize:
+                catalog().close()
+
+    def _pause(self, delay_s: float) -> None:
+        self.reports_in_step = 0
+        if self._changed.wait(delay_s):
+            self._changed.clear()
+
+
+def _dependencies(job: Job, connections: Connections, cluster: Cluster, catalog: Callable[[], Any]) -> Dependencies:
+    return Dependencies(
+        cluster=cluster,
+        open_writer=lambda job: TableWriter.open(
+            catalog(),
+            (job.config.namespace, job.config.name),
+            Source(job.cluster_id, job.topic, job.topic_id),
+            job.config.partition_by,
+            connections.upkeep,
+        ),
+        open_reader=lambda job, offsets: Reader(connections.kafka, job.topic, offsets),
+        new_converter=lambda job: RowConverter(
+            job.topic, job.config.value_type, keeps_bad_records=job.config.keeps_bad_records, registry=connections.registry
+        ),
+        quarantine=Quarantine(job, connections.registry, notes_directory() / job.topic_id.encode().hex()),
+        now=time.monotonic,
+    )
+
+
+def _listen(requests: IO[bytes], assignments: queue.SimpleQueue[Mapping[str, Job] | None]) -> None:
+    try:
+        while True:
+            assignments.put(receive(requests))
+    except EOFError:  # the supervisor has died
+        os._exit(1)
+
+
+def main() -> None:
+    """Write the tables that the supervisor assigns. After None or SIGTERM, commit what is buffered and exit."""
+    requests, answers = attach_to_parent()
+    assignments = queue.SimpleQueue[Mapping[str, Job] | None]()
+    signal.signal(signal.SIGTERM, lambda *_: assignments.put(None))
+    connections: Connections = receive(requests)
+    set_up_logging(level=connections.log_level, form=connections.log_format)
+    threading.Thread(target=_listen, args=(requests, assignments), daemon=True).start()
+    cluster = Cluster(connections.kafka)
+    threads: dict[str, TableThread] = {}
+    jobs: Mapping[str, Job] = {}
+    is_stopping = False
+    while threads or not is_stopping:
+        try:
+            assigned = assignments.get(timeout=_REPORT_S)
+            is_stopping = is_stopping or assigned is None
+            jobs = {} if is_stopping or assigned is None else assigned
+        except queue.Empty:
+            pass
+        ended = [topic for topic, each in threads.items() if not each.is_alive]
+        send(answers, {topic: each.progress for topic, each in threads.items()})
+        for topic, each in threads.items():
+            each.assign(jobs.get(topic))
+            each.reports_in_step += 1
+            if each.reports_in_step > _STUCK_REPORTS:
+                log.error("a table has hung, so its process exits", extra={"topic": topic})
+                os._exit(1)
+        threads = {topic: each for topic, each in threads.items() if topic not in ended}
+        threads |= {topic: TableThread(jobs[topic], connections, cluster) for topic in jobs.keys() - threads.keys() - set(ended)}
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (EOFError, BrokenPipeError):  # the supervisor has died
+        os._exit(1)
+    os._exit(0)  # native thread pools can delay or abort a normal exit

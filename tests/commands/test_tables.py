@@ -1,0 +1,193 @@
+"""`automq tables` with a real broker, a real worker and a SQLite catalog. DuckDB reads the tables."""
+
+import os
+import signal
+import sys
+import urllib.request
+from pathlib import Path
+
+import pytest
+from automq_broker.contract import tables
+from commands.world import Shell, produce, started
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
+from fakes.processes.child_process import ChildProcess, free_ports, wait_until
+from fakes.storage.lake import sqlite_lake
+from prometheus_client.parser import text_string_to_metric_families
+
+pytestmark = pytest.mark.thorough
+
+
+class Site:
+    """One broker, one worker and their catalog."""
+
+    def __init__(self, directory):
+        self.directory, self.broker = directory, started(directory)
+        self.lake = sqlite_lake(directory / "lake")
+        self.automq = Shell(self.broker.bootstrap)
+        self.admin = AdminClient({"bootstrap.servers": self.broker.bootstrap})
+        self.catalog = ("--catalog", self.lake.settings.uri)
+        self.secret = directory / "secrets" / "unused"
+        self.secret.parent.mkdir()
+        self.secret.write_text("first\n")
+        (self.port,) = free_ports(1)
+        self.start_worker()
+
+    def start_worker(self):
+        command = [sys.executable, "-m", "automq_broker", "tables", "run", *self.catalog, "--poll-interval", "0.3"]
+        variables = {
+            "AUTOMQ_TABLES_BOOTSTRAP_SERVER": self.broker.bootstrap,
+            "AUTOMQ_TABLES_LISTEN": f"127.0.0.1:{self.port}",
+            "AUTOMQ_TABLES_CATALOG_CONFIG": str(self.secret.parent),
+            "TMPDIR": str(self.directory),
+        }
+        self.worker = ChildProcess(command, log_path=self.directory / "worker.log", environment=variables)
+
+    def children(self):
+        threads = Path(f"/proc/{self.worker.pid}/task").glob("*/children")
+        return [int(pid) for each in threads for pid in each.read_text().split()]
+
+    def create(self, topic, configs=None):
+        config = {tables.ENABLE: "true", tables.COMMIT_INTERVAL_MS: "300", **(configs or {})}
+        self.admin.create_topics([NewTopic(topic, 2, config=config)])[topic].result()
+
+    def set(self, topic, key, value):
+        entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        self.admin.incremental_alter_configs([resource])[resource].result()
+
+    def metric(self, metric, topic=None):
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=5) as response:
+                families = text_string_to_metric_families(response.read().decode())
+        except OSError:
+            return None
+        samples = (each for family in families for each in family.samples)
+        return next((s.value for s in samples if (s.name, s.labels.get("topic")) == (metric.name, topic)), None)
+
+    def wait_for(self, metric, topic, value):
+        wait_until(lambda: self.metric(metric, topic) == value, 60, f"{metric.name} {value}", every_s=0.2)
+
+    def status(self, topic, state):
+        """Wait for a state, and return the status."""
+        found = []
+
+        def has_state():
+            ended = self.automq("tables", "status", topic, "--json")
+            found[:] = ended.json
+            assert ended.code == int(found[0]["state"] in ("halted", "waiting", "no-worker"))
+            return found[0]["state"] == state
+
+        wait_until(has_state, 60, f"{topic} is {state}", every_s=0.5)
+        return found[0]
+
+    def values(self, topic, table=None):
+        """Wait until the table has caught up, and return its values."""
+        ended = self.automq("tables", "status", topic, "--wait", 50)
+        assert ended.code == 0, ended.out + ended.err + self.worker.log()
+        return sorted(bytes(value).decode() for (value,) in self.lake.query(("default", table or topic), "SELECT value FROM t"))
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    running = Site(tmp_path_factory.mktemp("tables"))
+    yield running
+    running.worker.kill()
+    running.broker.stop()
+    assert "Traceback" not in running.worker.log_path.read_text()
+
+
+def test_only_committed_records_become_rows_and_the_lag_reaches_0(site):
+    site.create("Page-Views.v1")
+    producer = Producer({"bootstrap.servers": site.broker.bootstrap, "transactional.id": "t"})
+    producer.init_transactions(30)
+    for value, end in (("a", producer.commit_transaction), ("aborted", producer.abort_transaction)):
+        producer.begin_transaction()
+        producer.produce("Page-Views.v1", value, partition=0)
+        producer.flush(30)
+        end(30)
+    site.admin.create_partitions([NewPartitions("Page-Views.v1", 3)])["Page-Views.v1"].result()
+    produce(site.broker, "Page-Views.v1", ["b"], partition=2)
+    assert site.values("Page-Views.v1", "page_views_v1") == ["a", "b"]
+    site.wait_for(tables.LAG, "Page-Views.v1", 0)
+    assert site.metric(tables.ROWS, "Page-Views.v1") == 2
+
+
+def test_a_second_topic_with_the_same_table_name_halts_until_it_gets_another(site):
+    site.create("a-b")
+    produce(site.broker, "a-b", ["first"])
+    assert site.values("a-b", "a_b") == ["first"]
+    site.create("A.b", {"retention.bytes": "50"})
+    produce(site.broker, "A.b", ["second"])
+    assert tables.NAME in site.status("A.b", "halted")["reason"]
+    site.wait_for(tables.RETENTION_RATIO, "A.b", 1)
+    site.set("A.b", "retention.bytes", "-1")
+    assert "is the table of the topic a-b" in site.automq("tables", "reset", "A.b", "--yes", *site.catalog).err
+    site.set("A.b", tables.NAME, "other")
+    assert site.values("A.b", "other") == ["second"]
+
+
+def test_deleted_records_and_a_recreated_topic_halt_a_table_until_it_is_reset(site):
+    site.create("gaps")
+    produce(site.broker, "gaps", ["a"])
+    assert site.values("gaps") == ["a"]
+    site.set("gaps", tables.ENABLE, "false")
+    site.wait_for(tables.HALTED, "gaps", None)
+    site.status("gaps", "disabled")
+    produce(site.broker, "gaps", ["lost", "b"])
+    next(iter(site.admin.delete_records([TopicPartition("gaps", 0, 2)]).values())).result()
+    site.set("gaps", tables.ENABLE, "true")
+    assert "offsets 1 to 1 of partition 0 were deleted" in site.status("gaps", "halted")["reason"]
+    assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
+    assert site.values("gaps") == ["a", "b"]
+
+    site.admin.delete_topics(["gaps"])["gaps"].result()
+    site.create("gaps")
+    produce(site.broker, "gaps", ["c", "d", "e", "f"])
+    assert "automq tables reset" in site.status("gaps", "halted")["reason"]
+    assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
+    assert site.values("gaps") == ["a", "b", "c", "d", "e", "f"]
+
+
+def test_processes_restart_after_a_kill_or_new_credentials_and_sigterm_commits(site):
+    site.create("slow", {tables.COMMIT_INTERVAL_MS: "300000"})
+    produce(site.broker, "slow", ["a"])
+    assert site.values("slow") == ["a"]
+    produce(site.broker, "slow", ["b"])
+    os.kill(site.children()[0], signal.SIGKILL)
+    assert site.values("slow") == ["a", "b"]
+    assert site.metric(tables.RESTARTS) == 1
+
+    before = site.children()
+    site.secret.write_text("second\n")
+    wait_until(lambda: site.children() not in (before, []), 30, "a new process")
+    produce(site.broker, "slow", ["c"])
+    assert site.values("slow") == ["a", "b", "c"]
+
+    # The worker reads both topics at once, so when the second is committed, "d" is buffered.
+    produce(site.broker, "slow", ["d"])
+    site.create("fast")
+    produce(site.broker, "fast", ["x"])
+    site.values("fast")
+    assert site.worker.terminate() == 0
+    assert site.status("slow", "no-worker")["lag_records"] == 0
+    assert site.lake.offsets(("default", "slow")) == [(0, offset) for offset in range(4)]
+
+
+def test_table_processes_die_with_the_supervisor(site):
+    site.worker.terminate()
+    site.create("last")
+    site.start_worker()
+    site.status("last", "running")
+    (child,) = site.children()
+    os.kill(site.worker.pid, signal.SIGKILL)
+
+    def has_ended():
+        try:
+            return Path(f"/proc/{child}/stat").read_text().rpartition(") ")[2].startswith("Z")
+        except OSError:
+            return True
+
+    wait_until(has_ended, 10, "the end of the table process")
+    site.worker.kill()
+    site.start_worker()
