@@ -85,7 +85,9 @@ class Site:
         """Wait until the table has caught up, and return its values."""
         ended = self.automq("tables", "status", topic, "--wait", 50)
         assert ended.code == 0, ended.out + ended.err + self.worker.log()
-        return sorted(bytes(value).decode() for (value,) in self.lake.query(("default", table or topic), "SELECT value FROM t"))
+        return sorted(
+            bytes(value).decode() for (value,) in self.lake.query(("default", table or topic), "SELECT value FROM t")
+        )
 
 
 @pytest.fixture(scope="module")

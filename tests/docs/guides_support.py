@@ -13,6 +13,7 @@ import uuid
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -93,10 +94,11 @@ def _run_script(script: str, directory: Path, timeout: float) -> int | None:
     (directory / "script.sh").write_text(script + "\n")
     run_id = uuid.uuid4().hex
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    home = {"HOME": _home_with_duckdb_extensions(directory)} if "duckdb" in script else {}
     with subprocess.Popen(
         [*isolation, "bash", str(directory / "script.sh")],
         cwd=directory / "work",
-        env=os.environ | {"PATH": path, "GUIDE_RUN": run_id},
+        env=os.environ | {"PATH": path, "GUIDE_RUN": run_id} | home,
         stdin=subprocess.DEVNULL,
         start_new_session=True,
     ) as shell:
@@ -110,6 +112,19 @@ def _run_script(script: str, directory: Path, timeout: float) -> int | None:
                 for pid in started:
                     with suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
+
+
+def _home_with_duckdb_extensions(directory: Path) -> str:
+    """Return a home directory in which DuckDB finds the installed wheels' extensions, so that it downloads none."""
+    import duckdb
+
+    home = directory / "home"
+    home.mkdir()
+    with duckdb.connect(config={"extension_directory": str(home / ".duckdb" / "extensions")}) as connection:
+        for name in ("avro", "iceberg"):
+            (file,) = Path(str(files(f"duckdb_extension_{name}"))).glob("extensions/*/*.duckdb_extension")
+            connection.install_extension(str(file))
+    return str(home)
 
 
 def processes_with(variable: str) -> list[int]:

@@ -55,8 +55,12 @@ Examples:
     help="Time between two readings of the topics' configs and end offsets.",
 )
 @click.option("--no-upkeep", is_flag=True, help="Leave snapshots and files to a catalog that maintains its tables.")
-@click.option("--upkeep", metavar="KEY=NUMBER", multiple=True, hidden=True, help="A field of UpkeepSettings, for tests.")
-@click.option("--log-level", type=click.Choice(["debug", "info", "warning", "error"]), default="info", help="Default: info.")
+@click.option(
+    "--upkeep", metavar="KEY=NUMBER", multiple=True, hidden=True, help="A field of UpkeepSettings, for tests."
+)
+@click.option(
+    "--log-level", type=click.Choice(["debug", "info", "warning", "error"]), default="info", help="Default: info."
+)
 @click.option("--log-format", type=click.Choice(["text", "json"]), default="text", help="Default: text.")
 def run(
     cluster: Cluster,

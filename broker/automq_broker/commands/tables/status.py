@@ -83,7 +83,9 @@ def _print(tables: Sequence[TableStatus], now_ms: int) -> None:
         if each.reason:
             click.echo(f"{each.topic}: {_printable(each.reason)}")
         if each.retention_ratio >= _RETENTION_WARNING and each.state is not State.DISABLED:
-            click.echo(f"{each.topic}: records that the table lacks have used {each.retention_ratio:.0%} of the retention")
+            click.echo(
+                f"{each.topic}: records that the table lacks have used {each.retention_ratio:.0%} of the retention"
+            )
     if example := next((each for each in tables if each.last_commit_ms is not None and each.location), None):
         click.echo(_printable(_query_hint(example)))
 

@@ -60,7 +60,7 @@ class TableThread:
         while (job := self._wanted) is not None:
             try:
                 self._work_on(job)
-            except Exception as error:  # noqa: BLE001 - the top of a thread: a bug must halt only its own table
+            except Exception as error:
                 log.exception("internal error", extra={"topic": job.topic})
                 reason = f"internal error ({type(error).__name__}); see the worker's log"
                 self.progress = replace(self.progress, job=job, state=State.HALTED, reason=reason)
@@ -102,7 +102,10 @@ def _dependencies(job: Job, connections: Connections, cluster: Cluster, catalog:
         ),
         open_reader=lambda job, offsets: Reader(connections.kafka, job.topic, offsets),
         new_converter=lambda job: RowConverter(
-            job.topic, job.config.value_type, keeps_bad_records=job.config.keeps_bad_records, registry=connections.registry
+            job.topic,
+            job.config.value_type,
+            keeps_bad_records=job.config.keeps_bad_records,
+            registry=connections.registry,
         ),
         quarantine=Quarantine(job, connections.registry, notes_directory() / job.topic_id.encode().hex()),
         now=time.monotonic,
@@ -145,7 +148,9 @@ def main() -> None:
                 log.error("a table has hung, so its process exits", extra={"topic": topic})
                 os._exit(1)
         threads = {topic: each for topic, each in threads.items() if topic not in ended}
-        threads |= {topic: TableThread(jobs[topic], connections, cluster) for topic in jobs.keys() - threads.keys() - set(ended)}
+        threads |= {
+            topic: TableThread(jobs[topic], connections, cluster) for topic in jobs.keys() - threads.keys() - set(ended)
+        }
 
 
 if __name__ == "__main__":

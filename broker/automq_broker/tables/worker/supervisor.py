@@ -113,7 +113,9 @@ class Supervisor:
         try:
             port = await server.start()
         except Refused as error:
-            raise Refused(f"cannot listen on {host_and_port(host, port)}; name another address with --listen") from error
+            raise Refused(
+                f"cannot listen on {host_and_port(host, port)}; name another address with --listen"
+            ) from error
         log.info("the table worker has started", extra={"listener": host_and_port(host, port)})
         return server
 

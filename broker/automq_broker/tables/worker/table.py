@@ -26,9 +26,7 @@ def job_of(cluster_id: str, topic: Topic, topic_id: str, namespaces: Sequence[st
             f"the worker may not write to the namespace {config.namespace}; set {NAMESPACE} to one of "
             f"{', '.join(namespaces)}, or add it to the worker's namespaces"
         )
-    return Job(
-        cluster_id=cluster_id, topic=topic.name, topic_id=topic_id, partitions=len(topic.leaders), config=config
-    )
+    return Job(cluster_id=cluster_id, topic=topic.name, topic_id=topic_id, partitions=len(topic.leaders), config=config)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -103,7 +101,9 @@ class Table:
         elif self.outage and state is State.RUNNING:
             state, reason = State.WAITING, self.outage
         name = self.job.table if self.job else ""
-        opened = progress if progress and progress.position is not None else last if last and last.table == name else None
+        opened = (
+            progress if progress and progress.position is not None else last if last and last.table == name else None
+        )
         return Report(
             state=state,
             reason=reason,

@@ -316,7 +316,10 @@ class TableTask:
 
     def _note(self, writer: Writer) -> None:
         self.progress = replace(
-            self.progress, position=dict(writer.position), last_commit_ms=writer.last_commit_ms, location=writer.location
+            self.progress,
+            position=dict(writer.position),
+            last_commit_ms=writer.last_commit_ms,
+            location=writer.location,
         )
 
     def _set_state(self, state: State, reason: str) -> None:

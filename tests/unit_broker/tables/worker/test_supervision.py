@@ -73,7 +73,13 @@ def test_a_table_that_cannot_be_opened_keeps_its_published_offsets():
 
 @pytest.mark.parametrize(
     ("configs", "age_s", "state"),
-    [(ON, 60, State.HALTED), (ON, 121, State.NO_WORKER), (ON, None, State.NO_WORKER), ({}, 0, State.DISABLED), ({}, None, None)],
+    [
+        (ON, 60, State.HALTED),
+        (ON, 121, State.NO_WORKER),
+        (ON, None, State.NO_WORKER),
+        ({}, 0, State.DISABLED),
+        ({}, None, None),
+    ],
 )
 def test_the_status_trusts_only_a_recent_report(configs, age_s, state):
     report = None if age_s is None else Report(state=State.HALTED, reported_ms=0)
