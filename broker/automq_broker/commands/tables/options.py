@@ -1,8 +1,8 @@
 """The options that the `automq tables` commands share."""
 
 import importlib.util
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -18,7 +18,6 @@ from automq_broker.contract.tables import (
     REQUIRED_MODULES,
     VARIABLE_PREFIX,
 )
-from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
 
 if TYPE_CHECKING:
@@ -47,30 +46,26 @@ class CatalogOptions:
     ca_file: str | None
 
     def load(self) -> "CatalogSettings":
-        """Check the options and read the directories among `configs`. Raises Refused."""
+        """Return the checked settings. Raises Refused."""
         from automq_broker.tables.iceberg.settings import CatalogSettings  # noqa: PLC0415 - commands start fast
 
         settings = CatalogSettings(
             uri=self.uri,
             warehouse=self.warehouse,
             properties=self.properties,
-            property_files=tuple(each for each in self.configs if not each.is_dir()),
-            ca_file=self.ca_file,
+            property_files=self.configs,
+            ca_file=Path(self.ca_file) if self.ca_file else None,
         )
         try:
             settings.check()
-            secrets = {each.name: utf8_of(each.read_bytes()).decode().strip() for each in self._single_properties()}
-        except (ValueError, OSError) as error:
+        except ValueError as error:
             raise Refused(str(error)) from error
-        return replace(settings, properties=self.properties | secrets)
+        return settings
 
     def files(self) -> list[Path]:
         """Return the files that the catalog's settings come from."""
-        return [*self.configs, *self._single_properties(), *([Path(self.ca_file)] if self.ca_file else [])]
-
-    def _single_properties(self) -> Iterator[Path]:
-        for directory in self.configs:
-            yield from sorted(each for each in directory.glob("[!.]*") if each.is_file())
+        in_directories = sorted(each for directory in self.configs for each in directory.glob("[!.]*"))
+        return [*self.configs, *in_directories, *([Path(self.ca_file)] if self.ca_file else [])]
 
 
 def _check_namespaces(_context: click.Context, _option: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:

@@ -47,7 +47,7 @@ def reset(
         data = Path("data").absolute()
         if not (data / LOCAL_CATALOG).exists():
             raise click.UsageError("Missing option '--catalog': give the one that the worker has.")
-        catalog = replace(catalog, uri=f"sqlite:{data / LOCAL_CATALOG}", warehouse=str(data / LOCAL_WAREHOUSE))
+        catalog = replace(catalog, uri=f"sqlite:///{data / LOCAL_CATALOG}", warehouse=str(data / LOCAL_WAREHOUSE))
         namespaces = (*namespaces, ANY_NAMESPACE)
     cluster.admin()  # explains a wrong address or a refused login
     try:
@@ -80,15 +80,12 @@ def _reset(
             stored = writer.stored_position(catalog, name)
             if stored is None and to is None:
                 raise Refused(f"the catalog has no table {job.table}; check --catalog and --namespace")
-        except HaltedError:
+        except HaltedError as error:
             if to is None:
-                raise
+                raise Refused(f"{error} (the position is unknown, so a reset needs --to)") from error
             stored = None
-        if stored is not None and stored.source.topic != topic and to is None:
-            raise Refused(
-                f"{job.table} is the table of the topic {stored.source.topic}; give {topic} another table with {NAME}, "
-                "or take this one over with --to"
-            )
+        if stored is not None and stored.source.topic != topic:
+            raise Refused(f"{job.table} is the table of the topic {stored.source.topic}; give {topic} another with {NAME}")
         is_same_topic = stored is not None and stored.source == source
         before = stored.offsets if stored is not None and is_same_topic else {}
         starts = client.start_offsets(topic, described.leaders)
