@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
-
 from automq_broker.tables.iceberg.catalog import TableName, open_catalog
 from automq_broker.tables.iceberg.settings import CatalogSettings
 from fakes.storage.seaweed import ACCESS_KEY, SECRET_KEY, SeaweedServer, seaweed

@@ -130,20 +130,24 @@ class _Evolution:
         if pa.types.is_list(new) and isinstance(old, ListType | None):
             element = self._type(None if old is None else old.element_type, new.value_type, f"{path}.element")
             return ListType(self._next_id() if old is None else old.element_id, element, element_required=False)
-        primitive = types.DecimalType(new.precision, new.scale) if pa.types.is_decimal128(new) else _PRIMITIVES.get(new)
-        if old is None:
-            if primitive is None:
-                raise HaltedError(f"the field {path} has the type {new}, which a table cannot hold")
-            return primitive
-        if primitive is not None and _widens(old, primitive):
-            return primitive
-        if primitive is not None and (primitive == old or _widens(primitive, old)):
-            return old
-        raise _incompatible(path, old, primitive or new)
+        return _primitive_type(old, new, path)
 
     def _next_id(self) -> int:
         self._last_id += 1
         return self._last_id
+
+
+def _primitive_type(old: IcebergType | None, new: pa.DataType, path: str) -> IcebergType:
+    primitive = types.DecimalType(new.precision, new.scale) if pa.types.is_decimal128(new) else _PRIMITIVES.get(new)
+    if old is None:
+        if primitive is None:
+            raise HaltedError(f"the field {path} has the type {new}, which a table cannot hold")
+        return primitive
+    if primitive is not None and _widens(old, primitive):
+        return primitive
+    if primitive is not None and (primitive == old or _widens(primitive, old)):
+        return old
+    raise _incompatible(path, old, primitive or new)
 
 
 def _widens(narrow: IcebergType, wide: IcebergType) -> bool:

@@ -35,7 +35,8 @@ class CatalogSettings:
     """Where the catalog and the warehouse are, and how to log in.
 
     `uri` is a REST catalog's URL or `sqlite:PATH`. `properties` are Iceberg catalog properties. Secret ones must come from
-    `property_files`, which hold `key=value` lines and take precedence. `timeout_s` applies to every request.
+    `property_files`, which take precedence. Each is a file of `key=value` lines, or a directory with one file per property,
+    such as a mounted Secret. `timeout_s` applies to every request.
     """
 
     uri: str
@@ -87,15 +88,9 @@ class CatalogSettings:
         found = dict(self.properties)
         for path in self.property_files:
             try:
-                entries = parse_properties(text_of(path.read_bytes()))
+                found |= _read_directory(path) if path.is_dir() else _read_file(path)
             except OSError as error:
                 raise ValueError(f"cannot read the catalog properties in {path}: {error.strerror}") from None
-            except Refused:
-                raise ValueError(f"{path} has an invalid escape: write a backslash as two") from None
-            for entry in entries:
-                if not entry.value.strip():
-                    raise ValueError(f"line {entry.line} of {path} must have the form key=value, such as token=...")
-                found[entry.key] = entry.value.strip()
         return found
 
 
@@ -110,6 +105,22 @@ def make_directories(path: Path) -> None:
     for directory in reversed(missing):
         directory.mkdir(exist_ok=True)
         sync_directory(directory.parent)
+
+
+def _read_file(path: Path) -> dict[str, str]:
+    try:
+        entries = parse_properties(text_of(path.read_bytes()))
+    except Refused:
+        raise ValueError(f"{path} has an invalid escape: write a backslash as two") from None
+    for entry in entries:
+        if not entry.value.strip():
+            raise ValueError(f"line {entry.line} of {path} must have the form key=value, such as token=...")
+    return {entry.key: entry.value.strip() for entry in entries}
+
+
+def _read_directory(path: Path) -> dict[str, str]:
+    files = [each for each in path.iterdir() if each.is_file() and not each.name.startswith(".")]
+    return {each.name: text_of(each.read_bytes()).strip() for each in files}
 
 
 def _prepare_directory(directory: Path) -> None:

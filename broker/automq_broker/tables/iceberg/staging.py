@@ -169,7 +169,7 @@ class Staging:
 
     def _write(self, layout: FileLayout, key: PartitionKey, rows: pa.Table) -> None:
         if key not in self._open:
-            self._open[key] = _OpenFile(self._spool, layout, key, rows)
+            self._open[key] = _OpenFile(self._spool, layout, key)
         self._open[key].write(rows)
         self._column_chunks += layout.schema.highest_field_id
 
@@ -225,7 +225,7 @@ class _Extents(io.RawIOBase):
 
 
 class _OpenFile:
-    def __init__(self, spool: _Spool, layout: FileLayout, key: PartitionKey, sample: pa.Table) -> None:
+    def __init__(self, spool: _Spool, layout: FileLayout, key: PartitionKey) -> None:
         self._layout = layout
         self._key = key
         self._stream = _Extents(spool)
@@ -234,7 +234,8 @@ class _OpenFile:
             self._stream,
             layout.arrow_schema,
             compression="zstd",
-            compression_level=1,
+            compression_level=1,  # level 3 saves 5 % of the size and takes 40 % more CPU
+            dictionary_pagesize_limit=256 << 10,  # gives up early on columns of unique values
             store_schema=False,
             store_decimal_as_integer=True,
             metadata_collector=self._footers,
