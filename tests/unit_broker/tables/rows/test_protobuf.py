@@ -4,14 +4,13 @@ import json
 import random
 from datetime import UTC, datetime
 
-import pytest
 from automq_broker.schemas.protobuf import ProtobufFile
 from automq_broker.schemas.registry import Schema
 from google.protobuf import message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from unit_broker.tables.rows.support import outcome, rows_of
+from unit_broker.tables.rows.support import needs_ptars, outcome, rows_of
 
-pytest.importorskip("ptars", reason="ptars needs Python 3.14 or older")
+pytestmark = needs_ptars
 
 IMPORTS = [f"google/protobuf/{each}.proto" for each in ("timestamp", "duration", "wrappers", "struct", "empty", "any")]
 COLOR = {"name": "Color", "value": [{"name": "RED", "number": 0}, {"name": "BLUE", "number": 5}]}
