@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote_plus
 
 import pydantic
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
@@ -50,11 +50,7 @@ class Catalog:
             raise UnavailableError(str(error)) from None
         self.is_sqlite = settings.sqlite_file is not None
         self.does_own_upkeep = properties.get("rest.signing-name") == "s3tables"
-        secrets = {value for name, value in properties.items() if is_secret(name)}
-        secrets |= {value.partition(":")[2] for value in secrets} | {value.partition(" ")[2] for value in secrets}
-        self._secrets = sorted(
-            filter(None, secrets | {quote(each, safe="") for each in secrets}), key=len, reverse=True
-        )
+        self._secrets = _spellings_of_secrets(properties)
         self._failures: tuple[type[Exception], ...] = (
             *(OSError, EOFError, RESTError, NoSuchNamespaceError, MetadataError, NotImplementedError),
             *(BotoCoreError, ClientError, pydantic.ValidationError),
@@ -138,6 +134,14 @@ class Catalog:
 def open_catalog(settings: CatalogSettings) -> Catalog:
     """Read the secret files and connect to the catalog. Raises UnavailableError."""
     return Catalog(settings)
+
+
+def _spellings_of_secrets(properties: dict[str, str]) -> list[str]:
+    """Return the forms in which an error may quote a secret, the longest first."""
+    secrets = {value for name, value in properties.items() if is_secret(name)}
+    secrets.add(properties.get("credential", "").partition(":")[2])
+    spellings = {form for each in secrets if each for form in (each, quote_plus(each), repr(each)[1:-1])}
+    return sorted(spellings, key=len, reverse=True)
 
 
 def _identifier(name: TableName) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """Turns the terms of `partition.by` into Iceberg partition fields, and splits rows by partition."""
 
 from collections.abc import Sequence
+from decimal import Decimal
 from typing import Any
 
 import pyarrow as pa
@@ -17,6 +18,7 @@ from automq_broker.tables.iceberg.schema import RECORD_COLUMNS
 PartitionKey = tuple[Any, ...]
 """The values of a spec's fields as a manifest stores them: dates and times are integers."""
 
+_MAX_KEY_LENGTH = 256
 _FIX = "Change automq.table.topic.partition.by"
 
 
@@ -51,6 +53,8 @@ def split(rows: pa.Table, schema: Schema, spec: PartitionSpec) -> list[tuple[Par
     for index, field in enumerate(spec.fields):
         column, *path = (schema.find_column_name(field.source_id) or "").split(".")
         source = pc.struct_field(rows[column], path) if path else rows[column]
+        if pa.types.is_large_binary(source.type):  # which the truncate transform does not take
+            source = source.cast(pa.binary())
         values = field.transform.pyarrow_transform(schema.find_type(field.source_id))(source)
         if pa.types.is_temporal(values.type):
             values = values.cast(pa.int32() if values.type.bit_width == 32 else pa.int64())
@@ -60,6 +64,18 @@ def split(rows: pa.Table, schema: Schema, spec: PartitionSpec) -> list[tuple[Par
     groups = groups.sort_by([(name, "ascending") for name in keys])
     found = zip(*(groups[name].to_pylist() for name in keys), strict=True)
     return [(key, indices.values) for key, indices in zip(found, groups["row_list"], strict=True)]
+
+
+def fits_manifest(key: PartitionKey, schema: Schema, spec: PartitionSpec) -> bool:
+    """Return whether a manifest can hold `key`. Manifests repeat it for every file, so it must be short."""
+    for value, field in zip(key, spec.fields, strict=True):
+        if isinstance(value, str | bytes) and len(value) > _MAX_KEY_LENGTH:
+            return False
+        if isinstance(value, Decimal):  # truncation can add a digit: -9.99 becomes -10.00
+            kind = schema.find_type(field.source_id)
+            if isinstance(kind, types.DecimalType) and len(value.as_tuple().digits) > kind.precision:
+                return False
+    return True
 
 
 def _find(schema: Schema, column: str) -> types.NestedField | None:

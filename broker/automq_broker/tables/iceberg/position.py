@@ -90,7 +90,7 @@ def _from_property(metadata: TableMetadata, name: str) -> tuple[Position, int]:
     if POSITION_KEY not in metadata.properties:
         raise HaltedError(
             f"the table {name} exists, and `automq tables` did not create it. "
-            "Rename or drop it, or set another automq.table.topic.namespace"
+            "Rename or drop it, or set another automq.table.topic.name"
         )
     return _decode(metadata.properties[POSITION_KEY], name)
 

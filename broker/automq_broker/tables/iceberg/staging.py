@@ -21,7 +21,7 @@ from pyiceberg.typedef import Record
 
 from automq_broker.tables.errors import UnavailableError
 from automq_broker.tables.iceberg.layout import FileLayout
-from automq_broker.tables.iceberg.partitioning import PartitionKey, split
+from automq_broker.tables.iceberg.partitioning import PartitionKey, fits_manifest, split
 from automq_broker.tables.iceberg.schema import conform
 from automq_broker.tables.iceberg.statistics import file_statistics
 
@@ -29,10 +29,12 @@ BUFFER_BYTES = 32 << 20
 COMMIT_BYTES = 128 << 20
 MAX_OPEN_PARTITIONS = 256
 
+_PROCESS_BYTES = 128 << 20
+"""While all tables of the process together hold more Arrow data, each writes row groups of `_MIN_BUFFER_BYTES`."""
+_MIN_BUFFER_BYTES = 2 << 20
 _MAX_COLUMN_CHUNKS = 30_000
 """A file's footer stays in memory until the file is closed, with about 1 KB per column and row group."""
 _MAX_PIECES = 64
-_MAX_KEY_LENGTH = 256
 _COPY_BYTES = 1 << 20
 
 
@@ -76,7 +78,8 @@ class Staging:
             piece = conform(rows, layout.arrow_schema)
             self._pieces.append(piece)
             self._buffered_bytes += piece.nbytes
-            if self._buffered_bytes >= BUFFER_BYTES:
+            is_crowded = self._buffered_bytes >= _MIN_BUFFER_BYTES and pa.total_allocated_bytes() > _PROCESS_BYTES
+            if self._buffered_bytes >= BUFFER_BYTES or is_crowded:
                 self._flush()
             elif len(self._pieces) >= _MAX_PIECES:  # a table of one row takes far more memory than its data
                 self._blocks.append(pa.concat_tables(self._pieces).combine_chunks())
@@ -139,8 +142,10 @@ class Staging:
             self._write(layout, self._partition or (), rows)
             return
         groups = split(rows, layout.schema, layout.spec)
-        opened_before = len(self._open)
-        admitted = self._admit(groups, len(rows))
+        room_before = self._room()
+        admitted = self._admit(
+            [each for each in groups if fits_manifest(each[0], layout.schema, layout.spec)], len(rows)
+        )
         if len(groups) == 1:
             self._write(layout, groups[0][0] if admitted else (), rows)
         else:
@@ -151,8 +156,10 @@ class Staging:
             if rest := [indices for key, indices in groups if key not in admitted]:
                 self._write(layout, (), rows.take(pa.concat_arrays(rest)))
         # A backfill moves through the days. It commits before the next row group would find no room for its partitions.
-        opened = len(self._open) - opened_before
-        self._needs_more_files = opened_before > 0 and len(self._open) + opened > MAX_OPEN_PARTITIONS + 1
+        self._needs_more_files = room_before < MAX_OPEN_PARTITIONS and room_before - self._room() > self._room()
+
+    def _room(self) -> int:
+        return MAX_OPEN_PARTITIONS - len(self._open.keys() - {()})
 
     def _admit(self, groups: list[tuple[PartitionKey, pa.Array]], row_count: int) -> set[PartitionKey]:
         """Return the partitions whose rows go to a file of their own.
@@ -160,8 +167,8 @@ class Staging:
         If there are too many, only the large ones do. The others share a file without a partition, instead of making
         thousands of tiny files.
         """
-        new = {key: len(indices) for key, indices in groups if key not in self._open and _is_short(key)}
-        room = MAX_OPEN_PARTITIONS - len(self._open.keys() - {()})
+        new = {key: len(indices) for key, indices in groups if key not in self._open}
+        room = self._room()
         if len(new) > room:
             large = [key for key, count in new.items() if count * MAX_OPEN_PARTITIONS >= 4 * row_count]
             new = {key: new[key] for key in sorted(large, key=new.__getitem__, reverse=True)[:room]}
@@ -172,11 +179,6 @@ class Staging:
             self._open[key] = _OpenFile(self._spool, layout, key)
         self._open[key].write(rows)
         self._column_chunks += layout.schema.highest_field_id
-
-
-def _is_short(key: PartitionKey) -> bool:
-    """Return whether a key is short enough for the manifests, which repeat it for every file."""
-    return all(not isinstance(value, str | bytes) or len(value) <= _MAX_KEY_LENGTH for value in key)
 
 
 class _Spool:

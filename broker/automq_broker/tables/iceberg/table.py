@@ -146,7 +146,7 @@ class OwnedTable:
         topic = source_of(table.metadata, self.name).topic
         if topic != self.source.topic:
             raise HaltedError(
-                f"the table {self.name} belongs to the topic {topic}. Set another automq.table.topic.namespace"
+                f"the table {self.name} belongs to the topic {topic}. Set another automq.table.topic.name"
             )
         if table.metadata.format_version != 2:
             version = table.metadata.format_version

@@ -165,6 +165,10 @@ class TableWriter:
 
     def _stored_offsets(self) -> dict[int, int]:
         position, source, name = self._table.position(), self._table.source, self._table.name
+        if (
+            self._table.metadata.current_snapshot() is None
+        ):  # the first commit binds the table to a cluster and a topic id
+            return {}
         if position.source.cluster_id != source.cluster_id:
             raise HaltedError(
                 f"the table {name} was filled from the cluster {position.source.cluster_id}, "
