@@ -92,6 +92,9 @@ def render(rows: Sequence[Row], peer: str = "Kafka") -> str:
         numbers = [_cell(figure) for figure in (row.ours, row.kafka, row.kafka_flush)]
         demand = row.demand.words() if row.demand else ""
         body.append([row.figure + marks, row.unit, *numbers, value, demand, row.verdict()])
+    if all(row.kafka_flush is None for row in rows):
+        for line in (head, *body):
+            del line[4]
     widths = [max(len(line[column]) for line in [head, *body]) for column in range(len(head))]
     lines = [head, ["-" * width for width in widths], *body]
     shown = [

@@ -74,6 +74,14 @@ def cpu_seconds_of(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / _CLOCK_TICKS_PER_SECOND
 
 
+def rss_peak_bytes_of(pid: int) -> int:
+    """The highest resident memory of a process's life."""
+    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+        if line.startswith("VmHWM:"):
+            return int(line.split()[1]) * 1024
+    raise ServerFailed(f"no VmHWM for process {pid}")
+
+
 class ChildProcess:
     """One run of a program. Standard output and error are appended to `log_path`; standard input is empty."""
 
@@ -163,10 +171,7 @@ class ChildProcess:
 
     def rss_peak_bytes(self) -> int:
         """The highest resident memory of the process's life."""
-        for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
-            if line.startswith("VmHWM:"):
-                return int(line.split()[1]) * 1024
-        raise ServerFailed(f"no VmHWM for process {self.pid}")
+        return rss_peak_bytes_of(self.pid)
 
     def _title(self) -> str:
         return Path(self.command[0]).name
