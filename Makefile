@@ -15,7 +15,7 @@ BUILDER ?= $(firstword $(foreach p,docker podman buildah,$(shell $(p) info >/dev
 TAG     := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 IMAGES   = BUILDER='$(BUILDER)' REGISTRY='$(REGISTRY)' PLATFORMS='$(PLATFORMS)' TAG='$(TAG)' tools/images.sh
 
-.PHONY: help setup run test test-all quick lowest differential sim chaos chaos-link soak lint fmt bench bench-cluster bench-scale bench-operator e2e e2e-smoke docs docs-site images push push-charts kind clean
+.PHONY: help setup run test test-all quick lowest differential sim chaos chaos-link chaos-tables soak lint fmt bench bench-cluster bench-scale bench-operator bench-tables e2e e2e-smoke docs docs-site images push push-charts kind clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -79,6 +79,9 @@ soak: $(STAMP) ## run one broker with mixed clients and a faulty bucket for MINU
 chaos-link: $(STAMP) ## kill brokers and Apache Kafka at each step of a link's cut-over, and check the clients' history
 	@PYTHONPATH=tests $(BIN)/python -m chaos.link_cutover $(ARGS)
 
+chaos-tables: $(STAMP) ## kill the table worker 50 times on each catalog, and check the tables with DuckDB and Iceberg's Java library
+	@PYTHONPATH=tests $(BIN)/python -m chaos.tables.run $(ARGS)
+
 bench: $(STAMP) ## measure against Apache Kafka 4.3 in the same run (ARGS="--help" lists the options)
 	@PYTHONPATH=tests $(BIN)/python -m bench.run $(ARGS)
 
@@ -87,6 +90,9 @@ bench-scale: $(STAMP) ## estimate metadata size, S3 requests and cost for 100 an
 
 bench-operator: $(STAMP) ## measure the operator with 50 idle clusters of 6 brokers (ARGS="--help" lists the options)
 	@PYTHONPATH=tests $(BIN)/python -m bench.operators $(ARGS)
+
+bench-tables: $(STAMP) ## measure the table worker's CPU, memory, commit time and latency (ARGS="--help" lists the options)
+	@PYTHONPATH=tests $(BIN)/python -m bench.tables $(ARGS)
 
 bench-cluster: $(STAMP) ## measure partition moves, shutdowns, crashes and takeovers (ARGS as for bench)
 	@PYTHONPATH=tests $(BIN)/python -m bench.run --cluster $(ARGS)

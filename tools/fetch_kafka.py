@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 
 KAFKA_VERSION = "4.3.0"
+ICEBERG_VERSION = "1.12.0"
 CACHE = Path(__file__).resolve().parent.parent / ".cache" / "kafka"
 HOW_TO_INSTALL = "apt-get install maven openjdk-17-jdk-headless"
 
@@ -33,9 +34,7 @@ _POM = """<?xml version="1.0" encoding="UTF-8"?>
   </dependencies>
 </project>
 """
-_DEPENDENCY = (
-    "<dependency><groupId>org.apache.kafka</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
-)
+_DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
 
 
 class FetchError(RuntimeError):
@@ -52,7 +51,7 @@ def fetch() -> Path:
 
     Safe to call from several processes: one downloads while the others wait. Raises FetchError.
     """
-    return _fetch(jars_directory(), ("kafka_2.13", "kafka-tools"))
+    return _fetch(jars_directory(), _of_kafka("kafka_2.13", "kafka-tools"))
 
 
 def fetch_streams() -> Path:
@@ -60,13 +59,28 @@ def fetch_streams() -> Path:
 
     Its jars have their own directory because RocksDB alone is as large as the broker.
     """
-    return _fetch(CACHE.with_name("kafka-streams") / KAFKA_VERSION / "libs", ("kafka-streams",))
+    return _fetch(CACHE.with_name("kafka-streams") / KAFKA_VERSION / "libs", _of_kafka("kafka-streams"))
 
 
 def fetch_mirror_maker() -> Path:
     """Like `fetch`, for MirrorMaker 2, which only the benchmark of links runs."""
     target = CACHE.with_name("kafka-mirror") / KAFKA_VERSION / "libs"
-    return _fetch(target, ("connect-mirror", "connect-runtime"))
+    return _fetch(target, _of_kafka("connect-mirror", "connect-runtime"))
+
+
+def fetch_iceberg() -> Path:
+    """Like `fetch`, for Iceberg's Java library with its S3 client and SQLite's driver, which read tables in tests."""
+    modules = ("core", "data", "parquet", "aws", "aws-bundle")
+    artifacts = (
+        *(f"org.apache.iceberg:iceberg-{module}:{ICEBERG_VERSION}" for module in modules),
+        "org.apache.hadoop:hadoop-client-runtime:3.4.1",
+        "org.xerial:sqlite-jdbc:3.50.3.0",
+    )
+    return _fetch(CACHE.with_name("iceberg") / ICEBERG_VERSION / "libs", artifacts)
+
+
+def _of_kafka(*names: str) -> tuple[str, ...]:
+    return tuple(f"org.apache.kafka:{name}:{KAFKA_VERSION}" for name in names)
 
 
 def _fetch(target: Path, artifacts: tuple[str, ...]) -> Path:
@@ -86,7 +100,7 @@ def _fetch(target: Path, artifacts: tuple[str, ...]) -> Path:
 def _run_maven(maven: str, target: Path, artifacts: tuple[str, ...]) -> None:
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
         pom = Path(scratch) / "pom.xml"
-        pom.write_text(_POM.format(dependencies="".join(_DEPENDENCY.format(each, KAFKA_VERSION) for each in artifacts)))
+        pom.write_text(_POM.format(dependencies="".join(_DEPENDENCY.format(*each.split(":")) for each in artifacts)))
         partial = Path(scratch) / "libs"
         command = [maven, "--batch-mode", "--quiet", "-f", str(pom), "dependency:copy-dependencies"]
         command.append(f"-DoutputDirectory={partial}")

@@ -67,6 +67,12 @@ def streams_command(source: Path, *arguments: str) -> list[str]:
     return command
 
 
+def iceberg_command(source: Path, *arguments: str) -> list[str]:
+    """Return the command line of a program that is one source file and uses Iceberg's library."""
+    java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    return [*java, "-cp", f"{_fetch_kafka().fetch_iceberg()}/*", str(source), *arguments]
+
+
 def mirror_maker_command(config: Path) -> list[str]:
     """Return the command line of MirrorMaker 2, with the optimizing compiler and the collector of its start script."""
     java = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
