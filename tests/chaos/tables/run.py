@@ -14,7 +14,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
@@ -53,11 +53,14 @@ class Outcome:
     found: dict[str, list[Row]] = field(default_factory=dict)
 
     def problems(self) -> list[str]:
-        """Describe each anomaly that a reader shows."""
+        """Describe each kind of anomaly that a reader shows, with its count and the first example."""
+        kinds = defaultdict(list)
+        for reader, rows in self.found.items():
+            for anomaly in check(self.expected, rows):
+                kinds[reader, anomaly.kind].append(anomaly)
         return [
-            f"{reader}: {each.kind} at partition {each.partition}, offset {each.offset} {each.detail}".strip()
-            for reader, rows in self.found.items()
-            for each in check(self.expected, rows)
+            f"{reader}: {len(others) + 1} {kind}, first at partition {first.partition}, offset {first.offset} {first.detail}"
+            for (reader, kind), (first, *others) in kinds.items()
         ]
 
 
@@ -232,7 +235,7 @@ def main() -> int:
         rows = {reader: len(found) for reader, found in outcome.found.items()}
         for title, counts in {"transactions": outcome.transactions, "faults": outcome.faults, "rows": rows}.items():
             print(f"  {title}: {', '.join(f'{name} {count}' for name, count in sorted(counts.items()))}")
-        print("\n".join(f"  {line}" for line in outcome.problems()[:20] or ["no anomaly"]))
+        print("\n".join(f"  {line}" for line in outcome.problems() or ["no anomaly"]))
     return int(any(outcome.problems() for outcome in outcomes))
 
 
