@@ -1,8 +1,10 @@
 """The REST and SQLite catalogs, reduced to three operations: load, create and a conditional commit."""
 
+import logging
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote_plus
 
@@ -37,6 +39,10 @@ TableName = tuple[str, str]
 _CATALOG_NAME = "default"
 """The name under which a SQLite file lists the tables. Other programs need the same name to find them."""
 _MAX_REASON = 500
+
+# pyiceberg logs each load of a table at INFO, and botocore logs the session token of each signed request at DEBUG.
+logging.getLogger("pyiceberg").setLevel(logging.WARNING)
+logging.getLogger("botocore").setLevel(logging.WARNING)
 
 
 class Catalog:
@@ -103,8 +109,13 @@ class Catalog:
         with self.failures(f"commit to the table {'.'.join(table.name())}"):
             try:
                 response = self.client.commit_table(table, tuple(requirements), tuple(updates))
-            except (CommitFailedException, NoSuchTableError):
+            except CommitFailedException:
                 return None
+            except RESTError as error:
+                response_code = getattr(getattr(error.__cause__, "response", None), "status_code", None)
+                if response_code == HTTPStatus.NOT_FOUND:  # the table was dropped
+                    return None
+                raise
         return Table(table.name(), response.metadata, response.metadata_location, table.io, self.client, table.config)
 
     @contextmanager

@@ -1,7 +1,6 @@
 """Turns the terms of `partition.by` into Iceberg partition fields, and splits rows by partition."""
 
 from collections.abc import Sequence
-from decimal import Decimal
 from typing import Any
 
 import pyarrow as pa
@@ -39,7 +38,9 @@ def resolve(terms: Sequence[PartitionTerm], schema: Schema) -> list[tuple[Partit
             )
         transform = parse_transform(term.transform if term.argument is None else f"{term.transform}[{term.argument}]")
         kind = field.field_type
-        if not transform.can_transform(kind) or isinstance(kind, types.FloatType | types.DoubleType):
+        # Fractions make poor keys: NaN equals nothing, and truncating -9.99 gives a digit more than the type has.
+        is_fraction = isinstance(kind, types.FloatType | types.DoubleType | types.DecimalType)
+        if not transform.can_transform(kind) or (is_fraction and term.transform != "bucket"):
             raise HaltedError(
                 f"cannot partition by {term}: the column has the type {str(kind).partition('<')[0]}. {_FIX}"
             )
@@ -66,16 +67,9 @@ def split(rows: pa.Table, schema: Schema, spec: PartitionSpec) -> list[tuple[Par
     return [(key, indices.values) for key, indices in zip(found, groups["row_list"], strict=True)]
 
 
-def fits_manifest(key: PartitionKey, schema: Schema, spec: PartitionSpec) -> bool:
-    """Return whether a manifest can hold `key`. Manifests repeat it for every file, so it must be short."""
-    for value, field in zip(key, spec.fields, strict=True):
-        if isinstance(value, str | bytes) and len(value) > _MAX_KEY_LENGTH:
-            return False
-        if isinstance(value, Decimal):  # truncation can add a digit: -9.99 becomes -10.00
-            kind = schema.find_type(field.source_id)
-            if isinstance(kind, types.DecimalType) and len(value.as_tuple().digits) > kind.precision:
-                return False
-    return True
+def is_short(key: PartitionKey) -> bool:
+    """Return whether `key` is short enough for the manifests, which repeat it for every file."""
+    return all(not isinstance(value, str | bytes) or len(value) <= _MAX_KEY_LENGTH for value in key)
 
 
 def _find(schema: Schema, column: str) -> types.NestedField | None:

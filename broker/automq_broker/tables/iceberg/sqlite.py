@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from pyiceberg.catalog.sql import SqlCatalog
+from pyiceberg.catalog.sql import IcebergTables, SqlCatalog
 from pyiceberg.exceptions import CommitFailedException, NamespaceAlreadyExistsError
 from pyiceberg.table import CommitTableResponse, StagedTable, Table
 from pyiceberg.typedef import EMPTY_DICT, Identifier, Properties
@@ -20,7 +20,7 @@ class SqliteClient(SqlCatalog):
     """pyiceberg's SQL catalog with durable commits, which fail if the table has changed at all since it was loaded."""
 
     def __init__(self, name: str, file: Path, timeout_s: float, properties: dict[str, str]) -> None:
-        self._expected_location = ""
+        self._committing: Table | None = None
         uri = f"sqlite:///file:{quote(quote(str(file)))}?uri=true&timeout={timeout_s}"
         super().__init__(name, **{**properties, "uri": uri})
 
@@ -31,11 +31,19 @@ class SqliteClient(SqlCatalog):
             raise NamespaceAlreadyExistsError(namespace) from None
 
     def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
-        self._expected_location = table.metadata_location
-        return super().commit_table(table, requirements, updates)
+        self._committing = table
+        try:
+            return super().commit_table(table, requirements, updates)
+        finally:
+            self._committing = None
+
+    def _convert_orm_to_iceberg(self, orm_table: IcebergTables) -> Table:
+        if self._committing is not None and orm_table.metadata_location == self._committing.metadata_location:
+            return self._committing
+        return super()._convert_orm_to_iceberg(orm_table)
 
     def _update_and_stage_table(self, current_table: Table | None, *arguments: Any, **options: Any) -> StagedTable:
-        if current_table is None or current_table.metadata_location != self._expected_location:
+        if current_table is not self._committing:
             raise CommitFailedException("the table has changed")
         return super()._update_and_stage_table(current_table, *arguments, **options)
 

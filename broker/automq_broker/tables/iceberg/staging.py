@@ -21,7 +21,7 @@ from pyiceberg.typedef import Record
 
 from automq_broker.tables.errors import UnavailableError
 from automq_broker.tables.iceberg.layout import FileLayout
-from automq_broker.tables.iceberg.partitioning import PartitionKey, fits_manifest, split
+from automq_broker.tables.iceberg.partitioning import PartitionKey, is_short, split
 from automq_broker.tables.iceberg.schema import conform
 from automq_broker.tables.iceberg.statistics import file_statistics
 
@@ -143,9 +143,7 @@ class Staging:
             return
         groups = split(rows, layout.schema, layout.spec)
         room_before = self._room()
-        admitted = self._admit(
-            [each for each in groups if fits_manifest(each[0], layout.schema, layout.spec)], len(rows)
-        )
+        admitted = self._admit(groups, len(rows))
         if len(groups) == 1:
             self._write(layout, groups[0][0] if admitted else (), rows)
         else:
@@ -167,7 +165,7 @@ class Staging:
         If there are too many, only the large ones do. The others share a file without a partition, instead of making
         thousands of tiny files.
         """
-        new = {key: len(indices) for key, indices in groups if key not in self._open}
+        new = {key: len(indices) for key, indices in groups if key not in self._open and is_short(key)}
         room = self._room()
         if len(new) > room:
             large = [key for key, count in new.items() if count * MAX_OPEN_PARTITIONS >= 4 * row_count]

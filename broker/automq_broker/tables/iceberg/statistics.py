@@ -38,7 +38,7 @@ def file_statistics(footer: Any, schema: Schema) -> dict[str, Any]:
         # Parquet omits the bounds of a row group that holds a very long value, or only NaN.
         if filled and all(each.has_min_max for each in filled):
             for name, bound in zip(("lower_bounds", "upper_bounds"), _bounds(field.field_type, filled), strict=True):
-                if bound is not None:
+                if bound is not None and isinstance(field.field_type, types.PrimitiveType):
                     found[name][field.field_id] = to_bytes(field.field_type, bound)
     firsts = [group.column(0) for group in groups]
     offsets = [each.dictionary_page_offset if each.has_dictionary_page else each.data_page_offset for each in firsts]

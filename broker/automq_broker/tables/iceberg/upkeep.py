@@ -1,4 +1,4 @@
-"""Runs a table's upkeep jobs in short turns between commits."""
+"""Runs a table's upkeep jobs between commits, for a few seconds at a time."""
 
 import time
 from collections.abc import Iterator
@@ -8,7 +8,7 @@ from automq_broker.tables.iceberg.compaction import Compaction
 from automq_broker.tables.iceberg.settings import UpkeepSettings
 from automq_broker.tables.iceberg.table import OwnedTable
 
-TURN_S = 2.0
+RUN_S = 2.0
 
 
 class Upkeep:
@@ -24,16 +24,16 @@ class Upkeep:
         self._running: dict[int, Iterator[None]] = {}
 
     def run(self) -> None:
-        """Give each job its share of a turn. A job that fails starts again in a later turn. Raises UnavailableError."""
+        """Run each job for its share of `RUN_S`. A job that fails starts again in a later run. Raises UnavailableError."""
         if not self._enabled or self._table.metadata.properties.get("gc.enabled", "").lower() == "false":
             return
-        end_s = time.monotonic() + TURN_S
+        end_s = time.monotonic() + RUN_S
         with self._table.catalog.failures(f"maintain the table {self._table.name}"):
             for index, job in enumerate(self._jobs):
                 if self._table.metadata.table_uuid != self._uuid:
                     return
                 now_s = time.monotonic()
-                deadline_s = now_s + max(end_s - now_s, TURN_S / 2) / 2
+                deadline_s = now_s + max(end_s - now_s, RUN_S / 2) / 2
                 steps = self._running.pop(index, None) or job()
                 for _ in steps:
                     if time.monotonic() >= deadline_s:

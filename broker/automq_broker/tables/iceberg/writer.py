@@ -31,7 +31,7 @@ class TableWriter:
     """Appends the records of one topic to its table. All methods block, and one thread calls them.
 
     The caller reads the topic from `position`, passes the rows to `append`, and calls `commit` with the offsets that it
-    has reached. Methods raise HaltedError if somebody must act, and UnavailableError if waiting may help.
+    has reached. Methods raise HaltedError if the user must act, and UnavailableError if waiting may help.
     """
 
     def __init__(self, table: OwnedTable, partitioning: Sequence[PartitionTerm], upkeep: UpkeepSettings) -> None:
