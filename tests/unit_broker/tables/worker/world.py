@@ -68,7 +68,8 @@ class World:
     def run(self, task, seconds):
         until = self.now + seconds
         while self.now < until:
-            self.now += task.step() + 0.001
+            delay_s = task.step()
+            self.now += delay_s + 0.001
 
     def offsets(self):
         return sorted(row[:2] for row in self.rows)
