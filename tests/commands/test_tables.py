@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 from automq_broker.contract import tables
+from automq_broker.tables.worker.cluster import Cluster
+from automq_broker.tables.worker.monitor import now_ms
+from automq_broker.tables.worker.status import read_statuses
 from commands.world import Shell, produce, started
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
@@ -26,6 +29,7 @@ class Site:
         self.lake = sqlite_lake(directory / "lake")
         self.automq = Shell(self.broker.bootstrap)
         self.admin = AdminClient({"bootstrap.servers": self.broker.bootstrap})
+        self.cluster = Cluster({"bootstrap.servers": self.broker.bootstrap})
         self.catalog = ("--catalog", self.lake.settings.uri)
         self.secret = directory / "secrets" / "unused"
         self.secret.parent.mkdir()
@@ -68,23 +72,20 @@ class Site:
     def wait_for(self, metric, topic, value):
         wait_until(lambda: self.metric(metric, topic) == value, 60, f"{metric.name} {value}", every_s=0.2)
 
-    def status(self, topic, state):
-        """Wait for a state, and return the status."""
+    def status(self, topic, state, lag=None):
+        """Wait for a state and optionally a lag, and return the status."""
         found = []
 
-        def has_state():
-            ended = self.automq("tables", "status", topic, "--json")
-            found[:] = ended.json
-            assert ended.code == int(found[0]["state"] in ("halted", "waiting", "no-worker"))
-            return found[0]["state"] == state
+        def is_reached():
+            found[:] = read_statuses(self.cluster, (), now_ms())
+            return any((each.topic, each.state) == (topic, state) and lag in (None, each.lag_records) for each in found)
 
-        wait_until(has_state, 60, f"{topic} is {state}", every_s=0.5)
-        return found[0]
+        wait_until(is_reached, 60, f"{topic} is {state}", every_s=0.3)
+        return next(each for each in found if each.topic == topic)
 
     def values(self, topic, table=None):
         """Wait until the table has caught up, and return its values."""
-        ended = self.automq("tables", "status", topic, "--wait", 50)
-        assert ended.code == 0, ended.out + ended.err + self.worker.log()
+        self.status(topic, "running", lag=0)
         return sorted(
             bytes(value).decode() for (value,) in self.lake.query(("default", table or topic), "SELECT value FROM t")
         )
@@ -121,7 +122,7 @@ def test_a_second_topic_with_the_same_table_name_halts_until_it_gets_another(sit
     assert site.values("a-b", "a_b") == ["first"]
     site.create("A.b", {"retention.bytes": "50"})
     produce(site.broker, "A.b", ["second"])
-    assert tables.NAME in site.status("A.b", "halted")["reason"]
+    assert tables.NAME in site.status("A.b", "halted").reason
     site.wait_for(tables.RETENTION_RATIO, "A.b", 1)
     site.set("A.b", "retention.bytes", "-1")
     assert "is the table of the topic a-b" in site.automq("tables", "reset", "A.b", "--yes", *site.catalog).err
@@ -139,14 +140,14 @@ def test_deleted_records_and_a_recreated_topic_halt_a_table_until_it_is_reset(si
     produce(site.broker, "gaps", ["lost", "b"])
     next(iter(site.admin.delete_records([TopicPartition("gaps", 0, 2)]).values())).result()
     site.set("gaps", tables.ENABLE, "true")
-    assert "offsets 1 to 1 of partition 0 were deleted" in site.status("gaps", "halted")["reason"]
+    assert "offsets 1 to 1 of partition 0 were deleted" in site.status("gaps", "halted").reason
     assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
     assert site.values("gaps") == ["a", "b"]
 
     site.admin.delete_topics(["gaps"])["gaps"].result()
     site.create("gaps")
     produce(site.broker, "gaps", ["c", "d", "e", "f"])
-    assert "automq tables reset" in site.status("gaps", "halted")["reason"]
+    assert "automq tables reset" in site.status("gaps", "halted").reason
     assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
     assert site.values("gaps") == ["a", "b", "c", "d", "e", "f"]
 
@@ -172,7 +173,8 @@ def test_processes_restart_after_a_kill_or_new_credentials_and_sigterm_commits(s
     produce(site.broker, "fast", ["x"])
     site.values("fast")
     assert site.worker.terminate() == 0
-    assert site.status("slow", "no-worker")["lag_records"] == 0
+    ended = site.automq("tables", "status", "slow", "--json")
+    assert (ended.code, ended.json[0]["state"], ended.json[0]["lag_records"]) == (1, "no-worker", 0)
     assert site.lake.offsets(("default", "slow")) == [(0, offset) for offset in range(4)]
 
 

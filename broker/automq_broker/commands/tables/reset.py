@@ -85,7 +85,9 @@ def _reset(
                 raise Refused(f"{error} (the position is unknown, so a reset needs --to)") from error
             stored = None
         if stored is not None and stored.source.topic != topic:
-            raise Refused(f"{job.table} is the table of the topic {stored.source.topic}; give {topic} another with {NAME}")
+            raise Refused(
+                f"{job.table} is the table of the topic {stored.source.topic}; give {topic} another with {NAME}"
+            )
         is_same_topic = stored is not None and stored.source == source
         before = stored.offsets if stored is not None and is_same_topic else {}
         starts = client.start_offsets(topic, described.leaders)

@@ -1,5 +1,8 @@
 """The main module of a table process, which runs one thread per table and reports their progress to the supervisor."""
 
+import contextlib
+import gc
+import itertools
 import logging
 import os
 import queue
@@ -7,13 +10,14 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
-from typing import IO, Any, Final
+from typing import IO, Final
 
+from automq_broker.adapters.process.allocator import release_free_pages
 from automq_broker.adapters.process.logging_setup import set_up_logging
 from automq_broker.contract.tables import State
-from automq_broker.tables.iceberg.catalog import open_catalog
+from automq_broker.tables.iceberg.catalog import Catalog, open_catalog
 from automq_broker.tables.iceberg.position import Source
 from automq_broker.tables.iceberg.writer import TableWriter
 from automq_broker.tables.rows.converter import RowConverter
@@ -30,14 +34,23 @@ _REPORT_S: Final = 0.25
 _STUCK_REPORTS: Final = 2400
 """A step that outlasts this many reports (ten minutes) ends the process, because a thread cannot be interrupted."""
 _BUG_RETRY_S: Final = 30.0
+_TRIM_REPORTS: Final = 8
+
+
+@dataclass(slots=True)
+class Process:
+    """What the threads of a table process share."""
+
+    connections: Connections
+    cluster: Cluster
+    jobs: Mapping[str, Job]
 
 
 class TableThread:
     """Runs the task of one topic, and replaces the task when the job changes."""
 
-    def __init__(self, job: Job, connections: Connections, cluster: Cluster) -> None:
-        self._connections = connections
-        self._cluster = cluster
+    def __init__(self, job: Job, process: Process) -> None:
+        self._process = process
         self._wanted: Job | None = job
         self._changed = threading.Event()
         self.progress = Progress(job=job)
@@ -67,9 +80,8 @@ class TableThread:
                 self._pause(_BUG_RETRY_S)
 
     def _work_on(self, job: Job) -> None:
-        connections = self._connections
-        catalog = cache(lambda: open_catalog(connections.catalog))
-        task = TableTask(job, _dependencies(job, connections, self._cluster, catalog))
+        catalog = cache(lambda: open_catalog(self._process.connections.catalog))
+        task = TableTask(job, _dependencies(job, self._process, catalog))
         before = self.progress
         task.progress = replace(task.progress, rows=before.rows, bad_rows=before.bad_rows, commits=before.commits)
         try:
@@ -90,9 +102,10 @@ class TableThread:
             self._changed.clear()
 
 
-def _dependencies(job: Job, connections: Connections, cluster: Cluster, catalog: Callable[[], Any]) -> Dependencies:
+def _dependencies(job: Job, process: Process, catalog: Callable[[], Catalog]) -> Dependencies:
+    connections = process.connections
     return Dependencies(
-        cluster=cluster,
+        cluster=process.cluster,
         open_writer=lambda job: TableWriter.open(
             catalog(),
             (job.config.namespace, job.config.name),
@@ -100,7 +113,7 @@ def _dependencies(job: Job, connections: Connections, cluster: Cluster, catalog:
             job.config.partition_by,
             connections.upkeep,
         ),
-        open_reader=lambda job, offsets: Reader(connections.kafka, job.topic, offsets),
+        open_reader=lambda job, offsets: Reader(connections.kafka, job.topic, offsets, len(process.jobs)),
         new_converter=lambda job: RowConverter(
             job.topic,
             job.config.value_type,
@@ -128,29 +141,30 @@ def main() -> None:
     connections: Connections = receive(requests)
     set_up_logging(level=connections.log_level, form=connections.log_format)
     threading.Thread(target=_listen, args=(requests, assignments), daemon=True).start()
-    cluster = Cluster(connections.kafka)
+    process = Process(connections, Cluster(connections.kafka), {})
+    gc.freeze()  # each batch triggers collections, which then skip the imported modules
     threads: dict[str, TableThread] = {}
-    jobs: Mapping[str, Job] = {}
     is_stopping = False
-    while threads or not is_stopping:
-        try:
+    for reports in itertools.count(1):
+        with contextlib.suppress(queue.Empty):
             assigned = assignments.get(timeout=_REPORT_S)
             is_stopping = is_stopping or assigned is None
-            jobs = {} if is_stopping or assigned is None else assigned
-        except queue.Empty:
-            pass
-        ended = [topic for topic, each in threads.items() if not each.is_alive]
-        send(answers, {topic: each.progress for topic, each in threads.items()})
+            process.jobs = {} if is_stopping or assigned is None else assigned
+        for topic in process.jobs.keys() - threads.keys():
+            threads[topic] = TableThread(process.jobs[topic], process)
+        alive = {topic: each for topic, each in threads.items() if each.is_alive}
+        send(answers, {topic: each.progress for topic, each in threads.items()})  # includes the last of an ended thread
+        threads = alive
+        if is_stopping and not threads:
+            return
         for topic, each in threads.items():
-            each.assign(jobs.get(topic))
+            each.assign(process.jobs.get(topic))
             each.reports_in_step += 1
             if each.reports_in_step > _STUCK_REPORTS:
                 log.error("a table has hung, so its process exits", extra={"topic": topic})
                 os._exit(1)
-        threads = {topic: each for topic, each in threads.items() if topic not in ended}
-        threads |= {
-            topic: TableThread(jobs[topic], connections, cluster) for topic in jobs.keys() - threads.keys() - set(ended)
-        }
+        if reports % _TRIM_REPORTS == 0:
+            release_free_pages()
 
 
 if __name__ == "__main__":

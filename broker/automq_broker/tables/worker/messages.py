@@ -39,6 +39,10 @@ class Job:
         """The table as `namespace.name`."""
         return f"{self.config.namespace}.{self.config.name}"
 
+    def continues(self, other: "Job") -> bool:
+        """Whether both jobs write the same topic to the same table, and so have the same position."""
+        return (self.topic_id, self.table) == (other.topic_id, other.table)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:

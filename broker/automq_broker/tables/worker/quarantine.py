@@ -71,9 +71,10 @@ class RecordCopy(NamedTuple):
     @classmethod
     def of(cls, record: Any) -> "RecordCopy":
         """Copy a consumed record."""
-        return cls(
-            (record.partition(), record.offset(), record.timestamp(), record.key(), record.value(), record.headers())
-        )
+        from automq_broker.tables.rows.kafka_column import read_headers  # noqa: PLC0415 - only this needs pyarrow
+
+        (headers,) = read_headers([record])
+        return cls((record.partition(), record.offset(), record.timestamp(), record.key(), record.value(), headers))
 
     def partition(self) -> Any:
         return self.fields[0]

@@ -18,7 +18,7 @@ from automq_broker.contract.tables import CONNECTED, METRICS, RESTARTS, is_enabl
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables.errors import UnavailableError
-from automq_broker.tables.worker.cluster import TIMEOUT_S, Cluster, Topic
+from automq_broker.tables.worker.cluster import TIMEOUT_S, Cluster, Published, Topic
 from automq_broker.tables.worker.messages import Connections, Job, Progress
 from automq_broker.tables.worker.monitor import Monitor, publish
 from automq_broker.tables.worker.process import TableProcess
@@ -70,6 +70,7 @@ class Supervisor:
         self._digest = self._digest_of_files()
         self._tables: dict[str, Table] = {}
         self._monitors: dict[str, asyncio.Task[None]] = {}
+        self._measuring = asyncio.Semaphore(3)  # leaves threads of the default executor for listing and publishing
         self._processes: list[TableProcess] = []
         self._tasks = asyncio.TaskGroup()
         self._unreadable: set[str] = set()
@@ -180,17 +181,21 @@ class Supervisor:
             self._monitors[name] = self._tasks.create_task(self._measure(table))
 
     def _plan(self, table: Table, cluster_id: str, topic_id: str) -> None:
+        before = table.job
         try:
             table.job, table.refusal = job_of(cluster_id, table.topic, topic_id, self._settings.namespaces), ""
         except ValueError as error:
             if table.refusal != str(error):
                 log.error("table is halted", extra={"topic": table.topic.name, "reason": str(error)})
             table.job, table.refusal = None, str(error)
+        if before and table.job and not table.job.continues(before):
+            table.published = Published({}, None)
 
     async def _measure(self, table: Table) -> None:
         monitor = Monitor(table)
         while True:
-            await monitor.measure(self._cluster, self._connections.kafka)
+            async with self._measuring:
+                await monitor.measure(self._cluster, self._connections.kafka)
             await asyncio.sleep(self._settings.poll_s)
 
     def _assign(self) -> None:

@@ -73,9 +73,7 @@ class Table:
     def _current(self) -> Progress | None:
         """The last progress, unless it is about another table or an earlier topic of the same name."""
         progress, job = self.progress, self.job
-        if progress is None or job is None or (progress.job.topic_id, progress.job.table) != (job.topic_id, job.table):
-            return None
-        return progress
+        return progress if progress and job and job.continues(progress.job) else None
 
     @property
     def offsets(self) -> Offsets:

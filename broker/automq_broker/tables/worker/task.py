@@ -97,6 +97,8 @@ class TableTask:
         """Records among which one halts the table. They are written singly, so that those before it can be committed."""
         self._blocker: tuple[int, int] | None = None
         """The partition and offset of the record that halts the table."""
+        self._unreadable: int | None = None
+        """A partition that has delivered nothing since its last error."""
         self.progress = Progress(job=job)
 
     def step(self) -> float:
@@ -112,7 +114,7 @@ class TableTask:
         except UnavailableError as error:
             self._set_state(State.WAITING, str(error))
             return self._retry.next_s()
-        if self._session is not None and self._blocker is None:
+        if self._session is not None and self._blocker is None and self._unreadable is None:
             self._set_state(State.RUNNING, "")
             self._retry.reset()
             self._halted_retry.reset()
@@ -197,12 +199,15 @@ class TableTask:
         session.work.popleft()
         for number, offset in (*next_offsets(batch.records).items(), *batch.ends.items()):
             session.offsets[number] = max(offset, session.offsets[number])
+            if number == self._unreadable:
+                self._unreadable = None
         session.behind -= batch.ends.keys()
         self._unblock(session.offsets)
         if self._uses.quarantine.release(session.offsets):
             session.must_commit = True  # another crash must not lead back to the same records
         if batch.error:
             # Opening the table again tells a deleted offset from a passing failure.
+            self._unreadable = batch.failed_partition
             self.finish()
             raise UnavailableError(batch.error)
 

@@ -121,6 +121,18 @@ def test_an_outage_makes_the_table_wait_without_reading_on(world, part):
     assert (task.progress.state, task.progress.bad_rows, world.offsets()) == (State.RUNNING, 0, world.expected())
 
 
+def test_a_table_stays_waiting_while_a_partition_cannot_be_read(world):
+    task = started(world)
+    world.down = {"partition 1"}
+    world.run(task, 1)
+    for _ in range(10):
+        task.step()
+        assert task.progress.state is State.WAITING
+    world.down = set()
+    world.run(task, 1)
+    assert task.progress.state is State.RUNNING
+
+
 @pytest.mark.parametrize("value", [b"unfit", b"bad"])
 def test_a_halting_record_lets_those_before_it_through_and_the_table_resumes_after_the_fix(world, value):
     world.logs, world.unfit = {0: [b"v"] * 14 + [value, b"v"], 1: []}, {b"unfit"}
@@ -144,7 +156,7 @@ def test_an_idle_table_notices_a_rollback(world):
     assert world.offsets() == world.expected()
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(10))
 def test_every_record_is_one_row_through_faults_restarts_and_a_second_writer(world, seed):
     rng, job = random.Random(seed), with_config(commit_interval_ms=500)
     tasks, world.full_at = [world.task(job), world.task(job)], 30

@@ -101,7 +101,11 @@ class Reader:
         for number, offset in self._offsets.items():
             log = world.logs[number]
             if not world.starts.get(number, 0) <= offset <= len(log):
-                return Batch(records, ends, "offset out of range")
+                return Batch(records, ends, "offset out of range", number)
+            if f"partition {number}" in world.down and world.reads % 2:
+                return Batch(records, ends, f"the partition {number} is down", number)
+            if f"partition {number}" in world.down:
+                continue
             end = self._offsets[number] = min(len(log), offset + world.batch_size)
             records += [record(number, at, log[at]) for at in range(offset, end) if log[at] is not None]
             if end == len(log):
