@@ -148,7 +148,7 @@ class State(StrEnum):
     """A broker, the schema registry, the catalog or the warehouse cannot be used now."""
 
     HALTED = "halted"
-    """Somebody has to act. The table resumes by itself once the cause is fixed."""
+    """The cause needs a fix. The table resumes by itself once the cause is fixed."""
 
     NO_WORKER = "no-worker"
     """The table is switched on, but no worker has reported on it recently, or the worker has stopped."""
@@ -272,7 +272,7 @@ BEHIND: Final = _gauge(
     "the commit interval.",
 )
 COMMIT_INTERVAL: Final = _gauge("automq_table_commit_interval_seconds", "The table's commit interval.")
-HALTED: Final = _gauge("automq_table_halted", "1 if the table cannot continue until somebody acts, otherwise 0.")
+HALTED: Final = _gauge("automq_table_halted", "1 if the table cannot continue until its cause is fixed, otherwise 0.")
 WAITING: Final = _gauge(
     "automq_table_waiting",
     "1 if the table waits for a broker, the schema registry, the catalog or the warehouse, otherwise 0.",

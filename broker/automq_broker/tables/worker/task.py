@@ -278,7 +278,7 @@ class TableTask:
     def _commit(self, session: _Session) -> bool:
         """Commit the buffered rows, and return whether the session is still open.
 
-        Without progress, the writer only checks whether somebody else has changed the table's position.
+        Without progress, the writer only checks whether another writer has changed the table's position.
         """
         started_at, has_progress = self._uses.now(), session.offsets != session.committed
         if has_progress:
@@ -288,7 +288,7 @@ class TableTask:
         session.must_commit = False
         self._note(session.writer)
         if not is_committed:
-            log.warning("the table's position was changed by somebody else", extra=self._details())
+            log.warning("the table's position was changed by another writer", extra=self._details())
             self.close()
             return False
         if has_progress:
