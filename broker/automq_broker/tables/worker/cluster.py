@@ -1,6 +1,7 @@
 """The Kafka admin requests of the table worker and of `automq tables`."""
 
 import re
+import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,6 +23,11 @@ from automq_broker.tables.errors import UnavailableError
 TIMEOUT_S: Final = 5.0
 RETENTION_CONFIGS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
 _TOPICS_PER_REQUEST: Final = 500
+_COORDINATOR_MOVES: Final = (
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+)
 _CONNECTION_DETAILS: Final = re.compile(r" \(after \d+ms in state .*\)$")
 
 Offsets = dict[int, int]
@@ -118,8 +124,13 @@ class Cluster:
         """Return what the worker has published, by topic."""
         with self._failing_as(f"read the offsets of the group {GROUP}"):
             request = [ConsumerGroupTopicPartitions(GROUP)]
-            future = self._admin.list_consumer_group_offsets(request, request_timeout=TIMEOUT_S)[GROUP]
-            rows = [each for each in future.result(2 * TIMEOUT_S).topic_partitions if each.offset >= 0]
+            deadline = time.monotonic() + TIMEOUT_S
+            while True:
+                future = self._admin.list_consumer_group_offsets(request, request_timeout=TIMEOUT_S)[GROUP]
+                if _code(future.exception(2 * TIMEOUT_S)) not in _COORDINATOR_MOVES or time.monotonic() > deadline:
+                    break
+                time.sleep(0.2)
+            rows = [each for each in future.result().topic_partitions if each.offset >= 0]
         reports = {each.topic: Report.from_metadata(each.metadata) for each in rows if each.partition == 0}
         found = {each.topic: Published({}, reports.get(each.topic)) for each in rows}
         for each in rows:
