@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from confluent_kafka import (
+    Consumer,
     ConsumerGroupTopicPartitions,
     IsolationLevel,
     KafkaError,
@@ -28,6 +29,13 @@ _COORDINATOR_MOVES: Final = (
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
 )
+_COMMITTER: Final = {
+    "group.id": GROUP,
+    "group.protocol": "classic",
+    "enable.auto.commit": False,
+    "session.timeout.ms": 5000,  # how long a commit waits for a coordinator
+    "socket.timeout.ms": 2500,
+}
 _CONNECTION_DETAILS: Final = re.compile(r" \(after \d+ms in state .*\)$")
 
 Offsets = dict[int, int]
@@ -57,6 +65,8 @@ class Cluster:
     def __init__(self, config: Mapping[str, Any]) -> None:
         """Create the client without connecting. Raises UnavailableError if librdkafka refuses the config."""
         self._cause = ""
+        self._config = config
+        self._committer: Any = None
         try:
             self._admin = AdminClient({**config, "allow.auto.create.topics": False, "error_cb": self._note})
         except KafkaException as error:
@@ -145,9 +155,12 @@ class Cluster:
             for number, offset in each.offsets.items()
         ]
         with self._failing_as(f"commit offsets to the group {GROUP}"):
-            request = [ConsumerGroupTopicPartitions(GROUP, rows)]
-            future = self._admin.alter_consumer_group_offsets(request, request_timeout=TIMEOUT_S)[GROUP]
-            return {each.topic for each in future.result(2 * TIMEOUT_S).topic_partitions if each.error}
+            # A consumer commits, because librdkafka 2.16 can abort the process when a repeated admin request to a
+            # frozen group coordinator times out.
+            if self._committer is None:
+                self._committer = Consumer({**self._config, **_COMMITTER})
+            self._committer.poll(0)
+            return {each.topic for each in self._committer.commit(offsets=rows, asynchronous=False) if each.error}
 
     def _note(self, error: Any) -> None:
         if error.code() != KafkaError._ALL_BROKERS_DOWN:
