@@ -34,3 +34,6 @@ def test_both_readers_find_each_committed_record_once_after_kills_and_a_stale_wr
     assert outcome.problems() == []
     assert outcome.transactions["aborted"] > 0
     assert any(each.get("note") for each in outcome.expected)
+    for rows in outcome.found.values():
+        assert [each.kind for each in check(outcome.expected, rows[1:])] == ["missing"]
+        assert [each.kind for each in check(outcome.expected, [*rows, rows[0]])] == ["doubled"]
