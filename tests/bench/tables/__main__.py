@@ -2,7 +2,7 @@
 
 make bench-tables                                   # about 12 minutes and 10 GB of disk
 make bench-tables ARGS="--rows cpu_avro,latency"
-make bench-tables ARGS="--scale 0.1 --rounds 1"     # a first look
+make bench-tables ARGS="--scale 0.1 --rounds 1"     # a short run
 """
 
 import argparse
@@ -32,7 +32,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", default=",".join(ROWS), help=f"comma-separated; of {', '.join(ROWS)}")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each CPU row (default 3)")
-    parser.add_argument("--scale", type=float, default=1.0, help="size of each run; 0.1 for a first look")
+    parser.add_argument("--scale", type=float, default=1.0, help="size of each run; 0.1 for a short run")
     parser.add_argument("--directory", type=Path, default=_DATA, help="where the data goes")
     options = parser.parse_args()
     names = [name.strip() for name in options.rows.split(",")]
