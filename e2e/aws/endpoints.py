@@ -11,6 +11,9 @@ from e2e.cluster.layout import CONTROL_PLANE_IP, REGION
 EC2 = f"http://{CONTROL_PLANE_IP}:5000"
 S3_PORT = 8333
 S3 = f"http://{CONTROL_PLANE_IP}:{S3_PORT}"
+CATALOG_PORT = 8181
+CATALOG = f"http://{CONTROL_PLANE_IP}:{CATALOG_PORT}"
+"""The Iceberg REST catalog of the S3 server."""
 ACCESS_KEY = "e2e-key"
 SECRET_KEY = "e2e-secret"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from e2e.aws.endpoints import ACCESS_KEY, S3, SECRET_KEY, client
+from e2e.aws.endpoints import ACCESS_KEY, CATALOG_PORT, S3, SECRET_KEY, client
 from e2e.aws.instances import Instances
 from e2e.cluster import processes, waiting
 from e2e.cluster.layout import CONTROL_PLANE_IP, CONTROL_PLANE_NAMESPACE
@@ -81,6 +81,7 @@ def _seaweed() -> list[str]:
         f"-dir={data}",
         "-s3",
         "-s3.port=8333",
+        f"-s3.port.iceberg={CATALOG_PORT}",
         f"-s3.config={data}/identities.json",
         "-master.telemetry=false",
         "-master.volumeSizeLimitMB=1024",
