@@ -313,7 +313,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The table of topic {{ $labels.topic }} has halted
-          description: It gets no rows until somebody fixes the cause. Other tables continue.
+          description: It gets no rows until the cause is fixed. Other tables continue.
           runbook_url: RUNBOOKS/AutoMQTableHalted.md
       - alert: AutoMQTableNotCommitting
         expr: >-

@@ -48,7 +48,7 @@ class Snapshot:
     table_pods: list[Object] = field(default_factory=list)
     """The table worker's pods, with explanations. They are read only while its Deployment is not rolled out."""
     is_table_user_taken: bool | None = False
-    """Whether somebody else has created an AutoMQUser with the table worker's name; None if that is unknown."""
+    """Whether an AutoMQUser that the operator did not create has the table worker's name; None if that is unknown."""
     route_kind: Kind | None = kube.TLS_ROUTE
     """The version of TLSRoute that the API server serves; None if it serves none."""
     taken: Mapping[str, str] = field(default_factory=dict)
