@@ -1,4 +1,4 @@
-"""`automq up --tables`: the worker restarts when killed, and commits before the brokers stop."""
+"""`automq up --tables`: the worker restarts when killed, writes tables, and stops before the brokers."""
 
 import signal
 from pathlib import Path
@@ -20,7 +20,7 @@ def worker_of(up: UpProcess) -> LockedProcess:
 
 
 @pytest.mark.thorough
-def test_the_worker_restarts_when_killed_and_commits_before_the_brokers_stop(tmp_path: Path) -> None:
+def test_the_worker_restarts_when_killed_and_stops_before_the_brokers(tmp_path: Path) -> None:
     up = UpProcess(tmp_path / "a folder")
     up.data.parent.mkdir()
     up.brokers, up.options = 1, ["--tables"]
