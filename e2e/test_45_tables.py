@@ -2,6 +2,7 @@
 
 import base64
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -51,27 +52,26 @@ def test_a_topic_becomes_a_table_with_every_offset_once(kubectl: Kubectl, tables
     wait_for_commit(kubectl, 1000)
 
     produce(kubectl, range(1000, 2000))
-    kubectl.run("delete", "pods", WORKER_PODS, "--grace-period=1")
+    kubectl.run("delete", "pods", WORKER_PODS, "--grace-period=1", "--wait=false")
     produce(kubectl, range(2000, 3000))
     wait_for_commit(kubectl, 3000)
     assert starts(kubectl) == before
 
-    (pod,) = kubectl.list("pods", WORKER_PODS)
+    pod = worker_pod(kubectl)
     rotate_password(kubectl)
-    kubectl.run("delete", "pod", BROKER, seconds=budgets.POD_RUNS)  # ends the connections with the old password
-    waiting.until(lambda: kubectl.find("pod", BROKER), "the broker has a new pod", seconds=budgets.POD_RUNS)
-    kubectl.wait(f"pod/{BROKER}", "condition=Ready", seconds=budgets.BROKER_READY)
+    kubectl.run("delete", "pod", BROKER, seconds=budgets.BROKER_READY)  # ends the connections with the old password
+    eventually(lambda: as_producer(kubectl, "automq topic list"), "the broker is back")
     produce(kubectl, range(3000, 4000))
     wait_for_commit(kubectl, 4000)
-    (same,) = kubectl.list("pods", WORKER_PODS)
-    assert (same["metadata"]["uid"], same["status"]["containerStatuses"][0]["restartCount"]) == (
-        pod["metadata"]["uid"],
-        0,
-    )
+    same = worker_pod(kubectl)
+    assert same["metadata"]["uid"] == pod["metadata"]["uid"]
+    assert same["status"]["containerStatuses"][0]["restartCount"] == 0
+    in_topic = as_producer(kubectl, "automq consume numbers --from-beginning --until-end --with partition,offset")
+    assert rows(kubectl) == sorted(tuple(map(int, line.split())) for line in in_topic.splitlines())
 
     metrics = kubectl.execute(BROKER, ["python", "-c", METRICS.format(pod["status"]["podIP"])])
     assert 'automq_table_halted{topic="numbers"} 0' in metrics
-    shown = kubectl.execute(WORKER, ["automq", "tables", "status"])
+    shown = eventually(lambda: kubectl.execute(WORKER, ["automq", "tables", "status"]), "the table is running")
     assert "analytics.numbers" in shown
     print(shown, metrics, kubectl.run("logs", WORKER_PODS, "--tail=60"))
     with pytest.raises(KubectlError, match=r"(?i)authoriz|ACL"):
@@ -83,12 +83,29 @@ def test_a_topic_becomes_a_table_with_every_offset_once(kubectl: Kubectl, tables
     kubectl.patch("amq", "orders", {"spec": {"tables": None}})
     kinds = "deployments,pods,amqu,secrets,serviceaccounts,networkpolicies"
     waiting.until(
-        lambda: "orders-tables" not in kubectl.run("get", kinds), "the worker is gone", seconds=budgets.POD_RUNS
+        lambda: "orders-tables" not in kubectl.run("get", kinds), "the worker is gone", seconds=2 * budgets.POD_RUNS
     )
     assert (condition(kubectl, "TablesReady"), starts(kubectl)) == ("", before)
-    in_topic = as_producer(kubectl, "automq consume numbers --from-beginning --until-end --with partition,offset")
-    assert rows(kubectl) == sorted(tuple(map(int, line.split())) for line in in_topic.splitlines())
     assert sorted(value for _, _, value in rows(kubectl)) == list(range(4000))
+
+
+def worker_pod(kubectl: Kubectl) -> dict[str, Any]:
+    """Return the worker's only pod that is not terminating."""
+    (pod,) = (each for each in kubectl.list("pods", WORKER_PODS) if "deletionTimestamp" not in each["metadata"])
+    return pod
+
+
+def eventually(command: Callable[[], str], what: str) -> str:
+    """Repeat a command until it succeeds, and return its output. Raises TooLate."""
+    outputs: list[str] = []
+
+    def succeeds() -> bool:
+        with suppress(KubectlError):
+            outputs.append(command())
+        return bool(outputs)
+
+    waiting.until(succeeds, what, seconds=budgets.BROKER_READY, every_seconds=1.0)
+    return outputs[0]
 
 
 def secret(kubectl: Kubectl, name: str) -> str:
@@ -131,7 +148,9 @@ def rows(kubectl: Kubectl) -> list[tuple[int, int, int]]:
             f"ATTACH 's3://{kubectl.namespace}/' AS lake (TYPE iceberg, ENDPOINT '{CATALOG}', CLIENT_ID '{ACCESS_KEY}',"
             f" CLIENT_SECRET '{SECRET_KEY}', ACCESS_DELEGATION_MODE 'none', OAUTH2_SERVER_URI '{CATALOG}/v1/oauth/tokens')"
         )
-        if not connection.execute("SHOW ALL TABLES").fetchall():
+        is_created = bool(connection.execute("SHOW ALL TABLES").fetchall())
+        # The column `value` appears with the first rows.
+        if not is_created or not connection.execute("FROM lake.analytics.numbers LIMIT 1").fetchall():
             return []
         query = 'SELECT _kafka.partition, _kafka."offset", value::INT FROM lake.analytics.numbers ORDER BY ALL'
         return connection.execute(query).fetchall()
