@@ -150,7 +150,7 @@ def rows(kubectl: Kubectl) -> list[tuple[int, int, int]]:
         )
         is_created = bool(connection.execute("SHOW ALL TABLES").fetchall())
         # The column `value` appears with the first rows.
-        if not is_created or not connection.execute("FROM lake.analytics.numbers LIMIT 1").fetchall():
+        if not is_created or not connection.execute("SELECT 1 FROM lake.analytics.numbers LIMIT 1").fetchall():
             return []
         query = 'SELECT _kafka.partition, _kafka."offset", value::INT FROM lake.analytics.numbers ORDER BY ALL'
         return connection.execute(query).fetchall()
