@@ -1,12 +1,19 @@
 """Loading of an Avro schema with its references."""
 
 import json
-from typing import Any, NamedTuple
+import math
+from typing import Any, Final, NamedTuple
 
 import fastavro
 from fastavro.schema import SchemaParseException
 
 from automq_broker.schemas.registry import Schema
+
+INVALID_DECIMAL: Final = "invalid-decimal"
+"""Replaces the logical type of a decimal that breaks Avro's rules, for which fastavro would refuse the whole schema.
+
+Registries accept such decimals. Kafka Connect declares an Oracle NUMBER with a precision of 64 and a scale of 127.
+"""
 
 
 class AvroSchema(NamedTuple):
@@ -37,8 +44,21 @@ def load_avro(schema: Schema) -> AvroSchema:
     try:
         # Registries accept defaults of the wrong type, and reading does not need defaults.
         for text in schema.references.values():
-            fastavro.parse_schema(json.loads(text), named, _ignore_default_error=True)
-        envelope = {"type": "record", "name": "_", "fields": [{"name": "datum", "type": json.loads(schema.text)}]}
+            fastavro.parse_schema(_parse(text), named, _ignore_default_error=True)
+        envelope = {"type": "record", "name": "_", "fields": [{"name": "datum", "type": _parse(schema.text)}]}
         return AvroSchema(fastavro.parse_schema(envelope, named, _ignore_default_error=True), named)
     except SchemaParseException as error:
         raise ValueError(str(error)) from error
+
+
+def _parse(text: str) -> Any:
+    return json.loads(text, object_hook=_mark_invalid_decimal)
+
+
+def _mark_invalid_decimal(definition: dict[str, Any]) -> dict[str, Any]:
+    if definition.get("logicalType") != "decimal":
+        return definition
+    precision, scale, size = definition.get("precision"), definition.get("scale", 0), definition.get("size")
+    digits_max = (8 * size - 1) * math.log10(2) if type(size) is int else math.inf
+    is_valid = type(precision) is int and type(scale) is int and 0 <= scale <= precision and 0 < precision <= digits_max
+    return definition if is_valid else definition | {"logicalType": INVALID_DECIMAL}

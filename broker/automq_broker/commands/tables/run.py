@@ -85,6 +85,7 @@ def run(
     require_extra()
     import asyncio  # noqa: PLC0415 - commands start fast
 
+    from automq_broker.adapters.process.event_loop import raise_open_files_limit  # noqa: PLC0415
     from automq_broker.adapters.process.logging_setup import set_up_logging  # noqa: PLC0415
     from automq_broker.adapters.process.nonblocking_output import install_nonblocking_output  # noqa: PLC0415
     from automq_broker.schemas.registry import Registry  # noqa: PLC0415
@@ -115,6 +116,7 @@ def run(
         return [*catalog.files(), *(Path(each) for each in (*named, *others) if each)]
 
     host, port = _address(listen)
+    raise_open_files_limit()  # each table has a consumer with a connection to every broker
     install_nonblocking_output()
     set_up_logging(level=log_level, form=log_format)
     settings = WorkerSettings(

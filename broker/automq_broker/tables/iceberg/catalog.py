@@ -69,9 +69,11 @@ class Catalog:
             "py-io-impl": f"{Warehouse.__module__}.{Warehouse.__name__}",
         }
         self.client: IcebergCatalog
+        self._log_in = partial(_RestClient, settings, properties)
+        self._needs_login = False
         if settings.sqlite_file is None:
             with self.failures("connect to the catalog"):
-                self.client = _RestClient(settings, properties)
+                self.client = self._log_in()
         else:
             from automq_broker.tables.iceberg import sqlite  # noqa: PLC0415  # a REST catalog needs no SQLAlchemy
 
@@ -80,8 +82,11 @@ class Catalog:
                 self.client = sqlite.SqliteClient(_CATALOG_NAME, settings.sqlite_file, settings.timeout_s, properties)
 
     def load(self, name: TableName) -> Table | None:
-        """Return the current state of a table, or None if it does not exist."""
+        """Return the current state of a table, or None if it does not exist. After an error it logs in again."""
         with self.failures(f"load the table {'.'.join(name)}"), suppress(NoSuchTableError):
+            if self._needs_login:
+                old, self.client, self._needs_login = self.client, self._log_in(), False
+                old.close()
             return self.client.load_table(_identifier(name))
         return None
 
@@ -124,6 +129,8 @@ class Catalog:
         try:
             yield
         except self._failures as error:
+            # pyiceberg renews an expired token only after some statuses, and sends that token with the request for a new one.
+            self._needs_login |= not self.is_sqlite and isinstance(error, RESTError | NotImplementedError)
             # The cause is dropped, because a traceback would print it with its secrets.
             raise UnavailableError(f"cannot {action}: {self._describe(error)}") from None
 

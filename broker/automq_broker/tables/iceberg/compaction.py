@@ -48,28 +48,34 @@ class Compaction:
         self._due_at_s = 0.0
 
     def steps(self) -> Iterator[None]:
-        """Make at most one commit. The table may change whenever the generator yields."""
+        """Make commits until no files are worth joining. The table may change whenever the generator yields."""
         table = self._table
         if table.metadata.last_sequence_number < self._due_at_sequence_number and time.monotonic() < self._due_at_s:
             return
         self._due_at_sequence_number = table.metadata.last_sequence_number + self._join_files
         self._due_at_s = time.monotonic() + _CHECK_INTERVAL_S
-        for manifest in table.manifests(table.metadata.current_snapshot()):
-            self._read(manifest)
-            yield
-        # SAFETY: nothing yields from here on, so the commit is conditional on the snapshot in which the files were chosen.
+        while True:
+            for manifest in table.manifests(table.metadata.current_snapshot()):
+                self._read(manifest)
+                yield
+            if not self._join_some():
+                return
+
+    def _join_some(self) -> bool:
+        """Make at most one commit, and return whether another should follow.
+
+        SAFETY: this does not yield, so the commit is conditional on the snapshot in which the files were chosen.
+        """
+        table = self._table
         manifests = table.manifests(table.metadata.current_snapshot())
         if any(
             each.content == ManifestContent.DELETES and (each.has_added_files() or each.has_existing_files())
             for each in manifests
         ):
-            return  # a joined file would bring back the rows that another program's delete files remove
+            return False  # a joined file would bring back the rows that another program's delete files remove
         self._small_files = {each.manifest_path: self._read(each) for each in manifests}
         groups, is_all = self._choose()
-        if groups:
-            self._join(groups)
-        if not is_all:
-            self._due_at_s = 0.0
+        return bool(groups) and self._join(groups) and not is_all
 
     def _read(self, manifest: ManifestFile) -> list[_SmallFile]:
         path = manifest.manifest_path
@@ -115,7 +121,7 @@ class Compaction:
             group.pop()
         return group if len(group) >= self._join_files or _weight(group) >= 1 else []
 
-    def _join(self, groups: list[list[_SmallFile]]) -> None:
+    def _join(self, groups: list[list[_SmallFile]]) -> bool:
         table = self._table
         schema, position = table.metadata.schema(), table.position()
         removed: dict[str, set[str]] = defaultdict(set)
@@ -131,7 +137,7 @@ class Compaction:
             outputs = ((each, table.warehouse.new_output(table.new_location(".parquet"))) for each in staging.finish())
             builder.add([staging.upload(staged, output) for staged, output in outputs])
         builder.remove(removed)
-        table.commit(builder.finish(Operation.REPLACE, position))
+        return table.commit(builder.finish(Operation.REPLACE, position))
 
     def _batches(self, location: str) -> Iterator[pa.RecordBatch]:
         try:

@@ -25,6 +25,7 @@ INITIAL_SCHEMA = Schema(
 )
 """The schema of a table before its first row."""
 
+_FIX = "Rename the column in the table, and the field gets a new column"
 _PRIMITIVES: dict[pa.DataType, IcebergType] = {
     pa.bool_(): types.BooleanType(),
     pa.int32(): types.IntegerType(),
@@ -41,6 +42,11 @@ _PRIMITIVES: dict[pa.DataType, IcebergType] = {
     pa.large_binary(): types.BinaryType(),
 }
 _WIDENINGS = ((types.IntegerType(), types.LongType()), (types.FloatType(), types.DoubleType()))
+_PROMOTIONS = (
+    *((source, target) for source in _WIDENINGS[0] for target in _WIDENINGS[1]),
+    (types.StringType(), types.BinaryType()),
+)
+"""Changes that a schema registry accepts and Iceberg does not. Values of the first type fit a column of the second."""
 
 
 def evolve(schema: Schema, last_column_id: int, rows: pa.Schema) -> tuple[NestedField, ...]:
@@ -63,12 +69,18 @@ def evolve(schema: Schema, last_column_id: int, rows: pa.Schema) -> tuple[Nested
 
 
 def conform(rows: pa.Table, target: pa.Schema) -> pa.Table:
-    """Return `rows` with the columns and types of `target`. Fields are matched by name, and missing ones are null."""
-    names = set(rows.schema.names)
-    columns = [
-        rows[field.name].cast(field.type) if field.name in names else pa.nulls(len(rows), field.type)
-        for field in target
-    ]
+    """Return `rows` with the columns and types of `target`. Fields are matched by name, and missing ones are null.
+
+    Raises HaltedError for an integer that its floating-point column cannot hold exactly.
+    """
+    names, columns = set(rows.schema.names), []
+    for field in target:
+        try:
+            columns.append(
+                rows[field.name].cast(field.type) if field.name in names else pa.nulls(len(rows), field.type)
+            )
+        except pa.ArrowInvalid as error:
+            raise HaltedError(f"a value of the field {field.name} does not fit its column ({error}). {_FIX}") from None
     return pa.Table.from_arrays(columns, schema=target)
 
 
@@ -145,7 +157,7 @@ def _primitive_type(old: IcebergType | None, new: pa.DataType, path: str) -> Ice
         return primitive
     if primitive is not None and _widens(old, primitive):
         return primitive
-    if primitive is not None and (primitive == old or _widens(primitive, old)):
+    if primitive is not None and (primitive == old or _widens(primitive, old) or (primitive, old) in _PROMOTIONS):
         return old
     raise _incompatible(path, old, primitive or new)
 
@@ -160,5 +172,5 @@ def _incompatible(path: str, old: object, new: object) -> HaltedError:
     old_name, new_name = (str(kind).partition("<")[0] for kind in (old, new))
     return HaltedError(
         f"the field {path} has the type {new_name}, but its column has the type {old_name}, and Iceberg cannot change "
-        "that. Rename the column in the table, and the field gets a new column"
+        f"that. {_FIX}"
     )

@@ -71,11 +71,11 @@ class Staging:
 
     def add(self, rows: pa.Table, layout: FileLayout, partition: PartitionKey | None = None) -> None:
         """Add rows that fit `layout`. The caller passes `partition` if it knows that all rows belong to it."""
+        piece = conform(rows, layout.arrow_schema)
         with self._writing():
             if layout is not self._layout or partition != self._partition:
                 self._close_files()
                 self._layout, self._partition = layout, partition
-            piece = conform(rows, layout.arrow_schema)
             self._pieces.append(piece)
             self._buffered_bytes += piece.nbytes
             is_crowded = self._buffered_bytes >= _MIN_BUFFER_BYTES and pa.total_allocated_bytes() > _PROCESS_BYTES

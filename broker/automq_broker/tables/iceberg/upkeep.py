@@ -23,15 +23,20 @@ class Upkeep:
         self._jobs = (cleanup.delete_files, cleanup.expire_snapshots, compaction.steps, cleanup.find_orphans)
         self._running: dict[int, Iterator[None]] = {}
 
-    def run(self) -> None:
-        """Run each job for its share of `RUN_S`. A job that fails starts again in a later run. Raises UnavailableError."""
+    def run(self) -> bool:
+        """Run each job for its share of `RUN_S`, and return whether one is unfinished.
+
+        Raises UnavailableError. A job that fails starts again in a later run.
+        """
+        if self._running:
+            self._table.reload()  # the credentials of the last load may have expired since
         if not self._enabled or self._table.metadata.properties.get("gc.enabled", "").lower() == "false":
-            return
+            return False
         end_s = time.monotonic() + RUN_S
         with self._table.catalog.failures(f"maintain the table {self._table.name}"):
             for index, job in enumerate(self._jobs):
                 if self._table.metadata.table_uuid != self._uuid:
-                    return
+                    return False
                 now_s = time.monotonic()
                 deadline_s = now_s + max(end_s - now_s, RUN_S / 2) / 2
                 steps = self._running.pop(index, None) or job()
@@ -39,3 +44,4 @@ class Upkeep:
                     if time.monotonic() >= deadline_s:
                         self._running[index] = steps
                         break
+        return bool(self._running)

@@ -125,9 +125,12 @@ class TableWriter:
             f"other programs changed the table {self._table.name} during {_ATTEMPTS} attempts to commit"
         )
 
-    def upkeep(self) -> None:
-        """Join small files, expire snapshots and delete unused files for a few seconds. The next call continues the work."""
-        self._upkeep.run()
+    def upkeep(self) -> bool:
+        """Join small files, expire snapshots and delete unused files for a few seconds, also while rows are staged.
+
+        Returns whether work remains, which the next call continues.
+        """
+        return self._upkeep.run()
 
     def close(self) -> None:
         """Drop the staged rows."""

@@ -8,7 +8,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from automq_broker.schemas.avro import AvroSchema, load_avro
+from automq_broker.schemas.avro import INVALID_DECIMAL, AvroSchema, load_avro
 from automq_broker.schemas.registry import Schema
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.avro_decoder import compile_decoder, resolve, value_branches
@@ -105,7 +105,10 @@ def _scalar(definition: dict[str, Any]) -> Build:
     if (kind, logical) == ("int", "date"):
         return _dates
     if _is_decimal(definition):
-        return partial(_decimals, definition["precision"], definition.get("scale", 0))
+        scale = definition.get("scale", 0)
+        if logical == INVALID_DECIMAL or definition["precision"] > _PRECISION_MAX:
+            return partial(_decimal_texts, scale)
+        return partial(_decimals, definition["precision"], scale)
     return _strings if kind == "string" else partial(pa.array, type=_PLAIN[kind])
 
 
@@ -129,15 +132,18 @@ def _dates(values: Sequence[int | None]) -> Any:
 
 
 def _is_decimal(definition: dict[str, Any]) -> bool:
-    if definition["type"] not in ("bytes", "fixed") or definition.get("logicalType") != "decimal":
-        return False
-    precision, scale = definition.get("precision"), definition.get("scale", 0)
-    return type(precision) is int and type(scale) is int and 0 <= scale <= precision > 0
+    return (
+        definition["type"] in ("bytes", "fixed")
+        and definition.get("logicalType") in ("decimal", INVALID_DECIMAL)
+        and type(definition.get("scale", 0)) is int
+    )
+
+
+def _decimal_texts(scale: int, values: Sequence[bytes | None]) -> Any:
+    return pa.array([None if each is None else columns.decimal_text(each, scale) for each in values], pa.string())
 
 
 def _decimals(precision: int, scale: int, values: Sequence[bytes | None]) -> Any:
-    if precision > _PRECISION_MAX:
-        return pa.array([None if each is None else columns.decimal_text(each, scale) for each in values], pa.string())
     numbers = [None if each is None else int.from_bytes(each, signed=True) for each in values]
     if max(map(abs, filter(None, numbers)), default=0) >= 10**precision:
         raise ValueError(f"the decimal has more than {precision} digits")

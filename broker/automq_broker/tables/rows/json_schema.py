@@ -5,6 +5,7 @@ becomes JSON text.
 """
 
 import json
+from base64 import b64decode
 from collections.abc import Sequence
 from functools import partial
 from itertools import repeat
@@ -31,6 +32,7 @@ _TYPE_NAMES: Final = {
     dict: "object",
     NoneType: "null",
 }
+_CONNECT_DECIMAL: Final = "org.apache.kafka.connect.data.Decimal"
 _EXACT_MAX: Final = 2**53
 """A double can hold every integer up to this one."""
 
@@ -72,6 +74,9 @@ class _Deriver:
     def column(self, node: _Node, at: Location) -> Build:
         """Return the builder for the values of a subschema."""
         parts = self.parts(node, at)
+        if _keyword(parts, "title").schema == _CONNECT_DECIMAL:
+            scale = int((_keyword(parts, "connect.parameters").schema or {}).get("scale", 0))
+            return columns.checked(partial(_connect_decimals, scale), at)
         kind = _type_of(parts)
         # A base type that two levels share does not make them recursive. The same combination of subschemas does.
         identity = frozenset(id(each.schema) for each in parts if each.schema.keys() & _NESTING)
@@ -244,6 +249,16 @@ def _numbers(values: Sequence[Any]) -> Any:
     if pc.any(pc.is_inf(array)).as_py():
         raise ValueError("the number is too large for a double")
     return array
+
+
+def _connect_decimals(scale: int, values: Sequence[Any]) -> Any:
+    """Return Kafka Connect's decimals as text. It writes a number or base64, whichever type its schema declares."""
+
+    def text(value: str | float) -> str:
+        return columns.decimal_text(b64decode(value, validate=True), scale) if isinstance(value, str) else str(value)
+
+    _check_types(values, str, int, float)
+    return pa.array([None if each is None else text(each) for each in values], pa.string())
 
 
 _SCALARS: Final[dict[str, Build]] = {"string": _strings, "boolean": _booleans, "integer": _integers, "number": _numbers}

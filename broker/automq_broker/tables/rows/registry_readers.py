@@ -4,7 +4,6 @@ SAFETY: a record is bad only if the registry confirms that its schema does not e
 Every other failure raises UnavailableError, because a bad row is never converted again.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, lru_cache
@@ -34,7 +33,6 @@ _Select = Callable[[bytes], Selection]
 
 _SCHEMAS_MAX: Final = 256
 _ID_MAX: Final = 2**31 - 1
-_LATEST_TTL_S: Final = 10.0
 _FIRST_MESSAGE: Final = b"\0"
 _UNUSABLE: Final = (*(each for each in MALFORMED if each is not MemoryError), AttributeError)
 
@@ -47,8 +45,6 @@ class RegistryReaders:
         self._registry_client = RegistryClient(registry, json_references=True) if registry else None
         self._load = lru_cache(_SCHEMAS_MAX)(self._load_schema)
         self._missing: dict[int | UUID, str] = {}
-        self._latest_id = 0
-        self._latest_until = 0.0
 
     def forget_missing(self) -> None:
         """Look up missing ids again. One of them may since have been assigned to a new schema."""
@@ -67,13 +63,14 @@ class RegistryReaders:
         return self._missing[schema_id], value
 
     def latest(self) -> Reader | str:
-        """Return the reader of the subject's latest schema. For Protobuf, it reads the file's first message type."""
+        """Return the reader of the subject's latest schema. For Protobuf, it reads the file's first message type.
+
+        Every call asks the registry, because a producer may register a version and use it at once.
+        """
         try:
-            if time.monotonic() >= self._latest_until:
-                with self._requests() as client:
-                    self._latest_id = client.latest_id(self._subject)
-                self._latest_until = time.monotonic() + _LATEST_TTL_S
-            return self._load(self._latest_id)(_FIRST_MESSAGE)[0]
+            with self._requests() as client:
+                latest_id = client.latest_id(self._subject)
+            return self._load(latest_id)(_FIRST_MESSAGE)[0]
         except SchemaTooLargeError as error:
             return _unusable(f"{self._subject}/latest", error)
         except UnknownSchemaError as error:

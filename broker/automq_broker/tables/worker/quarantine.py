@@ -13,10 +13,11 @@ import stat
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 from automq_broker.schemas.registry import Registry
 from automq_broker.tables.errors import HaltedError, UnavailableError
@@ -108,6 +109,10 @@ def notes_directory() -> Path:
 class Quarantine:
     """Keeps one table's note of the records being converted, and probes the records of a note that was left behind."""
 
+    _turn: ClassVar = threading.Lock()
+    _probing: ClassVar["Quarantine | None"] = None
+    """The only table that may have a probe process. After a kill, many tables have notes, and each probe takes 45 MB."""
+
     def __init__(
         self, job: Job, registry: Registry | None, note: Path, probe_command: Sequence[str] = _PROBE_COMMAND
     ) -> None:
@@ -148,8 +153,12 @@ class Quarantine:
         if not self._suspects.overlaps(records):
             return None
         copies = [RecordCopy.of(each) for each in records]
-        crash = self._run_probe(copies)
-        return self._run_probe(copies) if crash is not None and len(records) == 1 else crash
+        with Quarantine._turn:
+            if Quarantine._probing is not None and Quarantine._probing is not self:
+                Quarantine._probing.close()
+            Quarantine._probing = self
+            crash = self._run_probe(copies)
+            return self._run_probe(copies) if crash is not None and len(records) == 1 else crash
 
     def close(self) -> None:
         """End the probe process, if one runs."""

@@ -19,6 +19,9 @@ log = logging.getLogger("automq.tables")
 FIRST_COMMIT_S: Final = 5.0
 """The longest time for which the first rows after a start stay uncommitted."""
 _IDLE_CHECK_S: Final = 5.0
+_UPKEEP_PAUSE_S: Final = 2.0
+_UPKEEP_MARGIN_S: Final = 5.0
+"""Unfinished upkeep does not continue this close to a commit, which it would delay."""
 _RETRY_MAX_S: Final = 10.0
 _HALTED_RETRY_MAX_S: Final = 30.0
 
@@ -36,7 +39,7 @@ class Writer(Protocol):
     def location(self) -> str: ...
     def append(self, rows: Any, /) -> None: ...
     def commit(self, offsets: Mapping[int, int], /) -> bool: ...
-    def upkeep(self) -> None: ...
+    def upkeep(self) -> bool: ...
     def close(self) -> None: ...
 
 
@@ -78,6 +81,7 @@ class _Session:
     rows: int = 0
     bad_rows: int = 0
     first_rows_due: float = float("inf")
+    upkeep_due: float = float("inf")
     has_committed_rows: bool = False
     has_caught_up: bool = False
     must_commit: bool = False
@@ -187,6 +191,9 @@ class TableTask:
             if self._commit(session):
                 self._upkeep(session)
             return
+        next_commit = session.checked_at + self._job.config.commit_interval_ms / 1000
+        if session.upkeep_due <= self._uses.now() < next_commit - _UPKEEP_MARGIN_S:
+            self._upkeep(session)
         if not session.work:
             session.work.append(session.reader.read())
         batch = session.work[0]
@@ -314,8 +321,10 @@ class TableTask:
             raise HaltedError(f"the topic was deleted and created again; run `automq tables reset {topic}`")
 
     def _upkeep(self, session: _Session) -> None:
+        session.upkeep_due = float("inf")
         try:
-            session.writer.upkeep()
+            if session.writer.upkeep():
+                session.upkeep_due = self._uses.now() + _UPKEEP_PAUSE_S
         except UnavailableError as error:
             log.warning("table upkeep failed and will be tried again", extra=self._details(str(error)))
 

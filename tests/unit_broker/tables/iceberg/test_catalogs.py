@@ -207,3 +207,26 @@ def test_a_missing_region_is_reported_instead_of_looked_up(monkeypatch):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(HaltedError, match=r"s3\.region"):
         Warehouse({}).new_input("s3://bucket/file")
+
+
+@pytest.mark.parametrize("expired_status", [401, 403, 501])
+def test_an_expired_token_is_replaced(tmp_path, expired_status):
+    state = {"token": "first"}
+
+    def answer(path, authorization, _body):
+        is_valid = authorization == f"Bearer {state['token']}"
+        if path.endswith("/tokens"):
+            issued = 200, {"access_token": state["token"], "token_type": "bearer"}
+            return issued if is_valid or authorization is None else (401, {"error": "invalid_client"})
+        if is_valid and "config" in path:
+            return CONFIG
+        status = 404 if is_valid else expired_status
+        return status, {"error": {"message": "no", "type": "NoSuchTableException", "code": status}}
+
+    with serving(answer) as uri:
+        settings = CatalogSettings(uri=uri, property_files=login(tmp_path, "credential=me:hunter2"))
+        with closing(open_catalog(settings)) as catalog:
+            state["token"] = "second"
+            with pytest.raises(UnavailableError):
+                catalog.load(("default", "clicks"))
+            assert catalog.load(("default", "clicks")) is None

@@ -52,6 +52,19 @@ def test_manifests_are_merged_and_nothing_is_deleted_with_upkeep_off(rig):
     rig.assert_holds(12)
 
 
+def test_upkeep_reports_work_until_all_partitions_are_joined_and_staged_rows_still_commit(rig, monkeypatch):
+    monkeypatch.setattr(upkeep, "RUN_S", 0)
+    monkeypatch.setattr(compaction, "_MAX_FILES", 3)
+    writer = rig.writer(upkeep=NO_ORPHANS)
+    for start in (0, 4, 8):
+        assert write(writer, start, start + 4, days=[1, 2, 3, 4])
+    writer.append(rows(12, 13, days=[5]))
+    assert not all(writer.upkeep() for _ in range(200))
+    assert len(rig.data_files()) == 4
+    assert writer.commit({0: 13})
+    rig.assert_holds(13)
+
+
 def test_gc_enabled_false_turns_upkeep_off(rig):
     writer = rig.writer(upkeep=EAGER)
     rig.table().transaction().set_properties({"gc.enabled": "false"}).commit_transaction()

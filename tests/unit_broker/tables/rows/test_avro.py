@@ -90,6 +90,19 @@ def test_a_logical_type_keeps_its_value(topic, avro_type, datum, arrow_type):
     assert topic.types(prefix + payload) == {"value": arrow_type}
 
 
+@pytest.mark.parametrize(
+    ("avro_type", "payload", "text"),
+    [
+        (logical("bytes", "decimal", precision=64, scale=127), b"\x02\x0c", "1.2E-126"),
+        (logical("bytes", "decimal", precision=5, scale=-2), b"\x02\x0c", "1.2E+3"),
+        (logical("bytes", "decimal", precision=0), b"\x02\x0c", "12"),
+        (logical("fixed", "decimal", name="D", size=1, precision=9, scale=1), b"\x0c", "1.2"),
+    ],
+)
+def test_a_decimal_that_breaks_avros_rules_is_exact_text(topic, avro_type, payload, text):
+    assert topic.outcomes(topic.register(record_type(a=avro_type)), [payload]) == [{"a": text}]
+
+
 def test_a_decimal_with_more_than_38_digits_is_exact_text(topic):
     avro_type, text = logical("bytes", "decimal", precision=50, scale=3), "1" * 47 + ".250"
     assert topic.outcomes(topic.register(avro_type), [avro_bytes(avro_type, Decimal(text))]) == [{"value": text}]

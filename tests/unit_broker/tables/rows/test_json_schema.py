@@ -93,3 +93,12 @@ def test_references_are_followed_and_a_recursive_one_is_json_text(topic):
 )
 def test_a_schema_without_properties_has_the_column_value(topic, schema, text, stored):
     assert outcomes(topic, schema, [text]) == [{"value": stored}]
+
+
+@pytest.mark.parametrize("declared", ["number", "string"])
+def test_a_decimal_of_kafka_connect_is_text_in_both_of_its_formats(topic, declared):
+    decimal = {"type": declared, "title": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}}
+    schema = closed(price={"oneOf": [{"type": "null"}, decimal]})
+    *good, bad = outcomes(topic, schema, [{"price": each} for each in ("BNI=", 12.34, None, "not base64")])
+    assert good == [{"price": "12.34"}, {"price": "12.34"}, {"price": None}]
+    assert bad.startswith("field price:")

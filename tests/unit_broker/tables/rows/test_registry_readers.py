@@ -17,7 +17,6 @@ EMPTY_MESSAGE = FileDescriptorProto(syntax="proto3", message_type=[{"name": "M"}
 def clock(monkeypatch):
     fake = SimpleNamespace(now=100, monotonic=lambda: fake.now)
     monkeypatch.setattr("automq_broker.schemas.registry.time", fake)
-    monkeypatch.setattr("automq_broker.tables.rows.registry_readers.time", fake)
     return fake
 
 
@@ -107,12 +106,11 @@ def test_a_schema_that_cannot_be_used_gives_bad_rows(topic, schema, schema_type,
     assert words in topic.outcomes(topic.register(schema, schema_type), [b"{}"])[0]
 
 
-def test_plain_json_gets_the_columns_of_the_latest_schema(topic, clock):
+def test_plain_json_gets_the_columns_of_the_latest_schema(topic):
     converter, value = topic.converter("by_latest_schema"), b'{"a": 1, "b": "x"}'
     with pytest.raises(UnavailableError, match=f"register a schema for the subject {topic.name}-value"):
         rows_of(converter, [value])
     topic.register({"properties": {"a": {"type": "integer"}}}, "JSON")
     assert outcome(rows_of(converter, [value])[0]) == {"a": 1, "_extra": '{"b":"x"}'}
     topic.register({"properties": {"a": {"type": "integer"}, "b": {"type": "string"}}}, "JSON")
-    clock.now += 11
     assert outcome(rows_of(converter, [value])[0]) == {"a": 1, "b": "x", "_extra": None}

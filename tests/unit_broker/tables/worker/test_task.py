@@ -42,6 +42,21 @@ def test_the_first_rows_are_committed_at_once_and_later_ones_at_the_interval(wor
     assert (world.commits, task.progress.commits, task.progress.rows) == (2, 2, 4)
 
 
+def test_unfinished_upkeep_continues_between_commits(world):
+    world.logs[0], world.upkeep_runs_left = [b"v"], 50
+    world.run(world.task(), INTERVAL_S - 10)
+    assert (world.commits, world.upkeep_runs_left) == (1, 0)
+
+
+def test_endless_upkeep_delays_no_commit(world):
+    task = started(world, with_config(commit_interval_ms=10_000))
+    world.upkeep_runs_left = 1000
+    for _ in range(10):
+        world.logs[0] += [b"v"]
+        world.run(task, 10.3)
+        assert world.offsets() == world.expected()
+
+
 def test_a_backlog_is_committed_when_files_are_full_and_at_its_end(world):
     world.logs[0], world.full_at = [b"v"] * 250, 100
     world.run(world.task(), 2)

@@ -53,6 +53,7 @@ class World:
     unfit: set = field(default_factory=set)
     """Values whose schema the table refuses."""
     probe_command: tuple = ()
+    upkeep_runs_left: int = 0
 
     def task(self, job=JOB):
         uses = Dependencies(
@@ -171,7 +172,12 @@ class Writer:
         return is_committed
 
     def upkeep(self):
-        pass
+        assert self._unanswered is None, "upkeep ran before the last commit had an outcome"
+        world = self._world
+        if world.upkeep_runs_left:
+            world.upkeep_runs_left -= 1
+            world.now += 2
+        return world.upkeep_runs_left > 0
 
     def close(self):
         pass
