@@ -1170,6 +1170,267 @@ spec:
                           description: Maximum number of partitions created or deleted per second.
                   required:
                   - name
+              tables:
+                type: object
+                description: A worker that writes topics to Apache Iceberg tables. The topic config automq.table.topic.enable
+                  selects the topics. If unset, no worker runs, and existing tables stay. A change restarts no broker.
+                x-kubernetes-validations:
+                - message: tables.s3.endpoint needs tables.s3.region, or the worker would ask AWS for the bucket's region
+                  rule: '!has(self.s3) || !has(self.s3.endpoint) || has(self.s3.region)'
+                properties:
+                  catalog:
+                    type: object
+                    description: The REST catalog in which the worker creates the tables.
+                    x-kubernetes-validations:
+                    - message: 'catalog.properties has a secret: put it in the Secret that catalog.secret names'
+                      rule: '!has(self.properties) || ![''credential'', ''token'', ''s3.secret-access-key'', ''s3.session-token''].exists(key,
+                        key in self.properties)'
+                    properties:
+                      uri:
+                        type: string
+                        pattern: ^https?://[^\s?#@]+$
+                        maxLength: 1024
+                        description: URL of the catalog, without /v1 and without a login.
+                      warehouse:
+                        type: string
+                        pattern: ^\S+$
+                        maxLength: 1024
+                        description: 'The warehouse to use: a name or an s3:// location, as the catalog expects it. If unset,
+                          the catalog chooses.'
+                      properties:
+                        type: object
+                        description: Other Iceberg catalog properties that are not secret, such as oauth2-server-uri. Values
+                          are strings without spaces.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                          pattern: ^\S*$
+                          maxLength: 1024
+                        maxProperties: 50
+                      secret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret in which each key is a catalog property, such as `credential` (ID:SECRET)
+                          or `token`.
+                      caSecret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret whose ca.crt holds the CA that verifies the catalog. If unset, the public
+                          CAs are used.
+                    required:
+                    - uri
+                  s3:
+                    type: object
+                    description: How the worker reaches the tables' bucket. It inherits nothing from storage.s3.
+                    default: {}
+                    properties:
+                      region:
+                        type: string
+                        pattern: ^[a-z0-9-]+$
+                        maxLength: 64
+                        description: Region of the bucket.
+                      endpoint:
+                        type: string
+                        pattern: ^https?://[^\s?#]+$
+                        maxLength: 512
+                        description: URL of an S3-compatible service. If unset, AWS S3 is used, unless the catalog names another
+                          endpoint.
+                      credentialsSecret:
+                        type: object
+                        description: A Secret key with an AWS shared credentials file. If unset, the worker uses the credentials
+                          from the catalog, or its pod's identity (IRSA or EKS Pod Identity).
+                        properties:
+                          name:
+                            type: string
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            maxLength: 253
+                            description: Name of the Secret.
+                          key:
+                            type: string
+                            pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                            maxLength: 253
+                            description: Key in the Secret.
+                            default: credentials
+                        required:
+                        - name
+                  schemaRegistry:
+                    type: object
+                    description: The Schema Registry. It is needed only for topics whose values refer to its schemas.
+                    properties:
+                      url:
+                        type: string
+                        pattern: ^https?://[^\s?#@]+$
+                        maxLength: 1024
+                        description: URL of the registry, without a login.
+                      credentialsSecret:
+                        type: object
+                        description: A Secret key with USER:PASSWORD for basic authentication.
+                        properties:
+                          name:
+                            type: string
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            maxLength: 253
+                            description: Name of the Secret.
+                          key:
+                            type: string
+                            pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                            maxLength: 253
+                            description: Key in the Secret.
+                            default: credentials
+                        required:
+                        - name
+                      caSecret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret whose ca.crt holds the CA that verifies the registry. If unset, the
+                          public CAs are used.
+                    required:
+                    - url
+                  namespaces:
+                    type: array
+                    minItems: 1
+                    maxItems: 100
+                    description: The Iceberg namespaces that topics may choose with automq.table.topic.namespace. The first
+                      is the default, and * allows any.
+                    default:
+                    - default
+                    items:
+                      type: string
+                      pattern: ^([a-z0-9_]+|\*)$
+                      maxLength: 255
+                  topics:
+                    type: array
+                    minItems: 1
+                    maxItems: 50
+                    description: The topics that the worker's ACLs let it read. A name that ends with * is a prefix. It has
+                      no effect without security.authorization.
+                    default:
+                    - '*'
+                    items:
+                      type: string
+                      pattern: ^([^*]+\*?|\*)$
+                      maxLength: 249
+                  upkeep:
+                    type: boolean
+                    description: Whether the worker expires snapshots and removes unreferenced files. Set it to false if the
+                      catalog does that.
+                    default: true
+                  processes:
+                    type: integer
+                    minimum: 1
+                    maximum: 64
+                    description: The number of processes over which the tables are spread. Each uses up to one core.
+                    default: 1
+                  resources:
+                    type: object
+                    description: Resource requests and limits of the worker's container. If unset, it requests 250m of CPU
+                      and 512Mi for each process, plus 128Mi. The memory limit is 1.5 times the request.
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      requests:
+                        type: object
+                        description: Resources reserved for the container, such as 500m or 2Gi.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                      limits:
+                        type: object
+                        description: Maximum resources that the container may use.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                  image:
+                    type: string
+                    minLength: 1
+                    maxLength: 512
+                    description: Full name of the worker's image. If unset, the operator's default is used, which changes
+                      with an operator upgrade.
+                  template:
+                    type: object
+                    description: Additions to the worker's pod template.
+                    default:
+                      labels: {}
+                      annotations: {}
+                      env: []
+                      imagePullSecrets: []
+                      nodeSelector: {}
+                      tolerations: []
+                      serviceAccount:
+                        annotations: {}
+                    properties:
+                      labels:
+                        type: object
+                        description: Labels of the pod. The operator's own labels take precedence.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      annotations:
+                        type: object
+                        description: Annotations of the pod.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      env:
+                        type: array
+                        maxItems: 100
+                        description: Environment variables of the container, as in a pod spec.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      imagePullSecrets:
+                        type: array
+                        maxItems: 20
+                        description: Image pull secrets, as in a pod spec. If empty, those of the brokers are used.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      nodeSelector:
+                        type: object
+                        description: Node selector, as in a pod spec.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      tolerations:
+                        type: array
+                        maxItems: 50
+                        description: Tolerations, as in a pod spec.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      affinity:
+                        type: object
+                        description: Affinity, as in a pod spec.
+                        x-kubernetes-preserve-unknown-fields: true
+                      priorityClassName:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: PriorityClass of the pod.
+                      serviceAccount:
+                        type: object
+                        description: The ServiceAccount that the operator creates for the worker. It has the cluster's name
+                          followed by -tables.
+                        default:
+                          annotations: {}
+                        properties:
+                          annotations:
+                            type: object
+                            description: Annotations of the ServiceAccount, such as eks.amazonaws.com/role-arn.
+                            default: {}
+                            additionalProperties:
+                              type: string
+                            maxProperties: 50
+                required:
+                - catalog
               autoscaling:
                 type: object
                 description: How the number of brokers is determined.
@@ -1695,7 +1956,7 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
@@ -2955,6 +3216,267 @@ spec:
                           description: Maximum number of partitions created or deleted per second.
                   required:
                   - name
+              tables:
+                type: object
+                description: A worker that writes topics to Apache Iceberg tables. The topic config automq.table.topic.enable
+                  selects the topics. If unset, no worker runs, and existing tables stay. A change restarts no broker.
+                x-kubernetes-validations:
+                - message: tables.s3.endpoint needs tables.s3.region, or the worker would ask AWS for the bucket's region
+                  rule: '!has(self.s3) || !has(self.s3.endpoint) || has(self.s3.region)'
+                properties:
+                  catalog:
+                    type: object
+                    description: The REST catalog in which the worker creates the tables.
+                    x-kubernetes-validations:
+                    - message: 'catalog.properties has a secret: put it in the Secret that catalog.secret names'
+                      rule: '!has(self.properties) || ![''credential'', ''token'', ''s3.secret-access-key'', ''s3.session-token''].exists(key,
+                        key in self.properties)'
+                    properties:
+                      uri:
+                        type: string
+                        pattern: ^https?://[^\s?#@]+$
+                        maxLength: 1024
+                        description: URL of the catalog, without /v1 and without a login.
+                      warehouse:
+                        type: string
+                        pattern: ^\S+$
+                        maxLength: 1024
+                        description: 'The warehouse to use: a name or an s3:// location, as the catalog expects it. If unset,
+                          the catalog chooses.'
+                      properties:
+                        type: object
+                        description: Other Iceberg catalog properties that are not secret, such as oauth2-server-uri. Values
+                          are strings without spaces.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                          pattern: ^\S*$
+                          maxLength: 1024
+                        maxProperties: 50
+                      secret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret in which each key is a catalog property, such as `credential` (ID:SECRET)
+                          or `token`.
+                      caSecret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret whose ca.crt holds the CA that verifies the catalog. If unset, the public
+                          CAs are used.
+                    required:
+                    - uri
+                  s3:
+                    type: object
+                    description: How the worker reaches the tables' bucket. It inherits nothing from storage.s3.
+                    default: {}
+                    properties:
+                      region:
+                        type: string
+                        pattern: ^[a-z0-9-]+$
+                        maxLength: 64
+                        description: Region of the bucket.
+                      endpoint:
+                        type: string
+                        pattern: ^https?://[^\s?#]+$
+                        maxLength: 512
+                        description: URL of an S3-compatible service. If unset, AWS S3 is used, unless the catalog names another
+                          endpoint.
+                      credentialsSecret:
+                        type: object
+                        description: A Secret key with an AWS shared credentials file. If unset, the worker uses the credentials
+                          from the catalog, or its pod's identity (IRSA or EKS Pod Identity).
+                        properties:
+                          name:
+                            type: string
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            maxLength: 253
+                            description: Name of the Secret.
+                          key:
+                            type: string
+                            pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                            maxLength: 253
+                            description: Key in the Secret.
+                            default: credentials
+                        required:
+                        - name
+                  schemaRegistry:
+                    type: object
+                    description: The Schema Registry. It is needed only for topics whose values refer to its schemas.
+                    properties:
+                      url:
+                        type: string
+                        pattern: ^https?://[^\s?#@]+$
+                        maxLength: 1024
+                        description: URL of the registry, without a login.
+                      credentialsSecret:
+                        type: object
+                        description: A Secret key with USER:PASSWORD for basic authentication.
+                        properties:
+                          name:
+                            type: string
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            maxLength: 253
+                            description: Name of the Secret.
+                          key:
+                            type: string
+                            pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                            maxLength: 253
+                            description: Key in the Secret.
+                            default: credentials
+                        required:
+                        - name
+                      caSecret:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: Name of a Secret whose ca.crt holds the CA that verifies the registry. If unset, the
+                          public CAs are used.
+                    required:
+                    - url
+                  namespaces:
+                    type: array
+                    minItems: 1
+                    maxItems: 100
+                    description: The Iceberg namespaces that topics may choose with automq.table.topic.namespace. The first
+                      is the default, and * allows any.
+                    default:
+                    - default
+                    items:
+                      type: string
+                      pattern: ^([a-z0-9_]+|\*)$
+                      maxLength: 255
+                  topics:
+                    type: array
+                    minItems: 1
+                    maxItems: 50
+                    description: The topics that the worker's ACLs let it read. A name that ends with * is a prefix. It has
+                      no effect without security.authorization.
+                    default:
+                    - '*'
+                    items:
+                      type: string
+                      pattern: ^([^*]+\*?|\*)$
+                      maxLength: 249
+                  upkeep:
+                    type: boolean
+                    description: Whether the worker expires snapshots and removes unreferenced files. Set it to false if the
+                      catalog does that.
+                    default: true
+                  processes:
+                    type: integer
+                    minimum: 1
+                    maximum: 64
+                    description: The number of processes over which the tables are spread. Each uses up to one core.
+                    default: 1
+                  resources:
+                    type: object
+                    description: Resource requests and limits of the worker's container. If unset, it requests 250m of CPU
+                      and 512Mi for each process, plus 128Mi. The memory limit is 1.5 times the request.
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      requests:
+                        type: object
+                        description: Resources reserved for the container, such as 500m or 2Gi.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                      limits:
+                        type: object
+                        description: Maximum resources that the container may use.
+                        additionalProperties:
+                          pattern: ^\+?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                          x-kubernetes-preserve-unknown-fields: true
+                  image:
+                    type: string
+                    minLength: 1
+                    maxLength: 512
+                    description: Full name of the worker's image. If unset, the operator's default is used, which changes
+                      with an operator upgrade.
+                  template:
+                    type: object
+                    description: Additions to the worker's pod template.
+                    default:
+                      labels: {}
+                      annotations: {}
+                      env: []
+                      imagePullSecrets: []
+                      nodeSelector: {}
+                      tolerations: []
+                      serviceAccount:
+                        annotations: {}
+                    properties:
+                      labels:
+                        type: object
+                        description: Labels of the pod. The operator's own labels take precedence.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      annotations:
+                        type: object
+                        description: Annotations of the pod.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      env:
+                        type: array
+                        maxItems: 100
+                        description: Environment variables of the container, as in a pod spec.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      imagePullSecrets:
+                        type: array
+                        maxItems: 20
+                        description: Image pull secrets, as in a pod spec. If empty, those of the brokers are used.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      nodeSelector:
+                        type: object
+                        description: Node selector, as in a pod spec.
+                        default: {}
+                        additionalProperties:
+                          type: string
+                        maxProperties: 50
+                      tolerations:
+                        type: array
+                        maxItems: 50
+                        description: Tolerations, as in a pod spec.
+                        default: []
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      affinity:
+                        type: object
+                        description: Affinity, as in a pod spec.
+                        x-kubernetes-preserve-unknown-fields: true
+                      priorityClassName:
+                        type: string
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        maxLength: 253
+                        description: PriorityClass of the pod.
+                      serviceAccount:
+                        type: object
+                        description: The ServiceAccount that the operator creates for the worker. It has the cluster's name
+                          followed by -tables.
+                        default:
+                          annotations: {}
+                        properties:
+                          annotations:
+                            type: object
+                            description: Annotations of the ServiceAccount, such as eks.amazonaws.com/role-arn.
+                            default: {}
+                            additionalProperties:
+                              type: string
+                            maxProperties: 50
+                required:
+                - catalog
               autoscaling:
                 type: object
                 description: How the number of brokers is determined.
@@ -3480,7 +4002,7 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map

@@ -272,6 +272,14 @@ AutoMQTableLagGrows:
   silent:  # a backfill
     at: 130m
     series: {'automq_table_lag_records{pod="t0",topic="clicks"}': "90000000-50000x140", 'automq_table_commits_total{pod="t0",topic="clicks"}': "0+1x140"}
+AutoMQTableBadRows:
+  fires:
+    at: 9m
+    series: {'automq_table_bad_rows_total{pod="t0",topic="clicks"}': "0+20x10", 'automq_table_rows_total{pod="t0",topic="clicks"}': "0+1000x10"}
+    with: {topic: clicks}
+  silent:
+    at: 9m
+    series: {'automq_table_bad_rows_total{pod="t0",topic="clicks"}': "0+1x10", 'automq_table_rows_total{pod="t0",topic="clicks"}': "0+1000x10"}
 AutoMQTableNearRetention:
   fires: {at: 8m, series: {'automq_table_retention_ratio{pod="t0",topic="clicks"}': "0.6 0.7x10"}, with: {topic: clicks}}
   silent: {at: 8m, series: {'automq_table_retention_ratio{pod="t0",topic="clicks"}': "0.9 0.8 0.7 0.6x10"}}

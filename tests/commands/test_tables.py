@@ -130,6 +130,26 @@ def test_a_second_topic_with_the_same_table_name_halts_until_it_gets_another(sit
     assert site.values("A.b", "other") == ["second"]
 
 
+def test_records_that_do_not_fit_halt_a_table_until_they_are_tolerated(site):
+    site.create("typed")
+    produce(site.broker, "typed", ["a"])
+    assert site.values("typed") == ["a"]
+    site.set("typed", tables.ENABLE, "false")
+    site.wait_for(tables.HALTED, "typed", None)
+    produce(site.broker, "typed", ["b", "c"], partition=1)
+    site.set("typed", tables.VALUE_TYPE, "string")
+    site.set("typed", tables.ENABLE, "true")
+    reason = site.status("typed", "halted").reason
+    assert tables.NAME in reason
+    assert f"{tables.ERRORS_TOLERANCE}=all" in reason
+    site.set("typed", tables.ERRORS_TOLERANCE, "all")
+    assert site.status("typed", "running", lag=0).bad_rows == 2
+    query = 'SELECT value, _raw, _error[:15] FROM t ORDER BY _kafka.partition, _kafka."offset"'
+    rejected = [(None, each, "the field value") for each in (b"b", b"c")]
+    assert site.lake.query(("default", "typed"), query) == [(b"a", None, None), *rejected]
+    assert "bad rows since the worker started: 2" in site.automq("tables", "status", "typed").out
+
+
 def test_deleted_records_and_a_recreated_topic_halt_a_table_until_it_is_reset(site):
     site.create("gaps")
     produce(site.broker, "gaps", ["a"])

@@ -36,7 +36,7 @@ DEFAULTS: Final[Mapping[str, str]] = {
 """The default of each topic config. An empty namespace is the worker's first, and an empty name follows the topic's."""
 
 VALUE_TYPES: Final = ("raw", "string", "json", "by_schema_id", "by_latest_schema")
-TOLERANCES: Final = ("none", "invalid_data")
+TOLERANCES: Final = ("none", "invalid_data", "all")
 COMMIT_INTERVAL_MS_MIN: Final = 100
 COMMIT_INTERVAL_MS_MAX: Final = 3_600_000
 IDENTIFIER: Final = re.compile(r"[a-z0-9_]{1,255}")
@@ -96,6 +96,8 @@ class TableConfig:
     partition_by: tuple[PartitionTerm, ...]
     value_type: str
     keeps_bad_records: bool
+    keeps_unfit_records: bool
+    """Whether a record whose schema does not fit the table becomes a bad row."""
 
     @classmethod
     def of(cls, topic: str, configs: Mapping[str, str | None]) -> "TableConfig":
@@ -113,6 +115,7 @@ class TableConfig:
             partition_by=parse_partition_by(given[PARTITION_BY]),
             value_type=given[VALUE_TYPE].lower(),
             keeps_bad_records=given[ERRORS_TOLERANCE].lower() != "none",
+            keeps_unfit_records=given[ERRORS_TOLERANCE].lower() == "all",
         )
 
 
@@ -177,6 +180,9 @@ class Report(BaseModel):
     retention_ratio: float = 0.0
     """The value of RETENTION_RATIO."""
 
+    bad_rows: int = 0
+    """The number of bad rows that the worker has committed since it started."""
+
     def to_metadata(self) -> str:
         """Return the JSON form, shortened to fit Kafka's default `offset.metadata.max.bytes` of 4096."""
         report = self if len(self.location) <= 1024 else self.model_copy(update={"location": ""})
@@ -222,6 +228,7 @@ class TableStatus(BaseModel):
     reported_ms: int | None
     location: str
     retention_ratio: float
+    bad_rows: int
 
 
 def table_status(
@@ -240,6 +247,9 @@ def table_status(
             "no worker reports on this table; a running one finds it within seconds, and `automq tables run`, "
             "`automq up --tables` or spec.tables starts one"
         )
+    elif last.table and not _is_table_of(topic, configs, last.table):  # the worker has not seen the new name yet
+        last = Report(state=State.STARTING, reported_ms=last.reported_ms)
+        state, reason, lag_records = last.state, "", None
     return TableStatus(
         topic=topic,
         table=last.table,
@@ -250,7 +260,14 @@ def table_status(
         reported_ms=report.reported_ms if report else None,
         location=last.location,
         retention_ratio=last.retention_ratio,
+        bad_rows=last.bad_rows,
     )
+
+
+def _is_table_of(topic: str, configs: Mapping[str, str | None], table: str) -> bool:
+    namespace, _, name = table.rpartition(".")
+    wanted_namespace, wanted_name = ((configs.get(key) or "").strip() for key in (NAMESPACE, NAME))
+    return wanted_namespace in ("", namespace) and name == (wanted_name or table_name_of(topic))
 
 
 def _gauge(name: str, meaning: str) -> Metric:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
+from automq_broker.contract.tables import VARIABLE_PREFIX as TABLES_PREFIX
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.properties import check_pem_is_whole, parse_properties, text_of
 from automq_broker.settings.names import Names
@@ -54,7 +55,11 @@ def from_environment(environment: Mapping[str, str], names: Names) -> list[Confi
     by_variable = {variable_name(name): name for name in reversed(list(names.plain))}
     found = []
     for variable in sorted(environment):
-        if not variable.startswith(ENVIRONMENT_PREFIX) or variable == CONFIG_FILE_VARIABLE:
+        if (
+            not variable.startswith(ENVIRONMENT_PREFIX)
+            or variable == CONFIG_FILE_VARIABLE
+            or variable.startswith(TABLES_PREFIX)
+        ):
             continue
         words = variable.removeprefix(ENVIRONMENT_PREFIX)
         key = by_variable.get(variable) or (names.of_variable(words) if words.startswith("LISTENER_NAME_") else None)

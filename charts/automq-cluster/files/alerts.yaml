@@ -339,6 +339,16 @@ groups:
           summary: The table of topic {{ $labels.topic }} is falling behind
           description: The worker commits, but the lag has stayed above {{ $value | humanize }} records for an hour, and grows.
           runbook_url: RUNBOOKS/AutoMQTableLagGrows.md
+      - alert: AutoMQTableBadRows
+        expr: >-
+          sum by (topic) (increase(automq_table_bad_rows_total{job="NAMESPACE/NAME/tables"}[2h]))
+          > 0.01 * sum by (topic) (increase(automq_table_rows_total{job="NAMESPACE/NAME/tables"}[2h]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The table of topic {{ $labels.topic }} gets bad rows
+          description: More than 1 % of the rows of the last two hours have only an error and raw bytes.
+          runbook_url: RUNBOOKS/AutoMQTableBadRows.md
       - alert: AutoMQTableNearRetention
         expr: max by (topic) (automq_table_retention_ratio{job="NAMESPACE/NAME/tables"}) >= 0.7
         for: 5m

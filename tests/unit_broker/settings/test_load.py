@@ -177,6 +177,10 @@ def test_environment_variables_of_kubernetes_services_are_not_settings() -> None
         _load(environment={"AUTOMQ_NOD_ID": "3"})
 
 
+def test_the_table_workers_variables_are_not_settings() -> None:
+    assert _load(environment={"AUTOMQ_TABLES_SCHEMA_REGISTRY": "http://127.0.0.1:8081"}).node.node_id == 1
+
+
 def test_no_two_settings_share_an_environment_variable() -> None:
     names = [*SPECS, *ALIASES, *foreign_keys()]
     assert len({variable_name(name) for name in names}) == len(names)

@@ -8,7 +8,7 @@ import click
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options
 from automq_broker.commands.common.output import age_text, print_json, print_table
 from automq_broker.commands.tables.options import FROM_VARIABLES
-from automq_broker.contract.tables import State, TableStatus
+from automq_broker.contract.tables import COMMIT_INTERVAL_MS, State, TableStatus
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables.errors import UnavailableError
 
@@ -57,7 +57,10 @@ def status(cluster: Cluster, topics: tuple[str, ...], wait: float | None, as_jso
     if any(each.state in _UNHEALTHY for each in found):
         raise click.exceptions.Exit(1)
     if behind and wait is not None:
-        raise Refused(f"not caught up after {wait:g} s: {', '.join(behind)}")
+        raise Refused(
+            f"not caught up after {wait:g} s: {', '.join(behind)}. New rows wait for the topic's {COMMIT_INTERVAL_MS}, "
+            "by default 5 minutes"
+        )
 
 
 def _is_caught_up(table: TableStatus) -> bool:
@@ -82,6 +85,10 @@ def _print(tables: Sequence[TableStatus], now_ms: int) -> None:
     for each in tables:
         if each.reason:
             click.echo(f"{each.topic}: {_printable(each.reason)}")
+        if each.bad_rows:
+            click.echo(
+                f"{each.topic}: bad rows since the worker started: {each.bad_rows}; their column _error has the reason"
+            )
         if each.retention_ratio >= _RETENTION_WARNING and each.state is not State.DISABLED:
             click.echo(
                 f"{each.topic}: records that the table lacks have used {each.retention_ratio:.0%} of the retention"
@@ -94,7 +101,7 @@ def _query_hint(table: TableStatus) -> str:
     if "://" in (path := table.location.removeprefix("file://")):
         return f"Query {table.table} through the worker's catalog. Its files are in {table.location}"
     quoted = path.replace("'", "''")
-    return f"Query it in DuckDB: SELECT * FROM iceberg_scan('{quoted}');"
+    return f"Query {table.table} in DuckDB: SELECT * FROM iceberg_scan('{quoted}');"
 
 
 def _printable(text: str) -> str:

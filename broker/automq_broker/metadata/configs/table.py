@@ -83,7 +83,7 @@ SUPPORTED: Final = (
         ConfigType.STRING,
         one_of(*tables.TOLERANCES),
         "invalid_data: a record that cannot be decoded becomes a row with its error and raw bytes. none: it halts the "
-        "table.",
+        "table. all: a record whose schema does not fit the table also becomes such a row.",
     ),
 )
 """The configs that the worker reads."""

@@ -146,6 +146,10 @@ class Catalog:
             reason = reason.replace(secret, "[hidden]")
         if isinstance(error, OAuthError | UnauthorizedError | ForbiddenError):
             reason = f"the catalog refuses the login: {reason}"
+        if isinstance(error, FileNotFoundError):
+            reason = (
+                f"if the table's files were deleted, set another automq.table.topic.name to fill a new table: {reason}"
+            )
         return " ".join(reason.split())[:_MAX_REASON] or type(error).__name__
 
 

@@ -50,9 +50,9 @@ class Compaction:
     def steps(self) -> Iterator[None]:
         """Make commits until no files are worth joining. The table may change whenever the generator yields."""
         table = self._table
-        if table.metadata.last_sequence_number < self._due_at_sequence_number and time.monotonic() < self._due_at_s:
+        if table.metadata.next_sequence_number() < self._due_at_sequence_number and time.monotonic() < self._due_at_s:
             return
-        self._due_at_sequence_number = table.metadata.last_sequence_number + self._join_files
+        self._due_at_sequence_number = table.metadata.next_sequence_number() + self._join_files
         self._due_at_s = time.monotonic() + _CHECK_INTERVAL_S
         while True:
             for manifest in table.manifests(table.metadata.current_snapshot()):

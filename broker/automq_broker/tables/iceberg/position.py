@@ -20,7 +20,8 @@ from automq_broker.tables.errors import HaltedError
 
 POSITION_KEY = "automq.position"
 RESET_HINT = (
-    "Run `automq tables reset` to keep the rows and choose where to continue, or drop the table to fill it again"
+    "Run `automq tables reset` to keep the rows and choose where to continue, or set another "
+    "automq.table.topic.name to fill a new table"
 )
 
 _VERSION = 1
@@ -107,5 +108,5 @@ def _decode(text: str, name: str) -> tuple[Position, int]:
         return Position(source, known), int(fields["sequence-number"])
     except (ValueError, KeyError, TypeError, zlib.error):
         raise HaltedError(
-            f"the property {POSITION_KEY} of the table {name} is damaged: restore it, or drop the table"
+            f"the property {POSITION_KEY} of the table {name} is damaged: restore it, or set another automq.table.topic.name"
         ) from None

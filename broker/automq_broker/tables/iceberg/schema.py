@@ -7,7 +7,8 @@ from pyiceberg import types
 from pyiceberg.schema import Schema, index_by_id
 from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
 
-from automq_broker.tables.errors import HaltedError
+from automq_broker.contract.tables import ERRORS_TOLERANCE, NAME, VALUE_TYPE
+from automq_broker.tables.errors import HaltedError, UnfitSchemaError
 
 RECORD_COLUMNS = ("_kafka", "_error", "_raw")
 """The columns that do not come from a record's value. They stay behind the others."""
@@ -42,10 +43,7 @@ _PRIMITIVES: dict[pa.DataType, IcebergType] = {
     pa.large_binary(): types.BinaryType(),
 }
 _WIDENINGS = ((types.IntegerType(), types.LongType()), (types.FloatType(), types.DoubleType()))
-_PROMOTIONS = (
-    *((source, target) for source in _WIDENINGS[0] for target in _WIDENINGS[1]),
-    (types.StringType(), types.BinaryType()),
-)
+_PROMOTIONS = tuple((source, target) for source in _WIDENINGS[0] for target in _WIDENINGS[1])
 """Changes that a schema registry accepts and Iceberg does not. Values of the first type fit a column of the second."""
 
 
@@ -120,9 +118,9 @@ class _Evolution:
             if old is not None:
                 merged[field.name] = old.model_copy(update={"field_type": self._type(old.field_type, field.type, path)})
             elif (other := spellings.setdefault(field.name.lower(), field.name)) != field.name:
-                raise HaltedError(
-                    f"the field {path} differs only in case from the column {prefix}{other}, and query engines ignore case. "
-                    "Rename the column in the table"
+                raise UnfitSchemaError(
+                    f"the field {path} differs only in case from the column {prefix}{other}, and query engines ignore case",
+                    "Rename the column in the table",
                 )
             else:
                 merged[field.name] = NestedField(self._next_id(), field.name, self._type(None, field.type, path))
@@ -168,9 +166,12 @@ def _widens(narrow: IcebergType, wide: IcebergType) -> bool:
     return (narrow, wide) in _WIDENINGS
 
 
-def _incompatible(path: str, old: object, new: object) -> HaltedError:
+def _incompatible(path: str, old: object, new: object) -> UnfitSchemaError:
     old_name, new_name = (str(kind).partition("<")[0] for kind in (old, new))
-    return HaltedError(
-        f"the field {path} has the type {new_name}, but its column has the type {old_name}, and Iceberg cannot change "
-        f"that. {_FIX}"
+    new_table = (
+        f"If you have changed {VALUE_TYPE}, set another {NAME} to start a new table. " if path == "value" else ""
+    )
+    return UnfitSchemaError(
+        f"the field {path} has the type {new_name}, but its column has the type {old_name}, and Iceberg cannot change that",
+        f"{new_table}{_FIX}. With {ERRORS_TOLERANCE}=all, records that do not fit become rows with _error and _raw",
     )

@@ -6,6 +6,7 @@ from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from automq_broker.schemas.registry import Registry
 from automq_broker.tables.errors import HaltedError
@@ -69,6 +70,14 @@ class RowConverter:
     def reject(self, record: KafkaRecord, reason: str) -> Any:
         """Return the row of a bad record without decoding it, for a value that has exhausted or crashed its decoder."""
         return self._without_values([record], [reason])
+
+    def reject_rows(self, rows: Any, records: Sequence[KafkaRecord], reason: str) -> Any:
+        """Return bad rows in place of `rows`, which is one of the tables that `convert` made of `records`."""
+        places = set(
+            zip(*(pc.struct_field(rows["_kafka"], name).to_pylist() for name in ("partition", "offset")), strict=True)
+        )
+        rejected = [each for each in records if (each.partition(), each.offset()) in places]
+        return self._without_values(rejected, [reason] * len(rejected))
 
     def _groups(self, indexes: Sequence[int], values: Sequence[bytes], headers: Sequence[Headers]) -> list[_Group]:
         if not values:

@@ -110,4 +110,5 @@ class Table:
             last_commit_ms=opened.last_commit_ms if opened else None,
             location=opened.location if opened else "",
             retention_ratio=self.retention_ratio,
+            bad_rows=self.bad_rows,
         )

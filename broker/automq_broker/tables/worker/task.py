@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.contract.tables import State
-from automq_broker.tables.errors import HaltedError, UnavailableError
+from automq_broker.tables.errors import HaltedError, UnavailableError, UnfitSchemaError
 from automq_broker.tables.worker.cluster import Cluster, Offsets
 from automq_broker.tables.worker.messages import Job, Progress
 from automq_broker.tables.worker.quarantine import Quarantine, Stretch, stretch_of
@@ -48,6 +48,7 @@ class Converter(Protocol):
 
     def convert(self, records: Sequence[Any], /) -> list[Any]: ...
     def reject(self, record: Any, reason: str, /) -> Any: ...
+    def reject_rows(self, rows: Any, records: Sequence[Any], reason: str, /) -> Any: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -228,13 +229,12 @@ class TableTask:
 
     def _write(self, session: _Session, records: Sequence[Any]) -> bool:
         """Append the rows of the records. Returns False if the session was closed instead."""
-        appended = 0
+        appended: list[Any] = []
         try:
             tables = self._convert(session, records)
             try:
                 for table in tables:
-                    session.writer.append(table)
-                    appended += 1
+                    appended.append(self._append(session, table, records))
             except UnavailableError:
                 self.close()
                 raise
@@ -257,8 +257,19 @@ class TableTask:
         if not session.rows and not session.has_committed_rows:
             session.first_rows_due = self._uses.now() + FIRST_COMMIT_S
         session.rows += len(records)
-        session.bad_rows += sum(len(table) - table["_error"].null_count for table in tables)
+        session.bad_rows += sum(len(table) - table["_error"].null_count for table in appended)
         return True
+
+    def _append(self, session: _Session, rows: Any, records: Sequence[Any]) -> Any:
+        """Append the rows, or bad rows in their place if their schema does not fit and that is tolerated. Return them."""
+        try:
+            session.writer.append(rows)
+        except UnfitSchemaError as error:
+            if not self._job.config.keeps_unfit_records:
+                raise
+            rows = session.converter.reject_rows(rows, records, error.problem)
+            session.writer.append(rows)
+        return rows
 
     def _convert(self, session: _Session, records: Sequence[Any]) -> list[Any]:
         quarantine = self._uses.quarantine

@@ -138,11 +138,11 @@ def test_a_required_column_halts(rig):
         rig.writer().append(rows(1, 2))
 
 
-def test_older_integers_and_text_fit_the_column_of_their_successor_type(rig):
+def test_older_integers_fit_a_double_column_if_it_holds_them_exactly(rig):
     writer = rig.writer()
-    assert write(writer, 0, 1, {"n": pa.array([1.5]), "b": pa.array([b"\xff"])})
-    writer.append(rows(1, 2, {"n": pa.array([7]), "b": pa.array(["é"])}))
+    assert write(writer, 0, 1, {"n": pa.array([1.5])})
+    writer.append(rows(1, 2, {"n": pa.array([7])}))
     with pytest.raises(HaltedError, match="field n does not fit"):
         writer.append(rows(2, 3, {"n": pa.array([2**53 + 1])}))
     assert writer.commit({0: 2})
-    assert rig.query('SELECT n, b FROM t ORDER BY _kafka."offset"') == [(1.5, b"\xff"), (7.0, "é".encode())]
+    assert rig.query('SELECT n FROM t ORDER BY _kafka."offset"') == [(1.5,), (7.0,)]

@@ -188,3 +188,12 @@ def test_what_confluents_serializers_write(topic, framing):
     assert others == [{"a": 5}, {"value": b"\xff"}, {"name": "Köln", "_extra": None}]
     assert (span["time_unix_nano"], span["name"], span["dropped_attributes_count"]) == (2**63, "paid", 0)
     assert {name: each for name, each in span["attributes"][0]["value"].items() if each is not None} == {"int_value": 0}
+
+
+def test_rejecting_the_rows_of_one_schema_leaves_the_other_records_out(topic):
+    first, second = topic.register("int"), topic.register("string")
+    records = [message(0, first + b"\x02"), message(1, second + b"\0"), message(0, second + b"\0", partition=1)]
+    converter = topic.converter()
+    rows = converter.reject_rows(converter.convert(records)[1], records, "no fit").to_pylist()
+    found = [(each["_kafka"]["partition"], each["_kafka"]["offset"], each["_error"], each["_raw"]) for each in rows]
+    assert found == [(0, 1, "no fit", second + b"\0"), (1, 0, "no fit", second + b"\0")]

@@ -87,6 +87,19 @@ def test_the_status_trusts_only_a_recent_report(configs, age_s, state):
     assert (status and status.state) == state
 
 
+@pytest.mark.parametrize(
+    ("configs", "state"),
+    [
+        ({tables.NAMESPACE: "lake", tables.NAME: "clicks"}, State.RUNNING),
+        ({tables.NAME: "new"}, State.STARTING),
+        ({tables.NAMESPACE: "new"}, State.STARTING),
+    ],
+)
+def test_the_status_ignores_a_report_about_the_topics_previous_table(configs, state):
+    report = Report(state=State.RUNNING, reported_ms=0, table="lake.clicks")
+    assert table_status("clicks", ON | configs, report, 0, 0).state == state
+
+
 def test_a_report_with_a_long_reason_fits_into_offset_metadata():
     text = Report(state=State.HALTED, reported_ms=1, reason="ü\n" * 5000, location="x" * 5000).to_metadata()
     assert len(text.encode()) <= 4096
