@@ -25,14 +25,14 @@ def without_premature(wanted: list[Manifest], look: Snapshot, cluster: Cluster) 
 
     The kubelet retries a missing Secret with a backoff of up to two minutes, which would delay the worker's start.
     """
-    withheld = set() if look.is_table_user_taken is False else {kube.USER.kind}
+    postponed = set() if look.is_table_user_taken is False else {kube.USER.kind}
     if (
         table_login.has_user(cluster)
         and not look.named(kube.DEPLOYMENT)
         and not _user(look).get("status", {}).get("secret")
     ):
-        withheld.add(kube.DEPLOYMENT.kind)
-    return [each for each in wanted if each["kind"] not in withheld]
+        postponed.add(kube.DEPLOYMENT.kind)
+    return [each for each in wanted if each["kind"] not in postponed]
 
 
 def problem(look: Snapshot, cluster: Cluster) -> str | None:
