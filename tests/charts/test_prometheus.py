@@ -1,7 +1,8 @@
-"""Dashboard and rule queries against a real Prometheus that scrapes a real broker and the operator's metrics."""
+"""Dashboard and rule queries against a real Prometheus that scrapes a real broker, a table worker and the operator."""
 
 import re
 import socket
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.kubernetes.world import KubeWorld
 from fakes.processes.broker_process import BrokerProcess
-from fakes.processes.child_process import free_ports, wait_until
+from fakes.processes.child_process import ChildProcess, free_ports, wait_until
 from fakes.processes.prometheus_server import PrometheusServer, program
 from process.load import make_topic, produce, read_back
 
@@ -74,25 +75,41 @@ def operators_port() -> Iterator[int]:
 
 
 @pytest.fixture(scope="module")
+def table_workers_port(broker: BrokerProcess, tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    """The metrics port of a table worker with one table."""
+    directory, (port,) = tmp_path_factory.mktemp("tables"), free_ports(1)
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("clicks", 1, 1, config={"automq.table.topic.enable": "true"})])["clicks"].result(30)
+    assert len(produce(broker.bootstrap, "clicks", [b"click"])) == 1
+    options = [f"--bootstrap-server={broker.bootstrap}", f"--catalog=sqlite:{directory}/catalog.db"]
+    command = [sys.executable, "-m", "automq_broker", "tables", "run", *options, f"--listen=127.0.0.1:{port}"]
+    worker = ChildProcess(command, log_path=directory / "worker.log", environment={"TMPDIR": str(directory)})
+    yield port
+    worker.terminate()
+
+
+@pytest.fixture(scope="module")
 def prometheus(
-    broker: BrokerProcess, operators_port: int, tmp_path_factory: pytest.TempPathFactory
+    broker: BrokerProcess, operators_port: int, table_workers_port: int, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[PrometheusServer]:
     """A Prometheus that has scraped the broker while it was in use."""
     program()
     targets = {
         VARIABLES["cluster"]: (broker.admin_port, {"pod": "orders-broker-0"}),
         VARIABLES["operator"]: (operators_port, {"pod": "automq-operator-0"}),
+        f"{VARIABLES['cluster']}/tables": (table_workers_port, {"pod": "orders-tables-0"}),
     }
     rules = {"groups": [*groups(CLUSTER), *groups(OPERATOR)]}
     server = PrometheusServer(tmp_path_factory.mktemp("prometheus"), targets, rules)
     server.start()
-    wait_until(lambda: len(server.query("up == 1")) == 2, 20, "both are scraped")
+    wait_until(lambda: len(server.query("up == 1")) == 3, 40, "all three are scraped")
     use(broker)
-    wait_until(lambda: bool(server.query("automq_group_lag_records")), 20, "all of that was scraped")
+    wait_until(lambda: bool(server.query('automq_group_lag_records{group="g"}')), 20, "all of that was scraped")
     use(broker)  # again, because only counters that grow between scrapes have a rate
     made = f'automq_wal_bytes_total{{job="{VARIABLES["cluster"]}"}}'
     wait_until(lambda: bool(server.query(f"rate({made}[20s]) > 0")), 20, "two scrapes show what was done")
     wait_until(lambda: bool(server.query("rate(automq_upload_bytes_total[20s]) > 0")), 20, "uploads are seen")
+    wait_until(lambda: bool(server.query("automq_table_rows_total > 0")), 40, "the table has its row")
     yield server
     server.stop()
 

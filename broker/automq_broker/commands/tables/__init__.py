@@ -10,13 +10,15 @@ from automq_broker.commands.tables.status import status
 @click.group(
     epilog="""\b
 Examples:
-  automq topic create clicks --config automq.table.topic.enable=true
   automq tables run --catalog sqlite:lake/catalog.db
   automq tables status
 """
 )
 def command() -> None:
-    """Write topics to Apache Iceberg tables, exactly once."""
+    """Write topics to Apache Iceberg tables, exactly once.
+
+    The topic config automq.table.topic.enable=true gives a topic its table.
+    """
 
 
 for _each in (run, status, reset):

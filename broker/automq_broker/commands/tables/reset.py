@@ -37,10 +37,11 @@ Examples:
 def reset(
     cluster: Cluster, catalog: CatalogOptions, namespaces: tuple[str, ...], topic: str, to: str | None, yes: bool
 ) -> None:
-    """Let a table continue after retention has passed it, or after its topic was recreated.
+    """Let a table continue at offsets that its topic has.
 
-    The table keeps its rows. Each partition continues at the nearest offset that exists, and a recreated topic is read
-    from its start. Give the catalog and namespace options of the worker, which may keep running.
+    Use it after retention has passed the table, or after its topic was recreated. The table keeps its rows. Each
+    partition continues at the nearest offset that exists, and a recreated topic is read from its start. Give the catalog
+    and namespace options of the worker, which may keep running.
     """
     require_extra()
     if not catalog.uri:

@@ -77,10 +77,11 @@ def run(
     log_level: str,
     log_format: Literal["text", "json"],
 ) -> None:
-    """Run the worker, which writes every topic with automq.table.topic.enable=true to a table.
+    """Run the worker that writes topics to their tables.
 
-    It follows changes of topic configs and of credential files. On SIGTERM or Ctrl-C it commits what it has read, and
-    exits. Each option can also be a variable: --catalog is AUTOMQ_TABLES_CATALOG.
+    It writes every topic with automq.table.topic.enable=true, and follows changes of topic configs and of credential
+    files. On SIGTERM or Ctrl-C it commits what it has read, and exits.
+    Each option can also be a variable: --catalog is AUTOMQ_TABLES_CATALOG.
     """
     require_extra()
     import asyncio  # noqa: PLC0415 - commands start fast

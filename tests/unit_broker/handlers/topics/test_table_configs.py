@@ -64,7 +64,7 @@ def test_a_table_config_is_described_only_while_it_is_set():
         ("namespace", "../other", "lower-case letters"),
         ("partition.by", "[week(time)]", "week"),
         ("convert.value.type", "avro", "String must be one of: raw, string, json, by_schema_id"),
-        ("errors.tolerance", "all", "String must be one of: "),
+        ("errors.tolerance", "some", "String must be one of: "),
         ("upsert.enable", "TRUE", "Upserts are not supported"),
         ("cdc.field", "op", "Change data capture is not supported"),
         ("id.columns", "[id]", "Upserts are not supported"),
