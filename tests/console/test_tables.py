@@ -66,7 +66,7 @@ def test_the_page_switches_a_table_on_and_shows_why_it_is_halted(page, lone, vis
     page.get_by_role("button", name="Apply").click()
     expect(page.get_by_text(f"Changed {tables.ENABLE}.")).to_be_visible()
     page.reload()
-    expect(page.get_by_role("note")).to_contain_text("No worker writes this table")
+    expect(page.get_by_role("note")).to_contain_text("No worker reports on this table")
 
     publish(
         lone.bootstrap, "views", 18, state="halted", reason=f"field {HOSTILE} changed", last_commit_ms=1_800_000_000_000
