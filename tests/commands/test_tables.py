@@ -204,7 +204,6 @@ def test_table_processes_die_with_the_supervisor(site):
     site.start_worker()
     site.status("last", "running")
     (child,) = site.children()
-    os.kill(site.worker.pid, signal.SIGKILL)
 
     def has_ended():
         try:
@@ -212,6 +211,8 @@ def test_table_processes_die_with_the_supervisor(site):
         except OSError:
             return True
 
+    assert not has_ended()
+    os.kill(site.worker.pid, signal.SIGKILL)
     wait_until(has_ended, 10, "the end of the table process")
     site.worker.kill()
     site.start_worker()

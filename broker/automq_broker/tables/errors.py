@@ -2,7 +2,7 @@
 
 
 class HaltedError(Exception):
-    """Raised when a table cannot continue until somebody acts. The message names the cause and the fix."""
+    """Raised when a table cannot continue until a user fixes the cause. The message names the cause and the fix."""
 
 
 class UnfitSchemaError(HaltedError):

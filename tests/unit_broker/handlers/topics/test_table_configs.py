@@ -85,6 +85,9 @@ def test_an_invalid_or_unsupported_value_is_refused_with_its_name_and_the_reason
 def test_an_unsupported_feature_may_be_switched_off():
     off = {"upsert.enable": "False", "cdc.field": "", "id.columns": "[]", "transform.value.type": "none"}
     validate({PREFIX + name: value for name, value in off.items()})
+    for name in off:
+        with pytest.raises(ClientFault, match="not supported"):
+            validate({PREFIX + name: "true"})
 
 
 def test_a_misspelled_name_gets_a_suggestion():

@@ -181,7 +181,7 @@ def test_the_worker_gets_a_user_and_goes_with_the_field_and_no_broker_restarts()
     assert (world.condition("TablesReady"), pods_of(world)) == ({}, before)
 
 
-def test_somebody_elses_user_of_that_name_is_neither_changed_nor_deleted() -> None:
+def test_a_foreign_user_of_that_name_is_neither_changed_nor_deleted() -> None:
     users = Users(listeners=[SCRAM], security=ACLS)
     world, own = users.world, users.apply(NAME)
 
