@@ -6,10 +6,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from random import Random
+from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]  # re-exported from C
 from soak.checks import Group, Reader, encode
+from soak.members import run_member
 
 _PRODUCERS = 3
 _MEMBERS = 2
@@ -72,9 +74,11 @@ class TopicWorkload:
             producing = [pool.submit(self._produce, n, rngs[n], ends_at) for n in range(_PRODUCERS)]
             consuming = [pool.submit(self._come_and_go, group, rngs[_PRODUCERS + n]) for n in range(_MEMBERS)]
             consuming.append(pool.submit(self._read, "reader", self._rng.uniform(0, seconds / 2)))
-            for each in producing:
-                each.result()
-            self._is_over.set()
+            try:
+                for each in producing:
+                    each.result()
+            finally:
+                self._is_over.set()
             for each in consuming:
                 each.result()
         self._read("last reader", 0.0)
@@ -134,15 +138,17 @@ class TopicWorkload:
         """From the beginning to the end, which is known once the producers have ended."""
         self._is_over.wait(after_s)
         reader = Reader(f"{name} of {self._name}", self._tally.problems)
-        consumer = self._consumer(f"{name}-{self._name}")
+        consumer = Consumer(self._consumer_settings(f"{name}-{self._name}"))
         consumer.assign([TopicPartition(self._name, number, OFFSET_BEGINNING) for number in range(self._partitions)])
-
-        def take(messages: list[Message]) -> None:
+        goes_on = self._until_the_end(lambda: reader.records >= sum(self._acked), reader.name)
+        messages: list[Message] = []
+        while goes_on(len(messages)):
+            # The client recovers from its errors by itself. An offset that is gone shows as a gap.
+            messages = [message for message in consumer.consume(500, 0.2) if message.error() is None]
             for message in messages:
                 reader.take(message.partition() or 0, message.offset() or 0, message.value() or b"")
-            self._after_reading(consumer)
-
-        self._follow(consumer, take, lambda: reader.records >= sum(self._acked), reader.name)
+            if messages:
+                self._after_reading(consumer)
         consumer.close()
         with self._tally.lock:
             self._tally.read += reader.records
@@ -156,55 +162,42 @@ class TopicWorkload:
             self._be_member(group, time.monotonic() + rng.uniform(1, 10))
 
     def _be_member(self, group: Group, until: float) -> None:
-        consumer = self._consumer(self._name)
-        consumer.subscribe([self._name])
-        while time.monotonic() < until and not self._is_over.is_set():
-            self._take_some(consumer, group)
-        consumer.close()
+        self._run_member(group, lambda _: time.monotonic() < until and not self._is_over.is_set())
 
     def _consume_rest(self, group: Group) -> None:
         """One last member is given all that the others had not."""
-        consumer = self._consumer(self._name)
-        consumer.subscribe([self._name])
-        self._follow(consumer, lambda messages: self._note(group, messages), lambda: self._has_all(group), group.name)
-        consumer.close()
+        self._run_member(group, self._until_the_end(lambda: self._has_all(group), group.name))
+
+    def _run_member(self, group: Group, stays: Callable[[int], bool]) -> None:
+        run_member(group, self._name, self._consumer_settings(self._name), stays=stays, timeout_s=_ANSWER_S)
 
     def _has_all(self, group: Group) -> bool:
         return all(group.reached.get(partition, 0) >= count for partition, count in enumerate(self._acked))
 
-    def _take_some(self, consumer: Consumer, group: Group) -> None:
-        self._note(group, self._good(consumer.consume(500, 0.2)))
-
-    def _note(self, group: Group, messages: list[Message]) -> None:
-        offsets: dict[int, list[int]] = {}
-        for message in messages:
-            offsets.setdefault(message.partition() or 0, []).append(message.offset() or 0)
-        for partition, given in offsets.items():
-            group.take(partition, given)
-
-    def _follow(
-        self, consumer: Consumer, take: Callable[[list[Message]], None], has_all: Callable[[], bool], name: str
-    ) -> None:
+    def _until_the_end(self, has_all: Callable[[], bool], name: str) -> Callable[[int], bool]:
+        """Return a function that takes the number of records in a poll, and says whether to poll again."""
         heard_at = time.monotonic()
-        while not (self._is_over.is_set() and has_all()):
-            if messages := self._good(consumer.consume(500, 0.2)):
-                take(messages)
+
+        def goes_on(records: int) -> bool:
+            nonlocal heard_at
+            if records:
                 heard_at = time.monotonic()
-            elif self._is_over.is_set() and time.monotonic() - heard_at > _SILENT_S:
+            if not self._is_over.is_set():
+                return True
+            if has_all():
+                return False
+            if time.monotonic() - heard_at > _SILENT_S:
                 self._tell(f"{name}: nothing for {_SILENT_S:.0f} s, and not at the end")
-                return
+                return False
+            return True
 
-    def _good(self, messages: list[Message]) -> list[Message]:
-        """Without the client's notices, which it gets over by itself; an offset that is gone would be a gap."""
-        return [message for message in messages if message.error() is None]
+        return goes_on
 
-    def _consumer(self, group: str) -> Consumer:
-        return Consumer(
-            {
-                "bootstrap.servers": self._bootstrap, "group.id": group, "auto.offset.reset": "earliest", "log_level": 2,
-                "auto.commit.interval.ms": 500,
-            }
-        )  # fmt: skip
+    def _consumer_settings(self, group: str) -> dict[str, Any]:
+        return {
+            "bootstrap.servers": self._bootstrap, "group.id": group, "auto.offset.reset": "earliest", "log_level": 2,
+            "auto.commit.interval.ms": 500,
+        }  # fmt: skip
 
     def _tell(self, problem: str) -> None:
         self._tally.problems.append(problem)
