@@ -169,7 +169,8 @@ explain the conditions and gates.
 def _operator_row(metric: MetricWrapperBase) -> str:
     (family,) = metric.describe()
     name = f"{family.name}_total" if family.type == "counter" else family.name
-    return f"| `{name}` | {family.type} | {', '.join(metric._labelnames) or ' '} | {family.documentation} |"
+    labels = metric._labelnames  # noqa: SLF001 - a metric without samples has no public way to list its labels
+    return f"| `{name}` | {family.type} | {', '.join(labels) or ' '} | {family.documentation} |"
 
 
 if __name__ == "__main__":

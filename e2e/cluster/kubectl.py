@@ -105,7 +105,7 @@ class Kubectl:
 
     def has(self, kind: str, name: str, namespace: str) -> bool:
         """Whether that object can be read right now."""
-        return self.within(namespace)._succeeds("get", kind, name, seconds=5.0)
+        return self.within(namespace)._succeeds("get", kind, name, seconds=5.0)  # noqa: SLF001
 
     def _succeeds(self, *arguments: str, seconds: float) -> bool:
         try:

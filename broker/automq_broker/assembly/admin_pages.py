@@ -11,6 +11,7 @@ goes for coordinator partitions that cannot be loaded: everything else is served
 """
 
 import contextlib
+import dataclasses
 import time
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
@@ -363,4 +364,4 @@ def _controller(control: MetadataNode) -> admin.Controller:
 
 
 def _fields(value: Any) -> dict[str, Any]:
-    return {name: getattr(value, name) for name in value.__dataclass_fields__}
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}

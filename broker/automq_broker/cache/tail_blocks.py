@@ -98,9 +98,9 @@ class TailBlocks(Blocks):
         if last is not None:
             first = max(self._head, bisect_right(self._lsns, first_lsn, self._head) - 1)
             end = bisect_right(self._lsns, last_lsn, self._head) - 1 + len(last)
-            pinned._lsns, pinned._views = self._lsns[first:end], self._views[first:end]
-            pinned.held_from = pinned._lsns[0]
-            pinned.size_bytes = sum(len(view) for view in pinned._views if view is not None)
+            pinned._lsns, pinned._views = self._lsns[first:end], self._views[first:end]  # noqa: SLF001
+            pinned.held_from = pinned._lsns[0]  # noqa: SLF001
+            pinned.size_bytes = sum(len(view) for view in pinned._views if view is not None)  # noqa: SLF001
         return pinned
 
     def push(self, lsn: Lsn, view: memoryview) -> None:

@@ -110,7 +110,7 @@ class Scan:
 
     def join(self, part: "Scan") -> None:
         """Merge the results and the budget usage of a fork into this scan."""
-        self._spent = part._spent
+        self._spent = part._spent  # noqa: SLF001
         self.records += part.records
         self.notes += part.notes
 

@@ -5,8 +5,9 @@ and clear each page. So the pool should be as large as the caches, and release o
 """
 
 import mmap
-import sys
 from collections import deque
+
+from automq_broker.kernel.mappings import CAN_REUSE, is_unused
 
 _PAGE = mmap.PAGESIZE
 
@@ -16,10 +17,9 @@ class SlabPool:
 
     It keeps up to `max_bytes` for reuse.
 
-    A slab is free when all its views are gone. A memoryview and its slices share one reference to the mapping, so the
-    mapping's reference count shows this. If no slab is free, `take` maps a new one even if the pool is full: slabs in
-    use are bounded by the budgets of the caches that hold the views. A later call releases the surplus once it is free.
-    Not thread-safe: use it on the event loop only.
+    A slab is free when all its views are gone. If no slab is free, `take` maps a new one even if the pool is full: slabs
+    in use are bounded by the budgets of the caches that hold the views. A later call releases the surplus once it is
+    free. Not thread-safe: use it on the event loop only.
     """
 
     def __init__(self, size_bytes: int = 4 << 20, max_bytes: int = 64 << 20) -> None:
@@ -31,15 +31,15 @@ class SlabPool:
 
     def take(self, min_bytes: int = 0) -> memoryview:
         """Return a writable slab of at least `min_bytes`. It may contain data of an earlier user."""
-        if min_bytes > self.size_bytes:
-            return memoryview(mmap.mmap(-1, -(-min_bytes // _PAGE) * _PAGE))
+        if min_bytes > self.size_bytes or not CAN_REUSE:
+            return memoryview(mmap.mmap(-1, max(self.size_bytes, -(-min_bytes // _PAGE) * _PAGE)))
         self._taken_since += 1
         if len(self._slabs) > self._slabs_max:
             self._remove(len(self._slabs) - self._slabs_max, keep=1)
         for _ in range(len(self._slabs)):
             slab = self._slabs[0]
             self._slabs.rotate(-1)
-            if _is_free(slab):
+            if is_unused(slab):
                 self.reused_total += 1
                 return memoryview(slab)
         slab = mmap.mmap(-1, self.size_bytes)
@@ -60,7 +60,7 @@ class SlabPool:
         removed: list[mmap.mmap] = []
         for _ in range(len(self._slabs)):
             slab = self._slabs[0]
-            if len(removed) < count and _is_free(slab) and (keep := keep - 1) < 0:
+            if len(removed) < count and is_unused(slab) and (keep := keep - 1) < 0:
                 removed.append(self._slabs.popleft())
             else:
                 self._slabs.rotate(-1)
@@ -70,22 +70,3 @@ class SlabPool:
     def pooled_bytes(self) -> int:
         """Memory that the pool keeps, in use or not."""
         return len(self._slabs) * self.size_bytes
-
-
-def _is_free(slab: mmap.mmap) -> bool:
-    """Whether only the pool refers to this mapping: the deque, two local names and getrefcount's argument."""
-    return sys.getrefcount(slab) <= _REFERENCES_WHEN_FREE
-
-
-def _references_when_free() -> int:
-    """Measure what `getrefcount` returns inside `_is_free` for a mapping without views."""
-    slabs = deque([mmap.mmap(-1, _PAGE)])
-    slab = slabs[0]
-
-    def count(slab: mmap.mmap) -> int:
-        return sys.getrefcount(slab)
-
-    return count(slab)
-
-
-_REFERENCES_WHEN_FREE = _references_when_free()

@@ -128,7 +128,7 @@ def _open(
         if capacity_bytes is not None and not is_read_only:
             device.wanted_bytes = capacity_bytes // BLOCK_ALIGNMENT * BLOCK_ALIGNMENT
         if not is_read_only and (is_new or _was_never_formatted(device)):
-            device._zeroing.fill_now(0, AHEAD_BYTES)
+            device._zeroing.fill_now(0, AHEAD_BYTES)  # noqa: SLF001
         return device
     except BaseException:
         os.close(lock_fd)

@@ -13,15 +13,12 @@ many requests in flight therefore gets the same buffer each time, which is still
 """
 
 import mmap
-import sys
+
+from automq_broker.kernel.mappings import CAN_REUSE, is_unused
 
 SLAB_BYTES = 64 * 1024
 _SMALL_READ_BYTES = 1024
 _IDLE_BYTES_MAX = 16 * 1024 * 1024
-
-# In `give_back`, only the local variable and the argument of getrefcount refer to the mapping. Any remaining view adds
-# one.
-_UNSEEN_REFERENCES = 2
 
 
 class FrameBuffer:
@@ -83,9 +80,9 @@ class ReceiveBuffers:
         """
         buffer.view = None
         memory, buffer.memory = buffer.memory, None
-        if not isinstance(memory, mmap.mmap):
+        if not (CAN_REUSE and isinstance(memory, mmap.mmap)):
             return False
-        if sys.getrefcount(memory) > _UNSEEN_REFERENCES:
+        if not is_unused(memory):
             buffer.memory = memory
             return False
         capacity = len(memory)
