@@ -145,10 +145,11 @@ def _owned_task(
     loop: asyncio.AbstractEventLoop,
     work: Coroutine[Any, Any, Any] | Generator[Any, None, Any],
     context: Context | None = None,
+    **options: Any,
 ) -> "asyncio.Task[Any]":
     assert isinstance(loop, SeededLoop)
     owner = OWNER.get() if context is None else context.get(OWNER)
-    task = _NumberedTask(work, number=next(loop.task_numbers), loop=loop, context=context)
+    task = _NumberedTask(work, number=next(loop.task_numbers), loop=loop, context=context, **options)
     if owner is not None:
         owner.tasks[task] = None
         task.add_done_callback(lambda done: owner.tasks.pop(done, None))
