@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 import pydantic
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 from pyiceberg.catalog import Catalog as IcebergCatalog
-from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.catalog.rest import OAUTH2_SERVER_URI, Endpoints, RestCatalog
 from pyiceberg.exceptions import (
     CommitFailedException,
     ForbiddenError,
@@ -28,6 +28,7 @@ from pyiceberg.schema import Schema
 from pyiceberg.table import Table
 from pyiceberg.table.update import TableRequirement, TableUpdate
 from pyiceberg.typedef import EMPTY_DICT, Properties
+from typing_extensions import override
 
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.iceberg.settings import CatalogSettings, is_secret
@@ -185,15 +186,21 @@ class _RestClient(RestCatalog):
             options["auth"] = {"type": "noop"}  # the default sends "Bearer None"
         super().__init__(_CATALOG_NAME, **options)
 
-    def close(self) -> None:
-        self._session.close()
+    @property
+    @override
+    def auth_url(self) -> str:
+        """The token endpoint. It is the catalog's own if `oauth2-server-uri` is not set, without pyiceberg's warning."""
+        return self.properties.get(OAUTH2_SERVER_URI) or self.url(Endpoints.get_token, prefixed=False)
 
+    @override
     def _config_headers(self, session: Any) -> None:
         # This is the only hook that sees a session before it requests an OAuth token.
         super()._config_headers(session)
         session.request = partial(session.request, **self._request_options)
 
+    @override
     def _init_sigv4(self, session: Any) -> None:
+        # The catalog's configuration can switch SigV4 on, so the constructor cannot make these checks.
         import boto3  # noqa: PLC0415  # only SigV4 needs it
 
         aws = boto3.Session(profile_name=self.properties.get("client.profile-name"))
@@ -203,8 +210,7 @@ class _RestClient(RestCatalog):
             raise UnavailableError("SigV4 needs a region: set the catalog property rest.signing-region")
         super()._init_sigv4(session)
 
+    @override
     def _load_file_io(self, properties: Properties = EMPTY_DICT, location: str | None = None) -> Warehouse:
+        """Always return a Warehouse. With `py-io-impl` alone, the catalog or the table could replace the FileIO."""
         return Warehouse({**self.properties, **properties})
-
-    def _warn_oauth_tokens_deprecation(self) -> None:
-        """Use the catalog's own token endpoint without a warning if `oauth2-server-uri` is not set."""

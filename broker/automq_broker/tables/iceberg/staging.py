@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 from pyiceberg.io import OutputFile
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
+from typing_extensions import override
 
 from automq_broker.tables.errors import UnavailableError
 from automq_broker.tables.iceberg.layout import FileLayout
@@ -211,9 +212,11 @@ class _Extents(io.RawIOBase):
         self.spool: _Spool | None = spool
         self.extents: list[tuple[int, int]] = []
 
+    @override
     def writable(self) -> bool:
         return True
 
+    @override
     def write(self, data: Any) -> int:
         if self.spool is not None:
             start = self.spool.size

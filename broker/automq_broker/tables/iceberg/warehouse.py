@@ -11,6 +11,8 @@ from typing import Any
 import pyarrow.fs
 from pyiceberg.io import OutputStream
 from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
+from pyiceberg.typedef import EMPTY_DICT, Properties
+from typing_extensions import override
 
 from automq_broker.adapters.filesystem.files import sync_directory, sync_file
 from automq_broker.tables.errors import HaltedError
@@ -20,6 +22,16 @@ from automq_broker.tables.iceberg.settings import make_directories
 class Warehouse(PyArrowFileIO):
     """The FileIO of every table. A file is durable once it is closed. The methods raise OSError."""
 
+    def __init__(self, properties: Properties = EMPTY_DICT) -> None:
+        super().__init__(properties)
+        default = self.fs_by_scheme
+
+        def filesystem(scheme: str, netloc: str | None = None) -> Any:
+            return self._s3_filesystem(netloc) if scheme in ("s3", "s3a", "s3n") else default(scheme, netloc)
+
+        self.fs_by_scheme = filesystem
+
+    @override
     def new_output(self, location: str) -> PyArrowFile:
         scheme, netloc, path = self.parse_location(location)
         kind = _LocalFile if scheme == "file" else PyArrowFile
@@ -51,7 +63,7 @@ class Warehouse(PyArrowFileIO):
         found = self.fs_by_scheme(scheme, netloc).get_file_info(pyarrow.fs.FileSelector(path, allow_not_found=True))
         return [f"{directory}/{each.base_name}" for each in found if each.is_file and each.mtime_ns < time_s * 1e9]
 
-    def _initialize_s3_fs(self, netloc: str | None) -> Any:
+    def _s3_filesystem(self, netloc: str | None) -> Any:
         """Return an S3 client. Unlike pyiceberg's, it never asks AWS for the region and never buffers a whole upload."""
 
         def setting(name: str) -> Any:
@@ -89,12 +101,15 @@ def _s3_client(**options: Any) -> Any:
 
 
 class _LocalFile(PyArrowFile):
+    @override
     def create(self, overwrite: bool = False) -> OutputStream:
-        make_directories(Path(self._path).parent)
-        return _SyncedStream(io.FileIO(self._path, "w" if overwrite else "x"))
+        _, _, path = PyArrowFileIO.parse_location(self.location)
+        make_directories(Path(path).parent)
+        return _SyncedStream(io.FileIO(path, "w" if overwrite else "x"))
 
 
 class _SyncedStream(io.BufferedWriter):
+    @override
     def close(self) -> None:
         if self.closed:
             return

@@ -18,6 +18,7 @@ from automq_broker.tables.iceberg.warehouse import Warehouse
 from fakes.storage.lake import Lake
 from fakes.storage.seaweed import ACCESS_KEY, SECRET_KEY
 from fakes.storage.table_rig import EAGER, TableRig, write
+from pyiceberg.table.update import SetPropertiesUpdate
 
 CONFIG = (200, {"defaults": {}, "overrides": {}})
 
@@ -102,6 +103,31 @@ def test_every_file_is_synced_with_its_directory_before_the_catalog_names_it(rig
     assert write(writer, 0, 1)
     files = [Path(each.removeprefix("file://")) for each in (*rig.needed_files(), rig.table().metadata_location)]
     assert {path.stat().st_ino for file in files for path in (file, file.parent, file.parent.parent)} <= at_commit
+
+
+def test_every_connection_to_a_sqlite_catalog_syncs_the_deletion_of_its_journal(rig):
+    assert write(rig.writer(catalog=rig.catalog), 0, 1)
+    extra = 3
+    for engine in (rig.catalog.client.engine, rig.connect().client.engine):  # a new file, and an existing one
+        with engine.connect() as first, engine.connect() as second:
+            assert [each.exec_driver_sql("PRAGMA synchronous").scalar() for each in (first, second)] == [extra, extra]
+
+
+@pytest.mark.parametrize("moment", ["before the commit", "during the commit"])
+def test_a_commit_to_sqlite_fails_after_any_change_of_the_table(rig, monkeypatch, moment):
+    assert write(rig.writer(), 0, 1)
+    stale, other = rig.catalog.load(rig.name), rig.connect()
+    load_table = rig.catalog.client.load_table
+
+    def change():
+        assert other.commit(other.load(rig.name), [], [SetPropertiesUpdate(updates={"by": "other"})])
+
+    if moment == "before the commit":
+        change()
+    else:
+        monkeypatch.setattr(rig.catalog.client, "load_table", lambda name: change() or load_table(name))
+    assert rig.catalog.commit(stale, [], [SetPropertiesUpdate(updates={"by": "stale"})]) is None
+    assert other.load(rig.name).properties["by"] == "other"
 
 
 def test_processes_can_create_one_sqlite_catalog_at_the_same_time(tmp_path):
