@@ -17,7 +17,7 @@ from pyiceberg.transforms import Transform
 from automq_broker.contract.table_partitioning import PartitionTerm
 from automq_broker.kernel.lru import LruCache
 from automq_broker.tables.iceberg.partitioning import resolve
-from automq_broker.tables.iceberg.schema import evolve
+from automq_broker.tables.iceberg.schema import evolve, match_columns, renamed
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class PendingLayout:
     def __init__(self, metadata: TableMetadata, terms: Sequence[PartitionTerm]) -> None:
         self._base = metadata
         self._terms = terms
-        self._fitting: LruCache[bytes, bool] = LruCache(64)
+        self._fitting: LruCache[bytes, pa.Schema] = LruCache(64)
         self._layout: FileLayout | None = None
         self.schema = metadata.schema()
         self.specs = dict(metadata.specs())
@@ -49,12 +49,16 @@ class PendingLayout:
         """Return whether the table still has the schema and the specs from which the field ids were assigned."""
         return _identity(metadata) == _identity(self._base)
 
-    def fit(self, rows: pa.Schema) -> FileLayout:
-        """Extend the layout so that it holds `rows`, and return it. A HaltedError leaves the layout as it was."""
-        fingerprint = rows.serialize().to_pybytes()
-        if self._layout is not None and fingerprint in self._fitting:
-            return self._layout
-        columns = evolve(self.schema, max(self._base.last_column_id, self.schema.highest_field_id), rows)
+    def fit(self, rows: pa.Table) -> tuple[pa.Table, FileLayout]:
+        """Extend the layout so that it holds `rows`. Return the rows with the names of their columns, and the layout.
+
+        A HaltedError leaves the layout as it was.
+        """
+        fingerprint = rows.schema.serialize().to_pybytes()
+        if self._layout is not None and (known := self._fitting.get(fingerprint)) is not None:
+            return renamed(rows, known), self._layout
+        matched = match_columns(rows.schema, self.schema)
+        columns = evolve(self.schema, max(self._base.last_column_id, self.schema.highest_field_id), matched)
         schema = self.schema
         if columns != schema.fields:
             schema_id = max(each.schema_id for each in self._base.schemas) + 1
@@ -63,8 +67,8 @@ class PendingLayout:
             fields = resolve(self._terms, schema)
             self._layout = FileLayout(schema, self._spec(schema, fields), self._spec(schema, []))
             self.schema = schema
-        self._fitting.put(fingerprint, True)
-        return self._layout
+        self._fitting.put(fingerprint, matched)
+        return renamed(rows, matched), self._layout
 
     def changes(self) -> tuple[list[update.TableRequirement], list[update.TableUpdate]]:
         """Return the conditions and the updates that belong in the commit of the rows."""

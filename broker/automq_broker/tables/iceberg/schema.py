@@ -1,5 +1,11 @@
-"""Schema evolution: columns are added or widened, and never removed, renamed or narrowed."""
+"""Schema evolution: columns are added or widened, and never removed, renamed or narrowed.
 
+Fields are matched with columns by name. Some fields cannot have a column of their own name, such as `a.b` beside `a_b`.
+The doc of such a column names its field, so that the field finds it again under a schema with another order.
+"""
+
+import json
+from collections import defaultdict
 from collections.abc import Sequence
 
 import pyarrow as pa
@@ -8,6 +14,7 @@ from pyiceberg.schema import Schema, index_by_id
 from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
 
 from automq_broker.contract.tables import ERRORS_TOLERANCE, NAME, VALUE_TYPE
+from automq_broker.tables import SOURCE_FIELD
 from automq_broker.tables.errors import HaltedError, UnfitSchemaError
 
 RECORD_COLUMNS = ("_kafka", "_error", "_raw")
@@ -45,6 +52,101 @@ _PRIMITIVES: dict[pa.DataType, IcebergType] = {
 _WIDENINGS = ((types.IntegerType(), types.LongType()), (types.FloatType(), types.DoubleType()))
 _PROMOTIONS = tuple((source, target) for source in _WIDENINGS[0] for target in _WIDENINGS[1])
 """Changes that a schema registry accepts and Iceberg does not. Values of the first type fit a column of the second."""
+
+
+def match_columns(rows: pa.Schema, schema: Schema) -> pa.Schema:
+    """Return `rows` with each field, at any depth, named like the column of `schema` that holds it or will hold it."""
+
+    def matched(fields: list[pa.Field], columns: Sequence[NestedField]) -> list[pa.Field]:
+        # Only names that differ in case or in trailing underscores can compete for a column.
+        similar_fields, similar_columns = defaultdict(list), defaultdict(list)
+        for field in fields:
+            similar_fields[field.name.lower().rstrip("_")].append(field)
+        for column in columns:
+            similar_columns[column.name.lower().rstrip("_")].append(column)
+        names: dict[str, str] = {}
+        for stem, group in similar_fields.items():
+            names |= _choose_columns(group, similar_columns[stem])
+        kinds = {column.name: column.field_type for column in columns}
+        return [
+            field.with_name(names[field.name]).with_type(retyped(field.type, kinds.get(names[field.name])))
+            for field in fields
+        ]
+
+    def retyped(kind: pa.DataType, column: IcebergType | None) -> pa.DataType:
+        if pa.types.is_struct(kind):
+            return pa.struct(matched(list(kind), column.fields if isinstance(column, StructType) else ()))
+        if pa.types.is_map(kind):
+            value = column.value_type if isinstance(column, MapType) else None
+            return pa.map_(kind.key_type, retyped(kind.item_type, value))
+        if pa.types.is_list(kind):
+            return pa.list_(retyped(kind.value_type, column.element_type if isinstance(column, ListType) else None))
+        return kind
+
+    return pa.schema(matched(list(rows), schema.fields))
+
+
+def _choose_columns(fields: list[pa.Field], columns: list[NestedField]) -> dict[str, str]:
+    """Map the names of fields that compete for the same columns to the names of their columns."""
+    sources = {field.name: source for field in fields if (source := _source(field)) is not None}
+    chosen = {field.name: field.name for field in fields if field.name not in sources}
+    taken = {name.lower() for name in chosen}
+
+    def choose(name: str, column_name: str) -> None:
+        if name not in chosen and column_name.lower() not in taken:
+            chosen[name] = column_name
+            taken.add(column_name.lower())
+
+    docs = {each.doc: each.name for each in columns if (each.doc or "").startswith(_doc_prefix(each.name))}
+    for name, source in sources.items():
+        for doc, column_name in docs.items():
+            if doc == _doc(column_name, source):
+                choose(name, column_name)
+    # A field keeps the column that it had before a similar field appeared. But if all columns exist without a doc, a
+    # release that wrote no docs created them for these fields.
+    without_doc = {each.name for each in columns} - set(docs.values())
+    if not without_doc.issuperset(sources):
+        allowed = {name.lower() for name in sources}
+        for name, source in sources.items():
+            if source in without_doc and source.lower() in allowed:
+                choose(name, source)
+    for name in sources:
+        if len(sources) == 1 or name not in docs.values():
+            choose(name, name)
+    existing = {each.name.lower() for each in columns}
+    for name in sources:
+        candidate = name
+        while name not in chosen:
+            candidate += "_"
+            if candidate.lower() not in existing:
+                choose(name, candidate)
+    return chosen
+
+
+def _source(field: pa.Field) -> str | None:
+    """Return the name that a field has in the schema of its record, or None if no schema declares it."""
+    text = (field.metadata or {}).get(SOURCE_FIELD)
+    return None if text is None else str(json.loads(text))
+
+
+def _doc_prefix(column_name: str) -> str:
+    """Return the start of a column's doc. It has the column's name, so a column that is renamed loses its field."""
+    return f"{column_name} holds the field "
+
+
+def _doc(column_name: str, source: str | None) -> str | None:
+    return None if source in (None, column_name) else _doc_prefix(column_name) + json.dumps(source)
+
+
+def renamed(rows: pa.Table, names: pa.Schema) -> pa.Table:
+    """Return `rows` with the schema `names`, which must be the rows' own schema with other names."""
+    if rows.schema == names:
+        return rows
+    columns = [
+        pa.chunked_array([chunk.view(field.type) for chunk in column.chunks], field.type)
+        for column, field in zip(rows.columns, names, strict=True)
+    ]
+    return pa.Table.from_arrays(columns, schema=names)
 
 
 def evolve(schema: Schema, last_column_id: int, rows: pa.Schema) -> tuple[NestedField, ...]:
@@ -89,20 +191,18 @@ def with_current_names(rows: pa.RecordBatch, schema: Schema) -> pa.Table:
     """
     current = index_by_id(schema)
 
-    def renamed(field: pa.Field) -> pa.Field:
+    def current_field(field: pa.Field) -> pa.Field:
         field_id = int(field.metadata[b"PARQUET:field_id"])
         return pa.field(current[field_id].name if field_id in current else f".{field_id}", retyped(field.type))
 
     def retyped(kind: pa.DataType) -> pa.DataType:
         if pa.types.is_struct(kind):
-            return pa.struct([renamed(field) for field in kind])
+            return pa.struct([current_field(field) for field in kind])
         if pa.types.is_map(kind):
             return pa.map_(retyped(kind.key_type), retyped(kind.item_type))
         return pa.list_(retyped(kind.value_type)) if pa.types.is_list(kind) else kind
 
-    fields = [renamed(field) for field in rows.schema]
-    columns = [column.view(field.type) for column, field in zip(rows.columns, fields, strict=True)]
-    return pa.Table.from_arrays(columns, schema=pa.schema(fields))
+    return renamed(pa.Table.from_batches([rows]), pa.schema(map(current_field, rows.schema)))
 
 
 class _Evolution:
@@ -114,16 +214,19 @@ class _Evolution:
         spellings = {name.lower(): name for name in merged}
         for field in incoming:
             path = prefix + field.name
-            old = merged.get(field.name)
+            old, doc = merged.get(field.name), _doc(field.name, _source(field))
             if old is not None:
-                merged[field.name] = old.model_copy(update={"field_type": self._type(old.field_type, field.type, path)})
+                kind = self._type(old.field_type, field.type, path)
+                merged[field.name] = old.model_copy(update={"field_type": kind, "doc": old.doc or doc})
             elif (other := spellings.setdefault(field.name.lower(), field.name)) != field.name:
                 raise UnfitSchemaError(
                     f"the field {path} differs only in case from the column {prefix}{other}, and query engines ignore case",
                     "Rename the column in the table",
                 )
             else:
-                merged[field.name] = NestedField(self._next_id(), field.name, self._type(None, field.type, path))
+                merged[field.name] = NestedField(
+                    self._next_id(), field.name, self._type(None, field.type, path), doc=doc
+                )
         return list(merged.values())
 
     def _type(self, old: IcebergType | None, new: pa.DataType, path: str) -> IcebergType:

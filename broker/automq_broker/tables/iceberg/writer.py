@@ -88,7 +88,7 @@ class TableWriter:
         lost, and the next `commit` returns False.
         """
         if len(rows):
-            layout = self._layout.fit(rows.schema)
+            rows, layout = self._layout.fit(rows)
             self._has_rows = True
             self._staging.add(rows, layout)
 

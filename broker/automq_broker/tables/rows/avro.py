@@ -12,7 +12,7 @@ from automq_broker.schemas.avro import INVALID_DECIMAL, AvroSchema, load_avro
 from automq_broker.schemas.registry import Schema
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.avro_decoder import compile_decoder, resolve, value_branches
-from automq_broker.tables.rows.columns import Build, Location
+from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.readers import VALUE, Read, read_bytes
 
 _PLAIN: Final = {
@@ -76,7 +76,8 @@ def _column(schema: AvroSchema, avro_type: Any, at: Location) -> Build:
         at = at.inside(definition["name"])
     if (members := _members(definition)) is not None:
         builds = [_column(schema, each, at.child(name)) for name, each in members]
-        return partial(_structs, builds, at.column_names(name for name, _ in members), at)
+        full_names = [each.get("name", name) for name, each in members] if kind == "union" else None
+        return partial(_structs, builds, at.column_names([name for name, _ in members], full_names=full_names), at)
     if kind == "union":
         return _column(schema, next(iter(value_branches(definition)), "null"), at)
     if kind == "array":
@@ -87,7 +88,7 @@ def _column(schema: AvroSchema, avro_type: Any, at: Location) -> Build:
     return columns.checked(_scalar(definition), at)
 
 
-def _structs(builds: list[Build], names: list[str], at: Location, rows: Sequence[Any]) -> Any:
+def _structs(builds: list[Build], names: list[ColumnName], at: Location, rows: Sequence[Any]) -> Any:
     mask = columns.null_mask(rows)
     if mask is not None:
         nulls = (None,) * len(builds)

@@ -5,10 +5,12 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from itertools import accumulate, chain
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+
+from automq_broker.tables import SOURCE_FIELD
 
 Build = Callable[[Any], Any]
 """Converts the values of one column to an Arrow array. Raises ValueError if any value does not fit."""
@@ -22,6 +24,13 @@ _FIELDS_MAX: Final = 5000
 _LEVELS_MAX: Final = 30
 _DECIMAL_BYTES_MAX: Final = 1024
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
+
+class ColumnName(NamedTuple):
+    """The name of a column, and Arrow metadata that identifies its field. A column that no schema declares has none."""
+
+    name: str
+    metadata: dict[bytes, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,19 +65,22 @@ class Location:
         """Return the error for a value that does not fit this column."""
         return ValueError(f"field {'.'.join(self.path)}: {problem}" if self.path else f"the value: {problem}")
 
-    def column_names(self, names: Iterable[str], reserved: Collection[str] = ()) -> list[str]:
+    def column_names(
+        self, names: Collection[str], reserved: Collection[str] = (), *, full_names: Iterable[str] | None = None
+    ) -> list[ColumnName]:
         """Return the column names for the fields of a struct at this location.
 
         Query engines ignore case, and Iceberg separates nested names with dots. So a dot becomes `_`, and `_` is
-        appended to a name until it is unique.
+        appended to a name until it is unique. The result depends on the order of the fields, so a table identifies each
+        field by its entry in `full_names`, which defaults to `names`.
         """
         taken, result = {"", *reserved, *(() if self.path else _RESERVED)}, []
-        for each in names:
+        for each, full_name in zip(names, names if full_names is None else full_names, strict=True):
             name = each.encode(errors="backslashreplace").decode().replace(".", "_").replace("\0", "_")
             while name.lower() in taken:
                 name += "_"
             taken.add(name.lower())
-            result.append(name)
+            result.append(ColumnName(name, {SOURCE_FIELD: json.dumps(full_name)}))
         return result
 
 
@@ -89,10 +101,11 @@ def null_mask(values: Sequence[Any]) -> Any:
     return pa.array([each is None for each in values], pa.bool_()) if None in values else None
 
 
-def struct_array(arrays: list[Any], names: list[str], length: int, mask: Any, at: Location) -> Any:
+def struct_array(arrays: list[Any], names: list[ColumnName], length: int, mask: Any, at: Location) -> Any:
     """Return a struct. Parquet cannot store one without fields, so a nested one gets the field `_empty`."""
     if arrays:
-        return pa.StructArray.from_arrays(arrays, names, mask=mask)
+        fields = [pa.field(name, each.type, metadata=data) for (name, data), each in zip(names, arrays, strict=True)]
+        return pa.StructArray.from_arrays(arrays, fields=fields, mask=mask)
     if at.path:
         return pa.StructArray.from_arrays([pa.nulls(length, pa.bool_())], ["_empty"], mask=mask)
     return pa.array([()] * length, pa.struct([]))

@@ -61,7 +61,7 @@ class RowConverter:
                 array = arrays[0] if len(arrays) == 1 else pa.concat_arrays(arrays)
                 kafka = kafka_column(_pick(records, good), _pick(headers, good), reader.schema_id)
                 nulls = pa.nulls(len(good), pa.string()), pa.nulls(len(good), pa.binary())
-                tables.append(_table(dict(zip(array.type.names, array.flatten(), strict=True)), kafka, *nulls))
+                tables.append(_table(array, kafka, *nulls))
         if undecoded:
             rest = sorted(undecoded)
             tables.append(self._without_values(_pick(records, rest), [undecoded[at] for at in rest]))
@@ -110,7 +110,7 @@ class RowConverter:
                     "set automq.table.topic.errors.tolerance=invalid_data to store it as a row with _error and _raw"
                 )
         raw = pa.array([each.value() for each in records], pa.binary())
-        return _table({}, kafka_column(records, read_headers(records), None), pa.array(texts, pa.string()), raw)
+        return _table(None, kafka_column(records, read_headers(records), None), pa.array(texts, pa.string()), raw)
 
 
 def _pick(items: Sequence[Any], indexes: Sequence[int]) -> Sequence[Any]:
@@ -137,5 +137,9 @@ def _read(read: Read, indexes: Sequence[int], payloads: Sequence[bytes], bad: di
     yield from _read(read, indexes[half:], payloads[half:], bad)
 
 
-def _table(value_columns: dict[str, Any], kafka: Any, errors: Any, raw: Any) -> Any:
-    return pa.table(value_columns | {"_kafka": kafka, "_error": errors, "_raw": raw})
+def _table(values: Any, kafka: Any, errors: Any, raw: Any) -> Any:
+    """Return a table with the fields of the struct array `values`, which may be None, and the record's columns."""
+    fields, arrays = ([], []) if values is None else (list(values.type), values.flatten())
+    own = {"_kafka": kafka, "_error": errors, "_raw": raw}
+    schema = pa.schema([*fields, *((name, each.type) for name, each in own.items())])
+    return pa.Table.from_arrays([*arrays, *own.values()], schema=schema)

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 
 from automq_broker.schemas.registry import Schema
 from automq_broker.tables.rows import columns
-from automq_broker.tables.rows.columns import Build, Location
+from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.readers import VALUE, Read, parse_json, read_json_text
 
 _EXTRA: Final = "_extra"
@@ -104,7 +104,7 @@ class _Deriver:
         names = at.column_names(builds, [_EXTRA])
         is_closed = _keyword(parts, "additionalProperties").schema is False
         is_open = not is_closed or bool(_keyword(parts, "patternProperties").schema)
-        return partial(_structs, builds, [*names, _EXTRA] if is_open else names, at)
+        return partial(_structs, builds, [*names, ColumnName(_EXTRA)] if is_open else names, at)
 
     def parts(self, node: _Node, at: Location) -> list[_Node]:
         """Return the subschemas that all apply to a value: this one, its reference, and the members of `allOf`.
@@ -201,7 +201,7 @@ def _typed(expected: type, build: Build, at: Location) -> Build:
     return check_and_build
 
 
-def _structs(builds: dict[str, Build], names: list[str], at: Location, rows: Sequence[Any]) -> Any:
+def _structs(builds: dict[str, Build], names: list[ColumnName], at: Location, rows: Sequence[Any]) -> Any:
     mask = columns.null_mask(rows)
     if mask is not None:
         rows = [each or {} for each in rows]

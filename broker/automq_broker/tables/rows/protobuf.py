@@ -3,10 +3,12 @@
 ptars decodes the messages to Arrow. It gets a simplified copy of the type, with only numbers, strings, bytes, lists and
 messages that are not recursive. Enums, maps, defaults and well-known types are converted here, one column at a time,
 so that their values can be checked.
+
+SAFETY: ptars orders the fields of a struct by number, not as they are declared. Select them only by name.
 """
 
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import partial, reduce
 from typing import Any, Final
 
 import ptars
@@ -20,7 +22,7 @@ from google.protobuf.message import DecodeError
 
 from automq_broker.schemas.protobuf import ProtobufFile
 from automq_broker.tables.rows import columns
-from automq_broker.tables.rows.columns import Build, Location
+from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.readers import Read
 
 _UNCHECKED_BYTES_MAX: Final = 8192
@@ -46,7 +48,7 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any) -> Read:
     handler = ptars.HandlerPool([simplified]).get_for_message(simplified.message_types_by_name[name])
     parse = message_factory.GetMessageClass(simplified.message_types_by_name[name]).FromString
 
-    def read(payloads: Sequence[bytes]) -> Any:
+    def decode(payloads: Sequence[bytes]) -> Any:
         try:
             for payload in payloads:
                 if len(payload) > _UNCHECKED_BYTES_MAX:
@@ -59,7 +61,24 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any) -> Read:
             raise
         return build(batch.to_struct_array())
 
+    def read(payloads: Sequence[bytes]) -> Any:
+        try:
+            return decode(payloads)
+        except _SeveralMembersError:
+            if len(payloads) > 1:
+                raise  # the caller splits the list
+        # Only protobuf's own parser knows which member came last.
+        try:
+            message = message_factory.GetMessageClass(descriptor).FromString(payloads[0])
+        except DecodeError as error:
+            raise ValueError(f"the value does not match its Protobuf schema: {error}") from None
+        return decode([message.SerializePartialToString()])
+
     return read
+
+
+class _SeveralMembersError(ValueError):
+    """A message has several members of a oneof, as concatenated messages can. Only the last one is its value."""
 
 
 class _Simplifier:
@@ -75,12 +94,14 @@ class _Simplifier:
     def message(self, descriptor: Any, at: Location) -> tuple[str, Build]:
         """Add a copy of a message type. Return the copy's name and the builder of the struct."""
         copy = self.simplified.message_type.add(name=f"M{len(self.simplified.message_type)}")
-        at, builds = at.inside(descriptor.full_name), []
+        at, builds = at.inside(descriptor.full_name), {}
         is_entry = descriptor.GetOptions().map_entry
         for field in descriptor.fields:
             added = copy.field.add(name=f"f{field.number}", number=field.number, label=Field.LABEL_OPTIONAL)
-            builds.append(self._field(field, added, at.child(field.name), is_entry=is_entry))
-        return copy.name, partial(_structs, builds, at.column_names(each.name for each in descriptor.fields), at)
+            builds[added.name] = self._field(field, added, at.child(field.name), is_entry=is_entry)
+        oneofs = [[f"f{each.number}" for each in oneof.fields] for oneof in descriptor.oneofs if len(oneof.fields) > 1]
+        names = at.column_names([each.name for each in descriptor.fields])
+        return copy.name, partial(_structs, builds, names, oneofs, at)
 
     def _field(self, field: Any, added: Any, at: Location, *, is_entry: bool) -> Build:
         if field.is_repeated:
@@ -119,9 +140,25 @@ class _Simplifier:
         return lambda array: convert(build(array))
 
 
-def _structs(builds: list[Build], names: list[str], at: Location, array: Any) -> Any:
-    arrays = [build(array.field(index)) for index, build in enumerate(builds)]
+def _structs(
+    builds: dict[str, Build], names: list[ColumnName], oneofs: list[list[str]], at: Location, array: Any
+) -> Any:
+    for members in oneofs:
+        if pc.max(reduce(pc.add, map(_presence, _fields(array, *members)))).as_py() not in (None, 0, 1):
+            raise _SeveralMembersError(*at.error("a oneof has several members").args)
+    arrays = [build(array.field(name)) for name, build in builds.items()]
     return columns.struct_array(arrays, names, len(array), array.is_null() if array.null_count else None, at)
+
+
+def _presence(member: Any) -> Any:
+    """Return 1 where a member of a oneof is set, and 0 elsewhere. A message that becomes JSON text is a list here."""
+    is_set = pc.greater(member.value_lengths(), 0) if pa.types.is_list(member.type) else member.is_valid()
+    return is_set.cast(pa.int32())
+
+
+def _fields(array: Any, *names: str) -> list[Any]:
+    """Return fields of a struct array. They are null where the struct is null."""
+    return [pc.struct_field(array, [name]) for name in names]
 
 
 def _lists(element: Build, array: Any) -> Any:
@@ -129,7 +166,7 @@ def _lists(element: Build, array: Any) -> Any:
 
 
 def _maps(entry: Build, at: Location, array: Any) -> Any:
-    keys, values = entry(array.values).flatten()
+    keys, values = _fields(entry(array.values), "key", "value")
     pairs = pa.table({"row": array.value_parent_indices(), "key": keys})
     if len(pairs.group_by(["row", "key"], use_threads=False).aggregate([])) < len(keys):
         raise at.error("the map has the same key twice")  # DuckDB refuses to read such a file
@@ -153,7 +190,7 @@ def _merged(array: Any) -> Any:
 
 def _timestamps(array: Any) -> Any:
     """Return microseconds, the finest unit of Iceberg's format 2. The remaining nanoseconds are dropped."""
-    seconds, nanos = array.flatten()
+    seconds, nanos = _fields(array, "seconds", "nanos")
     columns.check_range(seconds, columns.SECONDS, "in the years 1 to 9999")
     columns.check_range(nanos, range(1_000_000_000), "a number of nanoseconds within a second")
     return pc.add(pc.multiply(seconds, 1_000_000), pc.divide(nanos, 1000)).view(columns.TIMESTAMP)
@@ -168,5 +205,5 @@ def _decimals(array: Any) -> Any:
 _WELL_KNOWN: Final[dict[str, Build]] = {
     "google.protobuf.Timestamp": _timestamps,
     "confluent.type.Decimal": _decimals,
-    **{f"google.protobuf.{name}Value": lambda array: array.flatten()[0] for name in _WRAPPED},
+    **{f"google.protobuf.{name}Value": lambda array: _fields(array, "value")[0] for name in _WRAPPED},
 }

@@ -25,6 +25,7 @@ from automq_broker.schemas.registry import (
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.rows.avro import avro_reader
 from automq_broker.tables.rows.json_schema import json_schema_reader
+from automq_broker.tables.rows.protobuf import protobuf_reader
 from automq_broker.tables.rows.readers import Reader
 
 Selection = tuple[Reader | str, bytes]
@@ -119,11 +120,6 @@ def _selector(schema: Schema, schema_id: str) -> _Select:
 
 
 def _protobuf_selector(file: ProtobufFile, schema_id: str) -> _Select:
-    try:
-        from automq_broker.tables.rows.protobuf import protobuf_reader  # noqa: PLC0415 - ptars may be missing
-    except ModuleNotFoundError as error:
-        raise HaltedError(f"Protobuf values need the package {error.name}, and so Python 3.14 or older") from error
-
     @cache
     def reader_of(descriptor: Any) -> Reader | str:
         try:

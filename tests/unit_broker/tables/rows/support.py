@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import sys
 from base64 import b64encode
 from dataclasses import replace
 from io import BytesIO
@@ -10,12 +9,10 @@ from io import BytesIO
 import fastavro
 import pyarrow as pa
 import pyarrow.parquet as pq
-import pytest
 from automq_broker.schemas.registry import Registry
 from automq_broker.tables.rows.converter import RowConverter
 from confluent_kafka import Message
 
-needs_ptars = pytest.mark.skipif(sys.version_info >= (3, 15), reason="ptars needs Python 3.14 or older")
 _numbers = itertools.count()
 
 

@@ -10,7 +10,7 @@ from automq_broker.tables.errors import HaltedError
 from automq_broker.tables.rows.converter import RowConverter
 from confluent_kafka import Consumer, Producer, TopicPartition
 from fakes import table_records
-from unit_broker.tables.rows.support import avro_bytes, message, needs_ptars, outcome, record_type, rows_of
+from unit_broker.tables.rows.support import avro_bytes, message, outcome, record_type, rows_of
 
 
 def converter(value_type="raw", *, keeps_bad_records=True):
@@ -107,7 +107,7 @@ def test_a_header_key_that_is_not_utf8_gives_a_bad_row_also_when_the_call_is_rep
         assert good["_kafka"]["headers"] == [{"key": "ä", "value": b"3"}]
 
 
-@pytest.mark.parametrize("value_format", ["avro", "json", pytest.param("protobuf", marks=needs_ptars)])
+@pytest.mark.parametrize("value_format", ["avro", "json", "protobuf"])
 def test_the_sample_records_keep_all_their_fields(topic, value_format):
     encode = table_records.encoder(value_format, topic.registry, topic.name)
     expected = [table_records.event(n) for n in range(20)]
@@ -158,7 +158,6 @@ def test_names_that_an_engine_would_confuse_are_made_unique(topic):
 
 
 @pytest.mark.thorough
-@needs_ptars
 @pytest.mark.parametrize("framing", ["prefix", "header"])
 def test_what_confluents_serializers_write(topic, framing):
     from confluent_kafka import schema_registry

@@ -8,9 +8,7 @@ from automq_broker.schemas.protobuf import ProtobufFile
 from automq_broker.schemas.registry import Schema
 from google.protobuf import message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from unit_broker.tables.rows.support import needs_ptars, outcome, rows_of
-
-pytestmark = needs_ptars
+from unit_broker.tables.rows.support import outcome, rows_of
 
 IMPORTS = [f"google/protobuf/{each}.proto" for each in ("timestamp", "duration", "wrappers", "struct", "empty", "any")]
 COLOR = {"name": "Color", "value": [{"name": "RED", "number": 0}, {"name": "BLUE", "number": 5}]}
@@ -78,6 +76,27 @@ def test_every_scalar_type_keeps_its_extreme_value_and_has_its_default(topic):
     lists = {name: [each, defaults[name]] for name, each in EXTREMES.items()}
     repeated = Messages(topic, **{name: f"repeated {name}" for name in EXTREMES})
     assert repeated.outcomes({}, lists) == [{name: [] for name in EXTREMES}, lists]
+
+
+def test_fields_that_are_not_declared_in_the_order_of_their_numbers_keep_their_values(topic):
+    transfer = message_type("Transfer", payer="string", payee="string")
+    transfer["field"].reverse()
+    prefix = topic.register(FileDescriptorProto(syntax="proto3", message_type=[transfer]), "PROTOBUF")
+    (found,) = topic.outcomes(prefix + b"\0", [b"\x0a\x04from\x12\x02to"])
+    assert list(found.items()) == [("payee", "to"), ("payer", "from")]
+
+
+def test_the_last_member_of_a_oneof_is_its_value(topic):
+    inner = message_type("N", x="oneof int32", y="oneof int32")
+    messages = Messages(topic, inner, a="oneof int32", b="oneof string", m="oneof .M", many="repeated .N")
+    a, b, m = (messages.new(**each).SerializeToString() for each in ({"a": 1}, {"b": "x"}, {"m": {}}))
+    empty = {"a": None, "b": None, "m": None, "many": []}
+    assert messages.outcomes(a + b, a, b + a, m + a, b"\x22\x04\x10\x02\x08\x01") == [
+        empty | {"b": "x"},
+        *[empty | {"a": 1}] * 3,
+        empty | {"many": [{"x": 1, "y": None}]},
+    ]
+    assert "does not match its Protobuf schema" in messages.outcomes(a + b + b"\x1a\x01\x00")[0]
 
 
 def test_a_field_with_presence_is_null_if_absent(topic):

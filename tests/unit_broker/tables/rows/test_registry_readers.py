@@ -1,16 +1,12 @@
 """A record is bad only if the registry confirms that it has no such schema. Other failures make the table wait."""
 
 import socket
-import sys
 from types import SimpleNamespace
 
 import pytest
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.rows.converter import RowConverter
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from unit_broker.tables.rows.support import outcome, record_type, rows_of
-
-EMPTY_MESSAGE = FileDescriptorProto(syntax="proto3", message_type=[{"name": "M"}])
 
 
 @pytest.fixture
@@ -59,13 +55,6 @@ def test_a_server_that_responds_with_something_else_makes_the_table_wait(topic, 
 def test_without_a_registry_the_table_halts():
     with pytest.raises(HaltedError, match="--schema-registry"):
         rows_of(RowConverter("t", "by_schema_id", keeps_bad_records=True, registry=None), [b"\0\0\0\0\1\0"])
-
-
-def test_without_ptars_a_protobuf_table_halts(topic, monkeypatch):
-    monkeypatch.setitem(sys.modules, "ptars", None)
-    monkeypatch.delitem(sys.modules, "automq_broker.tables.rows.protobuf", raising=False)
-    with pytest.raises(HaltedError, match=r"ptars.*Python 3\.14"):
-        topic.rows([topic.register(EMPTY_MESSAGE, "PROTOBUF") + b"\0"])
 
 
 def test_an_unknown_id_is_bad_until_a_schema_gets_that_id(topic):
