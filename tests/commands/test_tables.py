@@ -18,8 +18,6 @@ from fakes.processes.child_process import ChildProcess, free_ports, wait_until
 from fakes.storage.lake import sqlite_lake
 from prometheus_client.parser import text_string_to_metric_families
 
-pytestmark = pytest.mark.thorough
-
 
 class Site:
     """One broker, one worker and their catalog."""
@@ -116,6 +114,7 @@ def test_only_committed_records_become_rows_and_the_lag_reaches_0(site):
     assert site.metric(tables.ROWS, "Page-Views.v1") == 2
 
 
+@pytest.mark.thorough
 def test_a_second_topic_with_the_same_table_name_halts_until_it_gets_another(site):
     site.create("a-b")
     produce(site.broker, "a-b", ["first"])
@@ -130,6 +129,7 @@ def test_a_second_topic_with_the_same_table_name_halts_until_it_gets_another(sit
     assert site.values("A.b", "other") == ["second"]
 
 
+@pytest.mark.thorough
 def test_records_that_do_not_fit_halt_a_table_until_they_are_tolerated(site):
     site.create("typed")
     produce(site.broker, "typed", ["a"])
@@ -150,28 +150,33 @@ def test_records_that_do_not_fit_halt_a_table_until_they_are_tolerated(site):
     assert "bad rows since the worker started: 2" in site.automq("tables", "status", "typed").out
 
 
+@pytest.mark.thorough
 def test_deleted_records_and_a_recreated_topic_halt_a_table_until_it_is_reset(site):
-    site.create("gaps")
-    produce(site.broker, "gaps", ["a"])
-    assert site.values("gaps") == ["a"]
+    """A halted table tries again every 30 s, so both tables are reset before the test waits for either."""
+    for topic in ("gaps", "recreated"):
+        site.create(topic)
+        produce(site.broker, topic, ["a"])
+    assert site.values("gaps") == site.values("recreated") == ["a"]
     site.set("gaps", tables.ENABLE, "false")
     site.wait_for(tables.HALTED, "gaps", None)
     site.status("gaps", "disabled")
     produce(site.broker, "gaps", ["lost", "b"])
     next(iter(site.admin.delete_records([TopicPartition("gaps", 0, 2)]).values())).result()
     site.set("gaps", tables.ENABLE, "true")
+
+    site.admin.delete_topics(["recreated"])["recreated"].result()
+    site.create("recreated")
+    produce(site.broker, "recreated", ["c", "d", "e", "f"])
+
     assert "offsets 1 to 1 of partition 0 were deleted" in site.status("gaps", "halted").reason
-    assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
+    assert "automq tables reset" in site.status("recreated", "halted").reason
+    for topic in ("gaps", "recreated"):
+        assert site.automq("tables", "reset", topic, "--yes", *site.catalog).code == 0
     assert site.values("gaps") == ["a", "b"]
-
-    site.admin.delete_topics(["gaps"])["gaps"].result()
-    site.create("gaps")
-    produce(site.broker, "gaps", ["c", "d", "e", "f"])
-    assert "automq tables reset" in site.status("gaps", "halted").reason
-    assert site.automq("tables", "reset", "gaps", "--yes", *site.catalog).code == 0
-    assert site.values("gaps") == ["a", "b", "c", "d", "e", "f"]
+    assert site.values("recreated") == ["a", "c", "d", "e", "f"]
 
 
+@pytest.mark.thorough
 def test_processes_restart_after_a_kill_or_new_credentials_and_sigterm_commits(site):
     site.create("slow", {tables.COMMIT_INTERVAL_MS: "300000"})
     produce(site.broker, "slow", ["a"])
@@ -198,6 +203,7 @@ def test_processes_restart_after_a_kill_or_new_credentials_and_sigterm_commits(s
     assert site.lake.offsets(("default", "slow")) == [(0, offset) for offset in range(4)]
 
 
+@pytest.mark.thorough
 def test_table_processes_die_with_the_supervisor(site):
     site.worker.terminate()
     site.create("last")
