@@ -1,13 +1,15 @@
 # AutoMQ for Kubernetes, in Python. `make` lists the targets.
-# A fresh machine needs Python 3.11 or newer and make; everything else is installed into .venv and .cache.
+# A fresh machine needs Python 3.11 to 3.14 and make; everything else is installed into .venv and .cache.
 
-PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 python3.11,\
-  $(shell $(p) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $(p))))
-NEEDS_PYTHON = test -n "$(PYTHON)" || { echo "make: no Python 3.11 or newer was found; set PYTHON=/path/to/python3" >&2; exit 1; }
+SUPPORTED = -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))' 2>/dev/null
+PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 python3.11,$(shell $(p) $(SUPPORTED) && echo $(p))))
+NEEDS_PYTHON = "$(PYTHON)" $(SUPPORTED) || { echo "make: Python 3.11 to 3.14 is needed; install one, or set PYTHON=/path/to/python3" >&2; exit 1; }
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 RUNS   := $(VENV)/.runs
+INSTALL = $(NEEDS_PYTHON); "$(PYTHON)" tools/install.py --editable $(VENV)
+LOCKED := pyproject.toml requirements.txt
 TYPED  := broker operator tools e2e
 
 .DEFAULT_GOAL := help
@@ -15,32 +17,43 @@ BUILDER ?= $(firstword $(foreach p,docker podman buildah,$(shell $(p) info >/dev
 TAG     := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 IMAGES   = BUILDER='$(BUILDER)' REGISTRY='$(REGISTRY)' PLATFORMS='$(PLATFORMS)' TAG='$(TAG)' tools/images.sh
 
-.PHONY: help setup run test test-all quick lowest differential sim chaos chaos-link chaos-tables soak lint fmt bench bench-cluster bench-scale bench-operator bench-tables e2e e2e-smoke docs docs-site images push push-charts kind clean
+.PHONY: help setup lock system-packages run test test-ci test-all quick lowest differential sim chaos chaos-link chaos-tables soak lint fmt bench bench-cluster bench-scale bench-operator bench-tables e2e e2e-smoke docs docs-site check-version images check-images push push-charts kind clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## create .venv and install the project with its test tools
 
-$(BIN)/python:
-	@$(NEEDS_PYTHON)
-	$(PYTHON) -m venv $(VENV)
-
-$(STAMP): pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,tables,dev]'
+$(STAMP): $(LOCKED)
+	@echo "Installing the project and its test tools into $(VENV); the first time this takes a few minutes."
+	@$(INSTALL) broker,operator,tables,dev
 	@touch $@
 
 # `make run` skips the test tools, which take most of the installation time.
-$(RUNS): pyproject.toml | $(BIN)/python
+$(RUNS): $(LOCKED)
 	@echo "Installing broker, operator and client commands; the first time this takes a minute or more."
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,clients]'
+	@$(INSTALL) broker,operator,clients
 	@touch $@
+
+$(VENV)/.e2e $(VENV)/.docs: $(VENV)/.%: $(LOCKED)
+	@$(INSTALL) $*
+	@touch $@
+
+lock: ## write requirements.txt after a change of pyproject.toml (ARGS=--upgrade takes the newest versions)
+	@$(NEEDS_PYTHON); "$(PYTHON)" tools/install.py --only-dependencies .cache/lock lock
+	@tools/lock.sh .cache/lock/bin/uv $(ARGS)
+
+system-packages: ## install the Debian or Ubuntu packages of the other clients, Prometheus and Chromium (needs sudo)
+	@.ci/packages
 
 run: $(if $(wildcard $(STAMP)),$(STAMP),$(RUNS)) ## start three brokers on 127.0.0.1:9092 to 9094 with their data in ./data
 	@exec $(BIN)/automq up --data ./data
 
-test: $(STAMP) ## run every kind of test and print the time per suite (ARGS="clients" runs one suite)
+test: $(STAMP) ## run the unit, process and client tests, and print the time per suite (ARGS="clients" runs one suite)
 	@$(BIN)/python tools/run_tests.py --part test $(ARGS)
+
+test-ci: $(STAMP) ## run the fixed selection of long tests that CI adds to `make test`
+	@$(BIN)/python tools/run_tests.py --part ci $(ARGS)
 
 test-all: $(STAMP) ## run all tests, including more seeds, mutants, kill loops, chaos and the comparison with Kafka
 	@$(BIN)/python tools/run_tests.py $(ARGS)
@@ -50,7 +63,7 @@ quick: $(STAMP) ## run the fast tests, for every change
 
 lowest: ## test with the lowest versions of all dependencies that pyproject.toml allows
 	@$(NEEDS_PYTHON)
-	@$(PYTHON) tools/test_lowest.py
+	@"$(PYTHON)" tools/test_lowest.py
 
 lint: $(STAMP) ## run ruff, strict mypy and the import checks, and compare generated files
 	$(BIN)/ruff check .
@@ -97,8 +110,7 @@ bench-tables: $(STAMP) ## measure the table worker's CPU, memory, commit time an
 bench-cluster: $(STAMP) ## measure partition moves, shutdowns, crashes and takeovers (ARGS as for bench)
 	@PYTHONPATH=tests $(BIN)/python -m bench.run --cluster $(ARGS)
 
-e2e: $(STAMP) ## run the end-to-end tests on the cluster of KUBECONFIG, on kind, or on four local nodes (needs root; ARGS for pytest)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[broker,operator,tables,dev,e2e]'
+e2e: $(STAMP) $(VENV)/.e2e ## run the end-to-end tests on the cluster of KUBECONFIG, on kind, or on four local nodes (needs root; ARGS for pytest)
 	@$(BIN)/python -m e2e
 	@$(BIN)/python -m pytest --timeout=900 e2e $(ARGS)
 
@@ -108,17 +120,22 @@ e2e-smoke: $(STAMP) ## run the short end-to-end tests: install, scale, and failo
 docs: $(STAMP) ## regenerate the generated files and reference pages
 	@$(BIN)/python tools/check_generated.py --write
 
-docs-site: | $(BIN)/python ## build the manual as a searchable site in build/site; fails on a broken link
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -e '.[docs]'
+docs-site: $(VENV)/.docs ## build the manual as a searchable site in build/site; fails on a broken link
 	@$(BIN)/python tools/build_site.py
+
+check-version: ## check that RELEASE=vX.Y.Z is the version in pyproject.toml
+	@test "$(RELEASE)" = "v$(TAG)" || { echo "make: the release is $(RELEASE), but pyproject.toml has version $(TAG)" >&2; exit 1; }
 
 images: ## build the three images; with REGISTRY=... for PLATFORMS=linux/amd64,linux/arm64 (ARGS="--build-arg ..." for the builder)
 	@$(IMAGES) build $(ARGS)
 
-push: | $(filter images,$(MAKECMDGOALS)) ## push the images to REGISTRY=... and print the helm install command
+check-images: | $(filter images,$(MAKECMDGOALS)) ## start each image that `make images` built, and use it once
+	@$(IMAGES) check
+
+push: | $(filter images check-images,$(MAKECMDGOALS)) ## push the images to REGISTRY=... and print the helm install command
 	@PUSH_ARGS='$(PUSH_ARGS)' $(IMAGES) push
 
-push-charts: ## push both charts to REGISTRY=..., with that registry as the default for the images (HELM_ARGS for helm push)
+push-charts: | $(filter push,$(MAKECMDGOALS)) ## push both charts to REGISTRY=..., with that registry as the default for the images (HELM_ARGS for helm push)
 	@REGISTRY='$(REGISTRY)' tools/push_charts.sh $(HELM_ARGS)
 
 kind: ## build the images and start a cluster on kind; needs Docker, kind, kubectl and Helm (ARGS as for images)

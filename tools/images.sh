@@ -1,7 +1,8 @@
 #!/bin/sh
-# Builds or pushes the images of the broker, the operator and the table worker. `make images` and `make push` run it.
+# Builds, checks or pushes the images of the broker, the operator and the table worker, for `make images check-images push`.
 #
 #   tools/images.sh build [OPTIONS OF THE BUILDER]
+#   tools/images.sh check
 #   tools/images.sh push
 #
 # BUILDER    docker, podman or buildah
@@ -63,6 +64,27 @@ build_for_registry() {
   done
 }
 
+# Runs tools/check_image.py in image $2, which contains program $1.
+check_image() {
+  if [ "$(basename "$BUILDER")" = buildah ]; then
+    container=$("$BUILDER" from --pull-never "$2")
+    status=0
+    "$BUILDER" run "$container" python - "$1" <tools/check_image.py || status=$?
+    "$BUILDER" rm "$container" >/dev/null
+    return $status
+  fi
+  "$BUILDER" run --rm --interactive --pull never --network none --read-only --tmpfs /tmp --cap-drop ALL \
+    --entrypoint python "$2" - "$1" <tools/check_image.py
+}
+
+check_all() {
+  for name in $NAMES; do
+    images=docker.io/automq/$name:$TAG
+    [ -z "$REGISTRY" ] || images=$(for platform in $platforms; do platform_image "$name" "$platform"; done)
+    for image in $images; do check_image "$name" "$image" || fail "$image does not work"; done
+  done
+}
+
 # Pushes the platforms of image $1 and the list that joins them.
 # shellcheck disable=SC2086 # PUSH_ARGS is a list of options.
 push_image() {
@@ -95,7 +117,7 @@ print_install() {
 action=$1
 shift
 REGISTRY=${REGISTRY%/}
-[ "$action" = build ] || [ -n "$REGISTRY" ] || fail "name your registry: make images push REGISTRY=registry.example"
+[ "$action" != push ] || [ -n "$REGISTRY" ] || fail "name your registry: make images push REGISTRY=registry.example"
 if [ -n "$REGISTRY" ]; then
   case $REGISTRY in *://*) fail "write REGISTRY without a scheme: ${REGISTRY#*://}" ;; esac
   # Docker and containerd read any other first component as an account on Docker Hub.
@@ -111,6 +133,8 @@ platforms=$(echo "$PLATFORMS" | tr , ' ')
 if [ "$action" = push ]; then
   for each in $NAMES; do push_image "$each"; done
   print_install
+elif [ "$action" = check ]; then
+  check_all
 elif [ -n "$REGISTRY" ]; then
   build_for_registry "$@"
 else

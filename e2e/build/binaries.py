@@ -1,6 +1,6 @@
 """Builds programs from the Go modules in this folder, and caches them by a hash of their inputs.
 
-Kubernetes takes longest to compile, so a machine with micromamba uses conda-forge's build instead.
+A machine with micromamba takes Kubernetes and Helm from conda-forge instead. Its etcd and CoreDNS are years too old.
 """
 
 import os
@@ -66,7 +66,7 @@ MODULES = (
     Module(
         name="attacher", programs={"csi-attacher": "github.com/kubernetes-csi/external-attacher/v4/cmd/csi-attacher"}
     ),
-    Module(name="helm", programs={"helm": "helm.sh/helm/v3/cmd/helm"}),
+    Module(name="helm", programs={"helm": "helm.sh/helm/v3/cmd/helm"}, conda_packages=("kubernetes-helm=3.19.0",)),
     Module(name="helm4", programs={"helm": "helm.sh/helm/v4/cmd/helm"}, conda_packages=("kubernetes-helm=4.2.0",)),
     Module(name="kind", programs={"kind": "sigs.k8s.io/kind"}),
     Module(name="sanity", programs={"csi-sanity": "github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity"}),

@@ -48,7 +48,9 @@ def check() -> None:
 def _reasons() -> list[str]:
     reasons = []
     if shutil.which("go") is None:
-        reasons.append("no Go, which builds Kubernetes: 1.26 or newer from https://go.dev/dl")
+        reasons.append("no Go, which builds etcd and CoreDNS: 1.26 or newer from https://go.dev/dl")
+    if shutil.which("micromamba") is None:
+        reasons.append("no micromamba, which installs the images' Python and Kubernetes from conda-forge")
     if os.geteuid() != 0:
         reasons.append("it makes namespaces, control groups and loop devices: root is needed")
     if not Path("/dev/loop-control").exists():

@@ -17,17 +17,19 @@ from e2e.cluster.node_files import PAUSE_IMAGE
 from e2e.images import buildah
 from e2e.support.paths import CACHE, ROOT
 from e2e.support.progress import say, step
+from tools.install import LOCK, requirements
 
 HERE = Path(__file__).resolve().parent
 SUITE = "bookworm"
-PYTHON_VERSION = "3.11"
-"""The Python version of the Debian suite."""
+PYTHON_VERSION = "3.14"
+"""The Python version of the Dockerfiles' base image. The Debian suite has an older one, so it comes from conda-forge."""
 MIRROR = "http://deb.debian.org/debian"
-BASE_PACKAGES = ("python3", "python3-venv", "ca-certificates")
+BASE_PACKAGES = ("ca-certificates",)
 TOOLS_PACKAGES = ("kcat", "curl", "procps", "iproute2")
 CACHE_OF_IMAGES = CACHE / "images"
 EXTRAS = {"broker": "broker,clients", "operator": "operator", "tables": "broker,tables"}
 """The extras of pyproject.toml that each of the product's images installs."""
+_BUILD_INPUTS = ("pyproject.toml", "requirements.txt", "tools/install.py", "README.md", "LICENSE")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,7 +99,7 @@ def _dockerfile(name: str) -> Path:
 
 def described(name: str) -> Image:
     """Return one of the product's images, whether it is built or not."""
-    content = [_dockerfile(name), *(ROOT / file for file in ("pyproject.toml", "README.md", "LICENSE"))]
+    content = [_dockerfile(name), *(ROOT / file for file in _BUILD_INPUTS)]
     content += [path for part in ("broker", "operator") for path in (ROOT / part).rglob("*") if _is_source(path)]
     return _image(name, digest(ROOT, content, _digest_of_base(BASE_PACKAGES)))
 
@@ -134,9 +136,11 @@ def _from_dockerfile(name: str) -> Image:
     with building(image.archive.parent, f"the {name} image from {_dockerfile(name).name}") as folder:
         if folder:
             options = [f"--build-arg=BASE_IMAGE={_base()}", f"--volume={wheels(name)}:/wheels:ro"]
+            options.append("--layers")  # the dependencies are installed again only when requirements.txt changes
             offline = ["--build-arg=PIP_NO_INDEX=1", "--build-arg=PIP_FIND_LINKS=/wheels"]
             say(buildah.buildah("build", *options, *offline, *build_options(name), "--tag", image.name, ROOT))
             buildah.save(image.name, folder / image.archive.name)
+            buildah.buildah("tag", image.name, f"automq.e2e/{name}:layers")  # keeps the layers for the next build
             buildah.buildah("rmi", image.name)
     return image
 
@@ -144,21 +148,17 @@ def _from_dockerfile(name: str) -> Image:
 def wheels(name: str) -> Path:
     """Download the wheels that this image installs, because the build itself has no network."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    wanted = [
-        *project["build-system"]["requires"],
-        *project["project"]["dependencies"],
-        *(each for extra in EXTRAS[name].split(",") for each in project["project"]["optional-dependencies"][extra]),
-    ]
-    target = CACHE / "wheels" / digest(ROOT, [], PYTHON_VERSION, *wanted)
+    wanted = [*project["dependency-groups"]["install"], *requirements(EXTRAS[name].split(","))]
+    target = CACHE / "wheels" / digest(ROOT, [LOCK], PYTHON_VERSION, *wanted)
     with building(target, f"the wheels of the {name} image") as folder:
         if folder:
             pip = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", f"--dest={folder}"]
-            subprocess.run([*pip, f"--python-version={PYTHON_VERSION}", *wanted], check=True)
+            subprocess.run([*pip, f"--python-version={PYTHON_VERSION}", f"--constraint={LOCK}", *wanted], check=True)
     return target
 
 
 def _base() -> str:
-    """The base image's name in buildah's storage: Debian with Python, as slim as its packages allow."""
+    """The base image's name in buildah's storage: a minimal Debian with Python."""
     name = f"automq.e2e/base:{_digest_of_base(BASE_PACKAGES)}"
     if not buildah.has(name):
         with step("building the base image"), TemporaryDirectory(dir=CACHE) as folder:
@@ -175,9 +175,19 @@ def _debian(root: Path, name: str, packages: tuple[str, ...]) -> None:
     for waste in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "dev"):
         shutil.rmtree(root / waste, ignore_errors=True)
         (root / waste).mkdir(parents=True, exist_ok=True)
-    (root / "usr/bin/python").symlink_to("python3")
+    _add_python(root)
     buildah.from_folder(root, name, configuration=["--cmd", "python", "--env", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"])
     shutil.rmtree(root)
+
+
+def _add_python(root: Path) -> None:
+    """Install conda-forge's Python into an image's root folder, as `python` and `python3`."""
+    with TemporaryDirectory(dir=CACHE) as downloads:
+        options = [f"--root-prefix={downloads}", f"--prefix={root}/opt/python", "--relocate-prefix=/opt/python"]
+        source = ["--override-channels", "--channel=conda-forge", f"python={PYTHON_VERSION}"]
+        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--no-pyc", *options, *source], check=True)
+    for name in ("python", "python3"):
+        (root / "usr/bin" / name).symlink_to("/opt/python/bin/python")
 
 
 def _image(name: str, *tags: str) -> Image:
@@ -187,7 +197,7 @@ def _image(name: str, *tags: str) -> Image:
 
 
 def _digest_of_base(packages: tuple[str, ...]) -> str:
-    return digest(HERE, [], SUITE, *packages)
+    return digest(HERE, [], SUITE, PYTHON_VERSION, *packages)
 
 
 def _mirror() -> str:

@@ -13,6 +13,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+SCRIPTS = ("tools/images.sh", "tools/kind.sh", "tools/check_image.py")
 SOURCES = {
     "broker": "Dockerfile.broker",
     "operator": "Dockerfile.operator",
@@ -25,7 +26,7 @@ def make(tmp_path):
     """make(ARGUMENTS): the finished process, and the commands that it ran."""
     checkout, programs, log = tmp_path / "a checkout", tmp_path / "bin", tmp_path / "log"
     shutil.copytree(ROOT / "examples" / "kind", checkout / "examples" / "kind")
-    for name in ("Makefile", "pyproject.toml", "charts/automq-operator/Chart.yaml", "tools/images.sh", "tools/kind.sh"):
+    for name in ("Makefile", "pyproject.toml", "charts/automq-operator/Chart.yaml", *SCRIPTS):
         (checkout / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, checkout / name)
     programs.mkdir()
@@ -101,3 +102,11 @@ def test_kind_gets_the_images_that_were_built_and_no_other_cluster_is_touched(ma
         f"kind load docker-image --name automq {' '.join(f'automq/{name}:{VERSION}' for name in SOURCES)}"
     )
     assert "automq consume demo" in commands[-1]
+
+
+def test_a_release_starts_every_image_before_it_pushes_any(make) -> None:
+    done, commands = make("-j3", "push", "check-images", "images", "REGISTRY=registry.example")
+    assert done.returncode == 0, done.stderr
+    verbs = [each.split()[1] for each in commands]
+    assert verbs[:13] == ["buildx"] * 6 + ["run"] * 6 + ["push"]
+    assert f"--entrypoint python registry.example/automq/tables:{VERSION}-arm64 - tables" in commands[11]

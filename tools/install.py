@@ -1,0 +1,87 @@
+"""Install the project into a virtual environment, with the versions and hashes of requirements.txt.
+
+    python tools/install.py .venv broker,operator --editable
+
+The Makefile and the Dockerfiles run this script. It needs only the standard library, and it creates the environment
+again if that is missing or broken.
+"""
+
+import argparse
+import importlib.util
+import re
+import subprocess
+import sys
+import tempfile
+import tomllib
+import venv
+from collections.abc import Sequence
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+LOCK = ROOT / "requirements.txt"
+_PIP_ENTRY = re.compile(r"^pip==(?:.*\\\n)*.*\n", re.MULTILINE)
+
+
+def requirements(extras: Sequence[str]) -> list[str]:
+    """Return the project's direct dependencies with these extras."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    return [*project["dependencies"], *(each for extra in extras for each in project["optional-dependencies"][extra])]
+
+
+def prepare(environment: Path) -> None:
+    """Create the environment unless it has a working pip, then install the pinned pip.
+
+    Only pip 26.2 and later take the hashes of unpinned requirements from a constraints file.
+    """
+    if not _has_pip(environment):
+        if importlib.util.find_spec("ensurepip") is None:
+            package = f"python{sys.version_info.major}.{sys.version_info.minor}-venv"
+            sys.exit(
+                f"{sys.executable} cannot create virtual environments. Run `sudo apt install {package}`, then try again."
+            )
+        if environment.exists() and any(environment.iterdir()) and not (environment / "pyvenv.cfg").exists():
+            sys.exit(f"{environment} is not a virtual environment. Remove it, or choose another directory.")
+        venv.create(environment, clear=True, symlinks=True, with_pip=True)
+    (entry,) = _PIP_ENTRY.findall(LOCK.read_text())
+    with tempfile.TemporaryDirectory() as directory:
+        (pinned := Path(directory, "pip.txt")).write_text(entry)
+        _pip_install(environment, "--requirement", str(pinned))
+
+
+def _has_pip(environment: Path) -> bool:
+    python = environment / "bin" / "python"
+    return (
+        python.exists()
+        and not subprocess.run([python, "-c", "import pip"], capture_output=True, check=False).returncode
+    )
+
+
+def _pip_install(environment: Path, *arguments: str) -> None:
+    """Run pip, and exit with its status if it fails. COST: compiling all modules at once would double the time."""
+    options = ["--quiet", "--disable-pip-version-check", "--no-compile", "--prefer-binary"]
+    command = [str(environment / "bin" / "python"), "-m", "pip", "install", *options, *arguments]
+    if status := subprocess.run(command, cwd=ROOT, check=False).returncode:
+        sys.exit(status)
+
+
+def main() -> None:
+    """Run the command line."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("environment", type=Path, help="the directory of the virtual environment")
+    parser.add_argument("extras", help="comma-separated extras of pyproject.toml")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--editable", action="store_true", help="run the project from this checkout")
+    kind.add_argument("--only-dependencies", action="store_true", help="do not install the project itself")
+    arguments = parser.parse_args()
+    environment = arguments.environment.absolute()
+    prepare(environment)
+    # The relative name works in a checkout whose path contains spaces, at which pip would split a build constraint.
+    locked = ["--constraint", LOCK.name, "--build-constraint", LOCK.name]
+    _pip_install(environment, "--require-hashes", *locked, *requirements(arguments.extras.split(",")))
+    if not arguments.only_dependencies:
+        editable = ["--editable"] if arguments.editable else []
+        _pip_install(environment, "--no-deps", "--build-constraint", LOCK.name, *editable, ".")
+
+
+if __name__ == "__main__":
+    main()
