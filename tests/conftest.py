@@ -6,8 +6,8 @@ new examples instead.
 
 import gc
 import logging
+import math
 import os
-import random
 import zlib
 from collections import defaultdict
 from collections.abc import Generator, Iterator
@@ -19,6 +19,14 @@ from hypothesis import settings
 settings.register_profile("same", derandomize=True)
 settings.register_profile("explore", derandomize=False, print_blob=True)
 settings.load_profile("explore" if os.environ.get("TEST_EXPLORE") else "same")
+
+_CPU_BEFORE = pytest.StashKey[float]()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Plain `pytest` runs the tests of `make quick`. With a path or `-m`, it runs what those select."""
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS and not config.option.markexpr:
+        config.option.markexpr = "not slow and not clients and not thorough"
 
 
 def pytest_sessionstart() -> None:
@@ -32,35 +40,38 @@ def pytest_collection() -> None:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark all but n cases of a `sampled(n)` test as thorough, before pytest selects by markers.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Divide the cases of each `sampled(n, ci=m)` test, before pytest selects by markers.
 
-    A checksum of the case's id picks the sample. It is the same in every run, and does not follow the parameters' order.
-    With TEST_SAMPLE_SEED, only a third of the other cases run, and that seed picks them.
+    `make test` runs n cases, CI runs m more (by default a third of the others), and the rest are nightly. A checksum of
+    the case's id decides, so the selection is the same for every commit and does not follow the parameters' order.
     """
-    seed, left_out = os.environ.get("TEST_SAMPLE_SEED"), set()
-    cases: defaultdict[tuple[str, int], list[pytest.Item]] = defaultdict(list)
+    cases: defaultdict[tuple[str, int, int | None], list[pytest.Item]] = defaultdict(list)
     for item in items:
         if (marker := item.get_closest_marker("sampled")) and not item.get_closest_marker("thorough"):
-            cases[item.nodeid.partition("[")[0], marker.args[0]].append(item)
-    for (_, count), found in cases.items():
+            cases[item.nodeid.partition("[")[0], marker.args[0], marker.kwargs.get("ci")].append(item)
+    for (_, count, in_ci), found in cases.items():
         others = sorted(found, key=lambda item: zlib.crc32(item.name.partition("[")[2].encode()))[count:]
         for item in others:
             item.add_marker(pytest.mark.thorough)
-        if seed:
-            left_out.update(random.Random(seed).sample(others, len(others) * 2 // 3))
-    config.hook.pytest_deselected(items=list(left_out))
-    items[:] = [item for item in items if item not in left_out]
+        for item in others[math.ceil(len(others) / 3) if in_ci is None else in_ci :]:
+            item.add_marker(pytest.mark.nightly)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    """Record the CPU time of a test and of the child processes that it waited for, as a property in the JUnit report."""
-    before = sum(os.times()[:4])
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    """Note the CPU time before the test's fixtures."""
+    item.stash[_CPU_BEFORE] = sum(os.times()[:4])
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    """Record the CPU time of a test, its fixtures and the child processes that ended, as a property in the JUnit report."""
     try:
         return (yield)
     finally:
-        item.user_properties.append(("cpu_seconds", round(sum(os.times()[:4]) - before, 2)))
+        item.user_properties.append(("cpu_seconds", round(sum(os.times()[:4]) - item.stash[_CPU_BEFORE], 2)))
 
 
 def pytest_collection_finish() -> None:

@@ -1,8 +1,9 @@
 """Run the test suites of tests/budget.toml in parallel and compare their duration with the budget.
 
-    python tools/run_tests.py [--part quick|test|rest|all] [--cores N] [--costs N] [SUITE ...] [-- PYTEST ARGUMENTS]
+    python tools/run_tests.py [--part quick|test|ci|rest|all] [--cores N] [--costs N] [SUITE ...] [-- PYTEST ARGUMENTS]
 
-`test` leaves out the tests marked thorough, `rest` runs only those, and `all` runs both.
+`test` leaves out the tests marked thorough, `rest` runs only those, and `all` runs both. `ci` is `rest` without the tests
+marked nightly. The run ends by naming what it skipped, and writes each test's CPU time to build/test-costs.
 
 Each suite is a separate pytest process, so its servers, ports and memory end with it. A suite starts as soon as the cores
 that it needs are free, and its output is printed in one piece when it ends. While suites mostly wait for their servers, one
@@ -27,7 +28,7 @@ import tempfile
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -35,8 +36,15 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 BUDGET = ROOT / "tests" / "budget.toml"
+COSTS = ROOT / "build" / "test-costs"
 MOST_RUN_AGAIN = 3
-PARTS = {"quick": "not slow and not clients and not thorough", "test": "not thorough", "rest": "thorough", "all": ""}
+PARTS = {
+    "quick": "not slow and not clients and not thorough",
+    "test": "not thorough",
+    "ci": "thorough and not nightly",
+    "rest": "thorough",
+    "all": "",
+}
 """The pytest marker expression of each part."""
 
 _HAS_REST = re.compile(r"\bmark\.(thorough|sampled)\b")
@@ -78,7 +86,7 @@ class Suite:
         """Pytest's arguments for this part of the suite; empty if the suite has none of it."""
         if part == "quick" and not self.is_quick:
             return []
-        if part == "rest":  # avoids collecting whole suites for a few tests
+        if part in ("ci", "rest"):  # avoids collecting whole suites for a few tests
             paths = [str(file.relative_to(ROOT)) for file in self.files() if _HAS_REST.search(file.read_text())]
         else:
             paths = [*self.paths, *(f"--ignore={path}" for path in self.without)] if self.files() else []
@@ -93,10 +101,16 @@ class Report:
     seconds: float
     cpu_seconds: float
     tests: int = 0
-    skipped: int = 0
+    skips: tuple[tuple[str, str], ...] = ()
+    """The reason and the module of each skipped test."""
     failed: tuple[str, ...] = ()
     costs: Counter[str] = field(default_factory=Counter)
     """CPU milliseconds per test function, summed over its cases."""
+
+    @property
+    def skipped(self) -> int:
+        """The number of skipped tests."""
+        return len(self.skips)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -272,13 +286,20 @@ def _read(report: Path, exit_code: int, seconds: float, cpu_seconds: float) -> R
     failed = [case for case in cases if case.find("failure") is not None or case.find("error") is not None]
     # A failing test and its failing fixture teardown are two cases with the same name.
     names = tuple(dict.fromkeys(f"{case.get('classname')}::{case.get('name')}" for case in failed))
-    skipped = sum(case.find("skipped") is not None for case in cases)
+    skips = tuple(_skip(case, skipped) for case in cases for skipped in case.iterfind("skipped"))
     costs: Counter[str] = Counter()
     for case in cases:
         for cost in case.iterfind("properties/property[@name='cpu_seconds']"):
             function = case.get("name", "").partition("[")[0]
             costs[f"{case.get('classname')}::{function}"] += round(float(cost.get("value", 0)) * 1000)
-    return Report(exit_code, seconds, cpu_seconds, len(cases), skipped, names, costs)
+    return Report(exit_code, seconds, cpu_seconds, len(cases), skips, names, costs)
+
+
+def _skip(case: ElementTree.Element, skipped: ElementTree.Element) -> tuple[str, str]:
+    """Return the reason and the module of a skipped test. A whole skipped module has no class name, and its reason as text."""
+    if module := case.get("classname"):
+        return skipped.get("message", ""), module
+    return skipped.text or "", case.get("name", "")
 
 
 def _test_files(path: Path) -> list[Path]:
@@ -332,6 +353,29 @@ def print_table(results: Sequence[Result], minutes: float, budget: float) -> Non
     sys.stdout.flush()
 
 
+def print_skipped(results: Sequence[Result], not_run: Sequence[Suite], part: str) -> None:
+    """Print each reason for which tests were skipped, with their modules, and the tests that this part leaves out."""
+    modules: defaultdict[str, list[str]] = defaultdict(list)
+    for result in results:
+        for reason, module in result.first.skips:
+            modules[reason].append(module.rpartition(".")[2])
+    print()
+    for reason, found in sorted(modules.items(), key=lambda each: -len(each[1])):
+        print(f"Skipped {len(found)} in {', '.join(sorted(set(found)))}: {reason}")
+    if not modules:
+        print("No selected test was skipped.")
+    if part in ("quick", "test"):
+        suites = f", among them the whole suites {', '.join(suite.name for suite in not_run)}" if not_run else ""
+        print(f"Left out to save time: the long tests{suites}. `make test-all` runs them.")
+
+
+def write_costs(costs: Counter[str], part: str) -> None:
+    """Write the CPU seconds of each test function, the most expensive first."""
+    COSTS.mkdir(parents=True, exist_ok=True)
+    path = COSTS / f"{part}-python{sys.version_info.major}.{sys.version_info.minor}.tsv"
+    path.write_text("".join(f"{cost_ms / 1000:.2f}\t{name}\n" for name, cost_ms in costs.most_common()))
+
+
 def main() -> int:
     """Run the command line.
 
@@ -365,9 +409,13 @@ def main() -> int:
         except KeyboardInterrupt:
             return 130
     minutes = (time.monotonic() - start) / 60
-    for name, cost_ms in sum((result.first.costs for result in results), Counter[str]()).most_common(arguments.costs):
+    costs = sum((result.first.costs for result in results), Counter[str]())
+    write_costs(costs, arguments.part)
+    for name, cost_ms in costs.most_common(arguments.costs):
         print(f"{cost_ms / 1000:7.2f} s  {name}")
     print_table(results, minutes, budget)
+    ran = [result.suite for result in results if result.first.tests or result.exit_code]
+    print_skipped(results, [suite for suite in wanted if suite not in ran], arguments.part)
     has_failed = any(result.exit_code for result in results)
     return 1 if has_failed or (minutes > budget and os.environ.get("CI") == "true") else 0
 

@@ -1,4 +1,4 @@
-# Publishes the images and charts of a tag such as v0.2.0 to the GitHub Container Registry of the repository's owner.
+# Tests a tag such as v0.3.0, then publishes its images and charts to the GitHub Container Registry of the repository's owner.
 name: Release
 
 on:
@@ -11,9 +11,33 @@ permissions:
 concurrency: release-${{ github.ref }}
 
 jobs:
-  publish:
+  check:
+    name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 180
+    strategy:
+      matrix:
+        include:
+          - {name: Version and lint, python: "3.14", targets: check-version lint}
+          - {name: Tests on Python 3.11, python: "3.11", targets: test}
+          - {name: All tests on Python 3.14, python: "3.14", targets: test-all}
+          - {name: End to end on kind, python: "3.14", targets: e2e}
+    env:
+      AUTOMQ_E2E_PLATFORM: kind
+      RELEASE: ${{ github.ref_name }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          python: ${{ matrix.python }}
+      - run: make ${{ matrix.targets }}
+
+  publish:
+    needs: check
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
     permissions:
       contents: read
       packages: write
@@ -21,15 +45,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-
-      - name: Check that the tag, the package and the charts have the same version
-        run: |
-          version=$(python3 -c 'import tomllib; print(tomllib.load(open("pyproject.toml", "rb"))["project"]["version"])')
-          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
-            echo "::error::The tag is $GITHUB_REF_NAME, but pyproject.toml has version $version."
-            exit 1
-          fi
-          python3 tools/generate_versions.py --check
 
       - uses: docker/setup-qemu-action@v3
         with:
@@ -39,17 +54,15 @@ jobs:
         with:
           version: v4.2.0
 
-      - name: Log in to the registry
-        env:
-          TOKEN: ${{ secrets.GITHUB_TOKEN }}
-        run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          # Image names are lower case; an owner's name need not be.
-          echo "REGISTRY=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" >>"$GITHUB_ENV"
+      # Helm also uses Docker's credentials.
+      - uses: docker/login-action@v3
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ secrets.GITHUB_TOKEN }}
 
-      - name: Build and push the images
-        run: make images push ARGS="--label org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-
-      - name: Push the charts
-        run: make push-charts
+      # Image names are lower case, and an owner's name need not be.
+      - name: Build and start each image, then push the images and the charts
+        run: >-
+          make images check-images push push-charts REGISTRY="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}"
+          ARGS="--label org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"

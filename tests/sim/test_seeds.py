@@ -2,7 +2,6 @@
 
 import pytest
 
-from sim.allowance import Allowance
 from sim.command import run_many
 from sim.report import failure_of
 
@@ -10,19 +9,17 @@ SEEDS = range(1, 201)
 FIRST = 1
 CHUNK = 25
 MINUTES = 0.5
-LATER = (pytest.param(SEEDS[at : at + CHUNK], marks=pytest.mark.thorough) for at in range(FIRST, len(SEEDS), CHUNK))
-
-
-@pytest.fixture(scope="module")
-def allowance() -> Allowance:
-    return Allowance(always=25)
+_CI, *_NIGHTLY = (SEEDS[at : at + CHUNK] for at in range(FIRST, len(SEEDS), CHUNK))
+LATER = [
+    pytest.param(_CI, marks=pytest.mark.thorough),
+    *(pytest.param(seeds, marks=(pytest.mark.thorough, pytest.mark.nightly)) for seeds in _NIGHTLY),
+]
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seeds", [SEEDS[:FIRST], *LATER], ids=lambda seeds: str(seeds.start))
-def test_invariants_hold_under_all_faults(seeds: range, allowance: Allowance) -> None:
-    allowance.skip_if_spent(seeds)
+def test_invariants_hold_under_all_faults(seeds: range) -> None:
     # Use one process, because the cluster seeds run at the same time.
     failures = [
         "\n".join(failure_of(outcome)) for outcome in run_many(seeds, MINUTES, jobs=1) if outcome.violation is not None

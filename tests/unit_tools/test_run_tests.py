@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BUDGET = """
 [minutes]
 test = 5
+ci = 5
 rest = 5
 all = 5
 [suite.right]
@@ -99,7 +101,7 @@ def test_the_rest_is_what_the_short_run_leaves_out(project: Path) -> None:
     code, lines = run(project, "--part", "rest")
     assert code == 0
     assert any(line.startswith("1 passed, 1 deselected") for line in lines)
-    assert [line.split()[0] for line in lines[-2:]] == ["right", "all"]
+    assert [line.split()[0] for line in lines[-4:-2]] == ["right", "all"]
 
 
 def test_a_suite_that_fills_shares_the_core_of_one_that_waits_at_a_lower_priority(project: Path) -> None:
@@ -133,15 +135,55 @@ def test_a_test_file_of_no_suite_fails_the_run(project: Path) -> None:
     assert run(project, "right")[0] == 1
 
 
-def test_the_two_parts_run_each_case_of_a_sampled_test_once_and_report_its_cpu_time(project: Path) -> None:
+def with_our_settings(project: Path, source: str) -> None:
+    """Give the project this repository's conftest.py, and one test file."""
     shutil.copy(ROOT / "tests" / "conftest.py", project / "tests")
-    ini = f"[pytest]\nmarkers =\n thorough\n sampled\naddopts = -q\npythonpath = {ROOT / 'tests'}\n"
-    (project / "pytest.ini").write_text(ini)
-    (project / "tests" / "right" / "test_right.py").write_text(SAMPLED)
+    options = f"addopts = -q\npythonpath = {ROOT / 'tests'}\ntestpaths = tests/right\n"
+    (project / "pytest.ini").write_text(f"[pytest]\nmarkers =\n thorough\n nightly\n sampled\n{options}")
+    (project / "tests" / "right" / "test_right.py").write_text(source)
+
+
+def test_the_parts_divide_the_cases_of_a_sampled_test_and_report_its_cpu_time(project: Path) -> None:
+    with_our_settings(project, SAMPLED)
+    ran = project / "ran"
     _, lines = run(project, "--part", "test", "--costs", "1", "right")
-    sample = (project / "ran").read_text()
+    assert len(sample := ran.read_text()) == 2
     run(project, "--part", "rest", "right")
-    assert len(sample) == 2
-    assert sorted((project / "ran").read_text()) == list("abcde")
+    assert sorted(ran.read_text()) == list("abcde")
+    ran.unlink()
+    run(project, "--part", "ci", "right")
+    assert len(ran.read_text()) == 1
+    assert ran.read_text() not in sample
     (seconds,) = [line.split()[0] for line in lines if line.endswith(" s  tests.right.test_right::test_a")]
     assert float(seconds) >= 0.05
+    (costs,) = (project / "build" / "test-costs").glob("test-*.tsv")
+    assert costs.read_text() == f"{seconds}\ttests.right.test_right::test_a\n"
+
+
+def test_the_run_ends_with_what_it_skipped_and_why(project: Path) -> None:
+    skipping = "import pytest\n@pytest.mark.parametrize('n', [1, 2])\ndef test_a(n): pytest.skip('kcat is missing')\n"
+    (project / "tests" / "right" / "test_right.py").write_text(skipping)
+    (project / "tests" / "right" / "test_whole.py").write_text("import pytest\npytest.importorskip('no_such_client')\n")
+    (project / "tests" / "wrong" / "test_wrong.py").write_text(
+        "import pytest\n@pytest.mark.thorough\ndef test_b(): 1\n"
+    )
+    _, (*_, cases, module, long) = run(project, "--part", "test", "right", "wrong")
+    assert cases == "Skipped 2 in test_right: kcat is missing"
+    assert module.startswith("Skipped 1 in test_whole: ")
+    assert "no_such_client" in module
+    assert "the whole suites wrong. `make test-all` runs them." in long
+
+
+def test_plain_pytest_runs_the_quick_tests_and_a_named_file_runs_whole(project: Path) -> None:
+    with_our_settings(project, TESTS["right"])
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    for arguments, summary in (((), "1 passed, 1 deselected"), (("tests/right/test_right.py",), "2 passed")):
+        command = [sys.executable, "-m", "pytest", *arguments]
+        assert summary in subprocess.check_output(command, cwd=project, env=environment, text=True)
+
+
+def test_plain_pytest_collects_the_suites_of_make_quick() -> None:
+    suites = tomllib.loads((ROOT / "tests" / "budget.toml").read_text())["suite"].values()
+    quick = {path for suite in suites if suite.get("quick") for path in suite["paths"]}
+    collected = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]["testpaths"]
+    assert set(collected) == {path for path in quick if str(Path(path).parent) not in quick}

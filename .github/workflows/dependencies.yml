@@ -1,0 +1,35 @@
+# Proposes the newest Python packages once a week. Dependabot updates the other dependencies.
+name: Python dependencies
+
+on:
+  schedule:
+    - cron: "43 4 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  upgrade:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+      pull-requests: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: make lock ARGS=--upgrade
+      # GitHub starts no workflow for a pull request that this token opens, so a maintainer marks the draft as ready.
+      - uses: peter-evans/create-pull-request@v7
+        with:
+          branch: upgrade-python-packages
+          add-paths: requirements.txt
+          draft: always-true
+          commit-message: Upgrade the Python packages
+          title: Upgrade the Python packages
+          body: The result of `make lock ARGS=--upgrade`. Mark this pull request as ready for review to run the tests.
