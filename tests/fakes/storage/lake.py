@@ -7,6 +7,8 @@
 The REST catalog is SeaweedFS, which takes about five seconds to start. Share one, and give each test its own namespace.
 """
 
+import atexit
+import gc
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -19,6 +21,10 @@ import duckdb
 from automq_broker.tables.iceberg.catalog import TableName, open_catalog
 from automq_broker.tables.iceberg.settings import CatalogSettings
 from fakes.storage.seaweed import ACCESS_KEY, SECRET_KEY, SeaweedServer, seaweed
+
+# DuckDB releases its Python objects when its module is collected. If the tests' `gc.freeze` prevents that, a C++
+# destructor releases them after the interpreter has ended, and Python 3.14 aborts.
+atexit.register(gc.unfreeze)
 
 
 @dataclass(frozen=True, slots=True)
