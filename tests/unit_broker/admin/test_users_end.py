@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from contextlib import suppress
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -48,7 +48,7 @@ def test_a_lagging_broker_deletes_a_user_that_it_has_not_seen(world: MetaWorld) 
 def test_an_interrupted_deletion_is_completed_by_a_retry(world: MetaWorld, taken: int) -> None:
     port = CutOff(world)
     port.taken = taken
-    with suppress(Retry):
+    with pytest.raises(Retry) if taken < 5 else nullcontext():  # the deletion has five commands
         asyncio.run(user_actions.apply(GONE, port))
     assert asyncio.run(user_actions.apply(GONE, MetaPort(world))).owners == {}
     assert (is_user(world, "ann", "wonderland"), may_read(world, "ann")) == (False, False)

@@ -5,7 +5,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -206,7 +206,7 @@ def test_later_stops_ignore_the_wal_of_an_omitted_broker_confirmed_as_drained(
             monkeypatch.setattr(pages, "change", AsyncMock())
         fleet, platform = bench.up(pages)
         key = RecoveryKey(node_id=2, broker_epoch=2, volume="v")
-        with suppress(StepFailedError):
+        with nullcontext() if is_confirmed else pytest.raises(StepFailedError):
             await platform.act(ConfirmDrained(key=key, granted_epoch=3, reason="no partition is open"))
         assert [list(each.brokers) for each in (fleet, bench.up(pages)[0])] == [kept, kept]
 

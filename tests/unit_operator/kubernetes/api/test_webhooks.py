@@ -3,7 +3,6 @@
 import asyncio
 import re
 from collections.abc import Callable
-from contextlib import suppress
 
 import pytest
 from automq_operator import kube, names
@@ -136,10 +135,14 @@ def test_replaced_password_expires_on_time_while_its_secret_is_unwritable() -> N
 def refused(world: KubeWorld, reconciler: Reconciler, turns: int) -> None:
     """Reconcile while the status cannot be written."""
     world.api.denied = frozenset({("patch", "AutoMQCluster")})
+    refusals = 0
     for _ in range(turns):
-        with suppress(kube.ForbiddenError):
+        try:
             world.run(reconciler, 1, seconds=0.0)
+        except kube.ForbiddenError:
+            refusals += 1
         world.pass_time(5.0)
+    assert refusals, "the operator never tried to write the status"
     world.api.denied = frozenset()
 
 

@@ -196,7 +196,7 @@ def test_no_topic_is_deleted_if_the_role_is_deleted_just_before_the_event() -> N
     api = kafka.world.api
     api.forbidden, api.denied = frozenset({"Namespace"}), frozenset({("create", "Event")})
     api.before_create = lambda _: setattr(api, "forbidden", frozenset({"Namespace", "AutoMQCluster"}))
-    with suppress(kube.ForbiddenError):
+    with pytest.raises(kube.ForbiddenError):
         kafka.reconcile()
     assert kafka.topic("payments") is not None
 
@@ -239,16 +239,14 @@ def without_answers() -> Topics:
 def test_waiting_for_an_event_response_blocks_no_other_topic() -> None:
     kafka = without_answers()
     kafka.apply("refunds")
-    with suppress(kube.UnavailableError):
-        kafka.reconcile()
+    kafka.reconcile()
     assert None not in (kafka.topic("refunds"), kafka.topic("payments"))
 
 
 def test_outage_before_the_first_event_does_not_count_towards_the_wait() -> None:
     kafka = without_answers()
     kafka.world.api.now += 200
-    with suppress(kube.UnavailableError):
-        kafka.reconcile()
+    kafka.reconcile()
     assert kafka.topic("payments") is not None
 
 

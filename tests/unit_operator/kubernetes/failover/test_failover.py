@@ -95,10 +95,9 @@ def test_an_operator_that_is_killed_anywhere_is_continued_by_the_next_one(surviv
         watch(verb, kind, name)
 
     world.api.before_write = kill
-    try:
+    with pytest.raises(KilledError):
         world.run(reconciler, 40)
-    except KilledError:
-        world.api.before_write = watch
+    world.api.before_write = watch
     world.pass_time(5.0)
     until_recovered(world, world.operator())
     assert world.harmed == []

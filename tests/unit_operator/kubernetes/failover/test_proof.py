@@ -171,10 +171,9 @@ def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_o
         watch(verb, kind, name)
 
     world.api.before_write = kill
-    try:
+    with pytest.raises(KilledError):
         world.run(reconciler, 60)
-    except KilledError:
-        world.api.before_write = watch
+    world.api.before_write = watch
     world.pass_time(5.0)
     reconciler = world.operator()
     until_recovered(world, reconciler)
