@@ -19,6 +19,7 @@ from fakes.kubernetes.world import KubeWorld
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until
 from fakes.processes.prometheus_server import PrometheusServer, program
+from fakes.system import HAS_LOOPBACK_RANGE, needs_loopback_range
 from process.load import make_topic, produce, read_back
 
 VARIABLES = {
@@ -124,8 +125,9 @@ def use(broker: BrokerProcess) -> None:
     assert len(group.consume(100, 20)) == 100
     group.commit(asynchronous=False)
     group.close()
-    with socket.create_connection(("127.0.0.1", broker.port), source_address=("127.0.0.2", 0)) as peer:
-        assert peer.recv(1) == b""
+    if HAS_LOOPBACK_RANGE:
+        with socket.create_connection(("127.0.0.1", broker.port), source_address=("127.0.0.2", 0)) as peer:
+            assert peer.recv(1) == b""
 
 
 def filled(query: str) -> str:
@@ -134,6 +136,7 @@ def filled(query: str) -> str:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@needs_loopback_range  # for the panel of refused connections
 def test_every_panel_shows_something(page: Path, prometheus: PrometheusServer) -> None:
     empty = []
     for panel, query in queries(page):

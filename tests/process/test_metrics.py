@@ -15,6 +15,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
 from fakes.storage.faulty_s3 import SLOW_DOWN, faulty_s3
+from fakes.system import needs_loopback_range
 from process.load import make_topic, produce, read_back, watched
 from process.metrics_support import AFTER_A_DEATH, IN_CLUSTER
 
@@ -140,6 +141,7 @@ def exceed_quota(broker: BrokerProcess, moved: set[str]) -> None:
 
 
 @pytest.mark.thorough
+@needs_loopback_range
 def test_a_load_moves_every_metric_that_does_not_need_a_fault(tmp_path: Path) -> None:
     settings = {**SMALL, "max.connections.per.ip.overrides": "127.0.0.2:0", "s3.object.block.size": "65536"}
     broker = BrokerProcess(tmp_path, settings=settings)

@@ -9,6 +9,9 @@ from pathlib import Path
 import pytest
 from fakes.processes import forked
 from fakes.processes.broker_process import BrokerProcess
+from fakes.system import needs_linux
+
+pytestmark = needs_linux("forked commands")
 
 SMALL = {"s3.wal.capacity": str(64 << 20)}
 

@@ -27,6 +27,7 @@ from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
 from fakes.processes.forked import NOT_FORKED
 from fakes.protocol import hostile_requests
+from fakes.system import needs_proc
 
 pytestmark = pytest.mark.clients
 
@@ -289,6 +290,7 @@ def test_inconsistent_batches_are_refused_and_valid_ones_still_accepted(
 @pytest.mark.sampled(2)
 @pytest.mark.usefixtures("watched")
 @pytest.mark.parametrize("codec", [1, 2, 3, 4], ids=["gzip", "snappy", "lz4", "zstd"])
+@needs_proc  # for the peak of the broker's memory
 def test_compression_bombs_are_not_expanded(victim: BrokerProcess, world: World, codec: int) -> None:
     assert victim.process is not None
     bomb = hostile_requests.bomb(codec)

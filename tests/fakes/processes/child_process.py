@@ -167,6 +167,8 @@ class ChildProcess:
     def rss_bytes(self) -> int:
         """Resident memory now."""
         assert not isinstance(self._process, forked.ForkedProcess), "start it with forked.NOT_FORKED"
+        if not Path("/proc/self").exists():
+            return int(subprocess.check_output(["ps", "-o", "rss=", "-p", str(self.pid)])) * 1024
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * _PAGE_BYTES
 
     def rss_peak_bytes(self) -> int:

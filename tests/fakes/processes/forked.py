@@ -3,8 +3,8 @@
 Imports take four fifths of the processor time of a broker that lives for one test. A fork is a process like any other:
 it has its own pid, session, environment and streams, takes signals, and ends with an exit code.
 
-A new interpreter is started instead outside of pytest, with TEST_FORK=0 in the command's environment, and where that
-environment has variables of its own for the interpreter, such as PYTHONPATH.
+A new interpreter is started instead outside of pytest, on other systems than Linux, with TEST_FORK=0 in the command's
+environment, and where that environment has variables of its own for the interpreter, such as PYTHONPATH.
 """
 
 import itertools
@@ -205,7 +205,8 @@ def run(
 
 
 def _server_of(command: Sequence[str], environment: Mapping[str, str]) -> _Server | None:
-    return _servers[-1].of(command, environment) if _servers else None
+    # macOS has neither SOCK_SEQPACKET nor /proc, and its system libraries are not safe to use after a fork.
+    return _servers[-1].of(command, environment) if _servers and sys.platform == "linux" else None
 
 
 def _read_at_start(environment: Mapping[str, str]) -> dict[str, str]:

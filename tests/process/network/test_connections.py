@@ -1,7 +1,6 @@
 """Many, idle and non-reading clients: memory stays bounded and other clients are served."""
 
 import contextlib
-import resource
 import select
 import socket
 import struct
@@ -14,6 +13,7 @@ from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.brokers import cluster_processes
 from fakes.processes.child_process import wait_until
 from fakes.processes.forked import NOT_FORKED
+from fakes.system import open_files
 from process.load import make_topic, produce, read_back
 
 MIB = 1 << 20
@@ -22,12 +22,10 @@ API_VERSIONS = b"\x00\x00\x00\x0a" + b"\x00\x12\x00\x00" + b"\x00\x00\x00\x07" +
 
 
 @pytest.fixture(autouse=True)
-def open_files() -> Iterator[None]:
+def many_open_files() -> Iterator[None]:
     """Raise the test's open file limit for two thousand connections."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 8192), hard))
-    yield
-    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    with open_files(8192):
+        yield
 
 
 def started(directory: Path, **settings: str) -> BrokerProcess:

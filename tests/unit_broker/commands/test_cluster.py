@@ -32,6 +32,7 @@ from automq_broker.objects.keys import data_key
 from fakes.metadata.admin_api import TOKEN, serving
 from fakes.metadata.meta_world import MetaWorld
 from fakes.storage.memory_bucket import MemoryStore
+from fakes.system import needs_loopback_range
 
 
 class Ended(NamedTuple):
@@ -230,6 +231,7 @@ def test_a_rebalance_is_sent_to_the_controller_and_its_refusal_is_shown(shell: S
     assert (ended.code, ended.err) == (REFUSED, "automq: this broker is alone: there is nothing to balance\n")
 
 
+@needs_loopback_range
 def test_an_unlisted_controller_is_reached_at_its_host_with_the_listed_port(
     world: MetaWorld, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -8,8 +8,9 @@ import signal
 import socket
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import redirect_stdout
 from pathlib import Path
+from typing import TextIO
 
 import pytest
 from automq_broker.cli import REFUSED, USAGE, run
@@ -24,6 +25,7 @@ from automq_operator.platforms.local.processes import LockedProcess, find, spawn
 from automq_operator.report.screen import PlainReport
 from automq_operator.world import AdopterState, InstanceState
 from fakes.storage.volatile_disk import volatile_disk
+from fakes.system import needs_dev_full, needs_proc
 
 SLEEPER = [sys.executable, "-c", "print('asleep', flush=True); import time; time.sleep(600)"]
 
@@ -80,6 +82,7 @@ def test_a_second_process_under_the_same_lock_is_refused(tmp_path: Path) -> None
     scenario(body)
 
 
+@needs_dev_full
 def test_no_untracked_process_starts_on_a_full_disk(tmp_path: Path) -> None:
     (tmp_path / "lock").symlink_to("/dev/full")
     command = [sys.executable, "-c", f"open({str(tmp_path / 'ran')!r}, 'w')"]
@@ -92,6 +95,7 @@ def test_no_untracked_process_starts_on_a_full_disk(tmp_path: Path) -> None:
     assert not (tmp_path / "ran").exists()
 
 
+@needs_dev_full
 def test_state_that_a_full_disk_rejects_is_reported_and_written_later(tmp_path: Path) -> None:
     layout = lay_out(tmp_path, brokers=1, bucket=None, port=11092, settings=())
     draft = layout.memory_file.with_name("memory.json.new")
@@ -134,10 +138,25 @@ def test_new_brokers_create_no_second_cluster_beside_the_wals_of_the_first(tmp_p
     assert KnownClusters(without_disks).expected_by(2) == ""
 
 
-def test_unwritable_output_causes_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    with suppress(OSError), open("/dev/full", "w") as full:
-        monkeypatch.setattr(sys, "stdout", full)
+def full_disk() -> TextIO:
+    return open("/dev/full", "w")
+
+
+def closed_pipe() -> TextIO:
+    reader, writer = os.pipe()
+    os.close(reader)
+    return open(writer, "w")
+
+
+@pytest.mark.parametrize(
+    ("opened", "error"), [pytest.param(full_disk, "No space left", marks=needs_dev_full), (closed_pipe, "Broken pipe")]
+)
+def test_unwritable_output_causes_no_failure(opened: Callable[[], TextIO], error: str) -> None:
+    output = opened()
+    with redirect_stdout(output):
         PlainReport().say("broker 1 is started")
+    with pytest.raises(OSError, match=error):  # the line is still in the buffer, so the report did write it
+        output.close()
 
 
 def test_exit_code_is_reported_with_the_last_log_line(tmp_path: Path) -> None:
@@ -183,7 +202,7 @@ def test_reused_pid_of_a_dead_lock_holder_is_not_signalled(tmp_path: Path) -> No
     assert not process.is_alive()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the disk looks files up in /proc")
+@needs_proc
 def test_no_moment_of_the_first_start_leaves_an_empty_secret_or_half_a_file(tmp_path: Path) -> None:
     cuts = (tmp_path / f"after-{number}" for number in itertools.count())
     with volatile_disk(tmp_path / "top") as disk:

@@ -19,6 +19,7 @@ from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
 from automq_broker.objects.log_cleaning import Cleaning, FilterState, Piece, Rules
 from automq_broker.objects.object_types import IndexEntry
 from automq_broker.ports import HelperLost
+from fakes.system import needs_proc
 
 RULES = Rules(now_ms=0, delete_retention_ms=0, aborts_kept_from=0, unfold_bytes_max=99, block_bytes=99)
 
@@ -106,6 +107,7 @@ async def watched_closely(make, monkeypatch):
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
+@needs_proc  # the broker looks there whether a helper makes progress
 def test_hanging_or_stopped_helper_is_killed(is_stopped, monkeypatch) -> None:
     async def scenario() -> None:
         async with watched_closely(threading.Event, monkeypatch) as helper:

@@ -30,6 +30,7 @@ from automq_broker.wal.ring import Ring
 from automq_broker.wal.superblock import encode_superblock, new_superblock, zeroing_start
 from automq_broker.wal.writer import WalWriter
 from fakes.storage.wal_driver import VOLUME, batch, bodies, drive, header
+from fakes.system import O_DIRECT, needs_linux
 
 MIB = 1 << 20
 BROKER = Path(__file__).parents[4] / "broker"
@@ -268,6 +269,7 @@ def test_an_existing_wal_keeps_its_size_until_it_is_resized(path):
     asyncio.run(main())
 
 
+@needs_linux("posix_fallocate")
 def test_wal_on_a_dedicated_volume_takes_95_percent_and_never_shrinks(path, monkeypatch):
     volume = SimpleNamespace(f_bavail=10_000, f_frsize=MIB)  # the real one is shared with other tests
     monkeypatch.setattr(os, "statvfs", lambda _: volume)
@@ -284,6 +286,7 @@ def test_wal_on_a_dedicated_volume_takes_95_percent_and_never_shrinks(path, monk
     assert grown_capacity(path) == 2 * measured
 
 
+@needs_linux("posix_fallocate")
 def test_full_volume_gives_a_clear_message_and_leaves_no_file(path):
     with pytest.raises(Refused, match=r"no room for \d+ bytes.*s3.wal.capacity"):
         open_file_wal(path, capacity_bytes=1 << 52)
@@ -463,7 +466,7 @@ def test_a_file_system_without_direct_io_gets_dsync_and_one_warning(path, monkey
     real = os.open
 
     def no_direct(name, flags, *rest, **more):
-        if flags & os.O_DIRECT:
+        if flags & O_DIRECT:
             raise OSError(errno.EINVAL, "Invalid argument")
         return real(name, flags, *rest, **more)
 

@@ -4,6 +4,7 @@ Each `os` call is executed and recorded. After any call, `lost` says whether a p
 """
 
 import errno
+import fcntl
 import mmap
 import os
 import stat
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from automq_broker.adapters.wal.file import FileWal, grown_capacity, open_file_wal
+from fakes.system import O_DIRECT
 
 MIB = 1 << 20
 
@@ -30,7 +32,9 @@ class Disk:
         self._root = root
         self._patch = patch
         for name in ("open", "close", "mkdir", "replace", "ftruncate", "posix_fallocate", "pwritev", "fsync"):
-            patch.setattr(os, name, self._noting(name, getattr(os, name)))
+            if hasattr(os, name):  # macOS has no posix_fallocate
+                patch.setattr(os, name, self._noting(name, getattr(os, name)))
+        patch.setattr(fcntl, "fcntl", self._noting("fcntl", fcntl.fcntl))
 
     def _noting(self, name, real):
         def call(*arguments, **more):
@@ -69,6 +73,10 @@ class Disk:
         self.writes.append((self.flags[fd], position))
         if not self.flags[fd] & os.O_DSYNC:
             self.volatile_bytes.add(os.fstat(fd).st_ino)
+
+    def _fcntl(self, answer, fd, command, *rest) -> None:
+        if command == getattr(fcntl, "F_FULLFSYNC", None):
+            self._fsync(answer, fd)
 
     def _fsync(self, _, fd) -> None:
         found = os.fstat(fd)
@@ -112,7 +120,7 @@ def test_every_write_goes_past_the_page_cache_and_is_durable_when_it_returns(pat
     written(device, 4096)
     assert not disk.lost
     for flags, _ in disk.writes:
-        assert flags & os.O_DIRECT
+        assert flags & O_DIRECT
         assert flags & os.O_DSYNC
     device.release()
 
@@ -121,7 +129,7 @@ def test_write_is_durable_on_return_without_direct_io_too(path, disk, monkeypatc
     noting = os.open
 
     def refuses(name, flags, *rest, **more):
-        if flags & os.O_DIRECT:
+        if flags & O_DIRECT:
             raise OSError(errno.EINVAL, "Invalid argument")
         return noting(name, flags, *rest, **more)
 

@@ -22,6 +22,7 @@ from automq_operator.kube import (
 )
 from automq_operator.observe.api.informers import BROKEN_MAX_S
 from automq_operator.platforms.kubernetes.api.client import KubernetesClient, kept_alive
+from fakes.system import needs_linux
 from kubernetes import client
 
 FAILED_TEST = "the server rejected our request due to an error in our request"
@@ -29,8 +30,6 @@ INVALID = 'AutoMQCluster.automq.io "orders" is invalid: status.replicas: Invalid
 DENIED = (
     'admission webhook "policy" denied the request: AutoMQCluster/test/orders: rule labels failed at path /metadata'
 )
-
-TIMES = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
 
 
 def refusing(code: int, message: str) -> type[BaseHTTPRequestHandler]:
@@ -182,10 +181,12 @@ def test_calls_with_a_dedicated_thread_pool_do_not_wait_for_other_calls() -> Non
         asyncio.run(scenario(own, shared))
 
 
+@needs_linux("TCP_KEEPIDLE and TCP_USER_TIMEOUT")
 def test_connection_to_a_vanished_peer_breaks_within_seconds() -> None:
     options = {(level, name): value for level, name, value in kept_alive()}
     assert options[socket.SOL_SOCKET, socket.SO_KEEPALIVE] == 1
-    idle_s, every_s, times = (options[socket.IPPROTO_TCP, each] for each in TIMES)
+    names = socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT
+    idle_s, every_s, times = (options[socket.IPPROTO_TCP, each] for each in names)
     assert idle_s + every_s * times < BROKEN_MAX_S
     # No probe is sent while a request is unacknowledged.
     assert options[socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT] == 1000 * (idle_s + every_s * times)
