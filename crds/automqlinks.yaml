@@ -125,7 +125,7 @@ spec:
                 type: string
                 format: date-time
                 description: Record timestamp at which each new copy begins, such as 2026-01-31T00:00:00Z. If unset, all records
-                  are copied.
+                  are copied. Compacted topics are always copied whole.
               bytesPerSecond:
                 pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                 minimum: 1
@@ -457,7 +457,7 @@ spec:
                 type: string
                 format: date-time
                 description: Record timestamp at which each new copy begins, such as 2026-01-31T00:00:00Z. If unset, all records
-                  are copied.
+                  are copied. Compacted topics are always copied whole.
               bytesPerSecond:
                 pattern: ^\+?0*([1-9][0-9]*(\.0*)?|([1-9][0-9]*\.?[0-9]*|\.0*[1-9][0-9]*)([KMGTPE]i|[kMGTPE]|[eE]\+?[0-9]+))$
                 minimum: 1

@@ -168,6 +168,11 @@ class TopicConfigs(NamedTuple):
     error: int
     values: Mapping[str, ConfigValue]
 
+    @property
+    def cleanup_policy(self) -> str | None:
+        """The value of `cleanup.policy`, or None if the source does not report it."""
+        return self.values["cleanup.policy"].value if "cleanup.policy" in self.values else None
+
 
 class SourceGroup(NamedTuple):
     """A group's members at the source. A group that does not exist there has no members and no error."""

@@ -1,7 +1,8 @@
-"""Disaster recovery between two brokers, by `automq link` as users type it: reverse, failover, and back again."""
+"""Links between two brokers, by `automq link` as users type it: a migration, and disaster recovery in both directions."""
 
 import pytest
 from automq_broker import cli
+from clients.confluent import create_topic, read_partition
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.broker_process import BrokerProcess
@@ -17,9 +18,9 @@ _SMALL = {
 class Site:
     """A single broker without an admin token, and the clients of the topic `orders`."""
 
-    def __init__(self, directory, capsys):
-        self.broker = BrokerProcess(directory, settings=_SMALL)
-        self.url, self.data = f"http://127.0.0.1:{self.broker.admin_port}", str(directory / "data")
+    def __init__(self, broker, capsys):
+        self.broker = broker
+        self.url, self.data = f"http://127.0.0.1:{broker.admin_port}", str(broker.directory / "data")
         self._capsys = capsys
 
     def link(self, *words, code=0):
@@ -79,18 +80,48 @@ class Site:
         wait_until(lambda: self.read() == values, 30, f"the copy has {values}", every_s=0.2)
 
 
-@pytest.fixture
-def sites(tmp_path, capsys):
-    both = [Site(tmp_path / name, capsys) for name in ("east", "west")]
+@pytest.fixture(scope="module")
+def brokers(tmp_path_factory):
+    both = [BrokerProcess(tmp_path_factory.mktemp(name), settings=_SMALL) for name in ("east", "west")]
     try:
         for each in both:
-            each.broker.spawn()
+            each.spawn()
         for each in both:
-            each.broker.process.wait_ready(each.broker.is_ready, 60)
+            each.process.wait_ready(each.is_ready, 60)
         yield both
     finally:
         for each in both:
-            each.broker.kill()
+            each.kill()
+
+
+@pytest.fixture
+def sites(brokers, capsys):
+    return [Site(each, capsys) for each in brokers]
+
+
+def test_a_migration_from_a_start_time_keeps_all_keys_of_a_compacted_topic(sites):
+    east, west = sites
+    producer = east.producer()
+    for topic, policy in (("events", "delete"), ("schemas", "compact")):
+        create_topic(east.broker.bootstrap, topic, config={"cleanup.policy": policy, "retention.ms": "-1"})
+        for key, timestamp in ((b"old", 1000), (b"new", 2 * 86_400_000)):
+            producer.produce(topic, b"value", key, timestamp=timestamp)
+    assert producer.flush(30) == 0
+
+    settings = ("old", "--source", east.broker.bootstrap, "--topics", "events|schemas", "--from", "1970-01-02")
+    checked = west.link("check", *settings)
+    assert "leaves out 1 offset of events" in checked
+    assert "copied whole, whatever the start time: schemas" in checked
+    west.link("create", *settings)
+    wait_until(lambda: west.link("status", "old").count("100%") == 2, 30, "both topics are copied", every_s=0.2)
+    assert "1 offset before the link's start time" in west.link("verify", "old")
+    west.link("pause", "old")
+    assert "schemas: it is paused" in west.link("verify", "old", code=1)
+    west.link("resume", "old")
+    west.link("promote", "old", "--all", "--producers-stopped")
+    west.link("delete", "old")
+    for topic, keys in (("events", [b"new"]), ("schemas", [b"old", b"new"])):
+        assert [each.key() for each in read_partition(west.broker.bootstrap, topic, 0)] == keys
 
 
 @pytest.mark.thorough

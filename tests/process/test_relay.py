@@ -3,10 +3,12 @@
 import asyncio
 import json
 import os
+import socket
 import ssl
 import subprocess
 import sys
 import uuid
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -25,11 +27,24 @@ from fakes.protocol.kafka_python import DefaultRecordBatchBuilder
 from fakes.protocol.network_client import Client
 from fakes.security.certificates import Authority
 
-pytestmark = pytest.mark.thorough
-
 IN_A, ALLOWED_IN_A, LIMITED_IN_A, NOWHERE = "127.0.1.1", "127.0.1.2", "127.0.1.3", "127.0.0.1"
+ID_IN_A = "x&automq_az=a"
 PASSWORD = "open sesame"
 OWNERS = [1, 2, 3]
+
+
+def can_bind(address):
+    with socket.socket() as probe:
+        try:
+            probe.bind((address, 0))
+        except OSError:
+            return False
+    return True
+
+
+needs_addresses = pytest.mark.skipif(
+    not all(map(can_bind, (IN_A, ALLOWED_IN_A, LIMITED_IN_A))), reason="127.0.1.1 to 127.0.1.3 cannot be bound"
+)
 
 
 class SecuredCluster(ZonedCluster):
@@ -92,7 +107,7 @@ def cluster(tmp_path_factory):
         yield running
 
 
-def ask(port, key, version, request, *, source=IN_A, client_id="test", tls=None):
+def ask(port, key, version, request, *, source=NOWHERE, client_id=ID_IN_A, tls=None):
     async def run():
         options = {"ssl": tls, "server_hostname": "localhost"} if tls else {}
         client = Client(*await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0), **options))
@@ -122,38 +137,44 @@ def values(cluster, topic, partition):
     return [each.value() for each in read_partition(cluster.bootstrap, topic, partition)]
 
 
+@pytest.mark.thorough
+@needs_addresses
 def test_every_api_of_every_broker_gives_a_client_the_same_address(cluster):
     topic, direct = cluster.new_topic(), [broker.port for broker in cluster.brokers]
-    told = ports_told(direct[0])
+    by_address = {"source": IN_A, "client_id": "test"}
+    ask_in_a = partial(ask, **by_address)
+    assert ports_told(direct[0], source=IN_A, client_id="x&automq_relay=off") == direct
+    told = ports_told(direct[0], **by_address)
     assert told[0] == direct[0]
     assert len({*told, *direct}) == 5
     topic_id = ask(direct[0], 3, 12, MetadataRequest(topics=[MetadataRequestTopic(name=topic)])).topics[0].topic_id
     groups = FindCoordinatorRequest(coordinator_keys=list("abc"))
     for index, port in enumerate(told):
-        assert ports_told(port) == ports_told(direct[index], source=NOWHERE, client_id="x&automq_az=a") == told
-        assert [broker.port for broker in ask(port, 60, 1, DescribeClusterRequest()).brokers] == told
+        assert ports_told(port, **by_address) == ports_told(direct[index]) == told
+        assert [broker.port for broker in ask_in_a(port, 60, 1, DescribeClusterRequest()).brokers] == told
         wait_until(
-            lambda port=port: not any(each.error_code for each in ask(port, 10, 4, groups).coordinators),
+            lambda port=port: not any(each.error_code for each in ask_in_a(port, 10, 4, groups).coordinators),
             30,
             "coordinators",
         )
-        assert {(each.node_id, each.port) for each in ask(port, 10, 4, groups).coordinators} <= set(enumerate(told, 1))
+        assert {(each.node_id, each.port) for each in ask_in_a(port, 10, 4, groups).coordinators} <= set(
+            enumerate(told, 1)
+        )
         other = (index + 1) % 3
         partitions = [k01.FetchPartition(partition=other, partition_max_bytes=1000)]
         fetch = k01.FetchRequest(topics=[k01.FetchTopic(topic_id=topic_id, partitions=partitions)])
-        for response in (ask(port, 0, 10, produce_request(topic, other)), ask(port, 1, 16, fetch)):
+        for response in (ask_in_a(port, 0, 10, produce_request(topic, other)), ask_in_a(port, 1, 16, fetch)):
             assert [each.port for each in response.node_endpoints] == [told[other]]
 
 
-@pytest.mark.parametrize(
-    ("source", "client_id"), [(IN_A, "x&automq_relay=off"), (NOWHERE, "x"), (NOWHERE, "x&automq_az=d")]
-)
-def test_a_client_that_opts_out_or_has_no_relay_in_its_zone_connects_directly(cluster, source, client_id):
+@pytest.mark.thorough
+@pytest.mark.parametrize("client_id", [f"{ID_IN_A}&automq_relay=off", "x", "x&automq_az=d"])
+def test_a_client_that_opts_out_or_has_no_relay_in_its_zone_connects_directly(cluster, client_id):
     direct = [broker.port for broker in cluster.brokers]
-    assert ports_told(direct[0], source=source, client_id=client_id) == direct
+    assert ports_told(direct[0], client_id=client_id) == direct
 
 
-@pytest.mark.parametrize("protocol", ["SASL_SSL", "SSL"])
+@pytest.mark.parametrize("protocol", ["SASL_SSL", pytest.param("SSL", marks=pytest.mark.thorough)])
 def test_tls_logins_and_acls_work_through_the_bucket(cluster, protocol):
     topic, before = cluster.new_topic(), cluster.carried_bytes()
     payload = os.urandom(200_000)
@@ -164,7 +185,7 @@ def test_tls_logins_and_acls_work_through_the_bucket(cluster, protocol):
         producer = Producer(
             {
                 "bootstrap.servers": f"localhost:{cluster.ports[0][protocol == 'SSL']}",
-                "client.id": "x&automq_az=a",
+                "client.id": ID_IN_A,
                 "security.protocol": protocol,
                 "ssl.ca.location": str(cluster.authority.file),
                 **(login if protocol == "SASL_SSL" else {"ssl.certificate.location": pem, "ssl.key.location": pem}),
@@ -180,6 +201,8 @@ def test_tls_logins_and_acls_work_through_the_bucket(cluster, protocol):
     assert cluster.carried_bytes() - before > len(payload)
 
 
+@pytest.mark.thorough
+@needs_addresses
 def test_host_acls_and_connection_limits_apply_to_the_address_of_the_client(cluster):
     topic = cluster.new_topic()
     tls = ssl.create_default_context(cafile=cluster.authority.file)
@@ -193,6 +216,7 @@ def test_host_acls_and_connection_limits_apply_to_the_address_of_the_client(clus
         ports_told(ports_told(cluster.brokers[0].port)[1], source=LIMITED_IN_A)
 
 
+@pytest.mark.thorough
 def test_a_client_cannot_state_its_own_address(cluster):
     claim = json.dumps(["client", 2, 2, "PLAINTEXT", ALLOWED_IN_A, 1]).encode()
 
@@ -208,6 +232,7 @@ def test_a_client_cannot_state_its_own_address(cluster):
         assert asyncio.run(is_refused(port))
 
 
+@pytest.mark.thorough
 def test_a_request_with_acks_0_is_stored_although_the_client_closes_at_once(cluster):
     topic, relayed = cluster.new_topic(), ports_told(cluster.brokers[0].port)[1]
 
@@ -220,17 +245,19 @@ def test_a_request_with_acks_0_is_stored_although_the_client_closes_at_once(clus
     wait_until(lambda: values(cluster, topic, 1) == [b"raw"], 30, "the record is stored", every_s=0.2)
 
 
+@pytest.mark.thorough
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_kafka_python_produces_through_the_relay(cluster):
     from kafka import KafkaProducer
 
     topic, before = cluster.new_topic(), cluster.carried_bytes()
-    producer = KafkaProducer(bootstrap_servers=cluster.bootstrap, client_id="x&automq_az=a")
+    producer = KafkaProducer(bootstrap_servers=cluster.bootstrap, client_id=ID_IN_A)
     producer.send(topic, bytes(50_000), partition=2).get(30)
     producer.close()
     assert cluster.carried_bytes() - before > 50_000
 
 
+@pytest.mark.thorough
 def test_verify_ignores_the_objects_of_relays(cluster):
     stray = Path(cluster.bucket) / "relay" / "9" / "0123456789abcdef-0"
     stray.parent.mkdir(parents=True)
@@ -239,35 +266,6 @@ def test_verify_ignores_the_objects_of_relays(cluster):
     verified = subprocess.run(command, capture_output=True, text=True, check=False)
     assert verified.returncode == 0, verified.stdout + verified.stderr
     assert "relay/" not in verified.stdout
-
-
-@pytest.mark.parametrize("killed", [0, 1], ids=["the client's relay", "the broker's relay"])
-def test_a_producer_goes_direct_when_a_relay_is_killed_and_no_object_stays(cluster, killed):
-    topic, errors = cluster.new_topic(), []
-    settings = {"bootstrap.servers": cluster.brokers[0].bootstrap, "client.id": "x&automq_az=a", "log_level": 0}
-    producer = Producer(settings | {"enable.idempotence": True, "batch.num.messages": 20})
-    sent = [b"%05d" % number for number in range(600)]
-    for number, value in enumerate(sent):
-        producer.produce(topic, value, partition=1, on_delivery=lambda error, _: errors.append(error))
-        if number == len(sent) // 2:
-            wait_until(lambda: producer.poll(0.01) > 0, 30, "the first acknowledgement")
-            cluster.relays[killed].kill()
-    assert producer.flush(30) == 0
-    assert set(errors) == {None}
-    assert values(cluster, topic, 1) == sent
-    assert ports_told(cluster.brokers[0].port)[1] == cluster.brokers[1].port
-    assert [metric(broker.metrics(), "automq_relay_up") for broker in cluster.brokers] == [killed != 0, killed != 1, 1]
-    producer.close()
-    wait_until(lambda: not cluster.objects(), 30, "the other relays delete the objects", every_s=0.1)
-
-    cluster.relays[killed].spawn()
-    wait_until(
-        lambda: ports_told(cluster.brokers[0].port)[1] != cluster.brokers[1].port,
-        60,
-        "the relay is offered",
-        every_s=0.1,
-    )
-    wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
 
 
 def remote_key(cluster, key_type):
@@ -281,26 +279,61 @@ def remote_key(cluster, key_type):
     return found()[0]
 
 
-def test_librdkafka_reaches_its_coordinators_after_their_relay_is_killed(cluster):
+def use_coordinators(cluster, settings):
+    """Connect librdkafka to two coordinators in other zones. Return a function that needs both of them again."""
     topic = cluster.new_topic()
-    settings = {"bootstrap.servers": cluster.brokers[0].bootstrap, "client.id": "x&automq_az=a", "log_level": 0}
     consumer = Consumer(settings | {"group.id": remote_key(cluster, 0)})
     producer = Producer(settings | {"transactional.id": remote_key(cluster, 1)})
     producer.init_transactions(30)
     consumer.commit(offsets=[TopicPartition(topic, 0, 7)], asynchronous=False)
-    cluster.relays[0].kill()
-    try:
+
+    def use_again():
         producer.begin_transaction()
         producer.produce(topic, b"after", partition=1)
         producer.commit_transaction(30)
         assert consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 7
         consumer.close()
+        producer.close()
+
+    return use_again
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("killed", [0, 1], ids=["the client's relay", "the broker's relay"])
+def test_clients_go_direct_when_a_relay_is_killed_and_no_object_stays(cluster, killed):
+    topic, errors = cluster.new_topic(), []
+    settings = {"bootstrap.servers": cluster.brokers[0].bootstrap, "client.id": ID_IN_A, "log_level": 0}
+    use_coordinators_again = use_coordinators(cluster, settings) if killed == 0 else None
+    producer = Producer(settings | {"enable.idempotence": True, "batch.num.messages": 20})
+    sent = [b"%05d" % number for number in range(600)]
+    try:
+        for number, value in enumerate(sent):
+            producer.produce(topic, value, partition=1, on_delivery=lambda error, _: errors.append(error))
+            if number == len(sent) // 2:
+                wait_until(lambda: producer.poll(0.01) > 0, 30, "the first acknowledgement")
+                cluster.relays[killed].kill()
+        if use_coordinators_again:
+            use_coordinators_again()
+        assert producer.flush(30) == 0
+        assert set(errors) == {None}
+        assert values(cluster, topic, 1) == sent
+        assert ports_told(cluster.brokers[0].port)[1] == cluster.brokers[1].port
+        assert [metric(each.metrics(), "automq_relay_up") for each in cluster.brokers] == [killed != 0, killed != 1, 1]
+        producer.close()
+        wait_until(lambda: not cluster.objects(), 30, "the other relays delete the objects", every_s=0.1)
     finally:
-        cluster.relays[0].spawn()
-        wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
-    producer.close()
+        cluster.relays[killed].kill()
+        cluster.relays[killed].spawn()
+    wait_until(
+        lambda: ports_told(cluster.brokers[0].port)[1] != cluster.brokers[1].port,
+        60,
+        "the relay is offered",
+        every_s=0.1,
+    )
+    wait_until(cluster.are_relays_offered, 60, "all relays are linked", every_s=0.1)
 
 
+@pytest.mark.thorough
 def test_relays_exit_cleanly_and_leave_no_object(cluster):
     ports_told(ports_told(cluster.brokers[0].port)[1])
     assert [relay.process.terminate(10) for relay in cluster.relays] == [0, 0, 0]

@@ -1,7 +1,7 @@
 """Reports what a link would copy, what it cannot copy, and how long the first copy would take. It changes nothing."""
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -13,8 +13,9 @@ from automq_broker.link_control.configs import copied_configs
 from automq_broker.link_control.context import Context, error_name, listed, problem
 from automq_broker.link_control.discovery import discover
 from automq_broker.link_control.topic_sync import TOPICS_PER_STEP
+from automq_broker.links.batches import old_format_advice
 from automq_broker.metadata import features
-from automq_broker.metadata.links import EARLIEST, Link
+from automq_broker.metadata.links import EARLIEST, Link, is_compacted
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.security import credentials
 from automq_broker.security.acls import ANONYMOUS, ANYBODY, EVERY, Acl, Kind, Pattern
@@ -32,6 +33,9 @@ from automq_broker.wire.codes import ErrorCode
 
 _SAMPLE_S: Final = 3.0
 _SAMPLE_BYTES: Final = 64 << 20
+_COMPACTED_SAMPLE_S: Final = 8.0
+"""The only limit for compacted partitions. No start time can skip an old format there, so all are read if possible."""
+
 _PARTITIONS_PER_FETCH: Final = 16
 _MEASURABLE_BYTES: Final = 1 << 20
 _WAL_BYTES_PER_S: Final = 100e6
@@ -44,9 +48,17 @@ class _Survey:
 
     ranges: dict[TopicPartition, range] = field(default_factory=dict)
     """The offsets to copy."""
+    skipped: Counter[str] = field(default_factory=Counter)
+    """By topic: the number of offsets that the start time leaves out."""
+    compacted: set[str] = field(default_factory=set)
+    unread: set[TopicPartition] = field(default_factory=set)
+    """The compacted partitions with records whose beginning was not read."""
     sizes: dict[TopicPartition, float] = field(default_factory=dict)
     problems: dict[str, api.LinkProblem] = field(default_factory=dict)
     """The first problem of each topic."""
+    batch_bytes: Counter[str] = field(default_factory=Counter)
+    batch_offsets: Counter[str] = field(default_factory=Counter)
+    """By topic: the size and the offsets of the whole batches in the sample."""
     sampled_bytes: int = 0
     sampled_s: float = 0.0
 
@@ -62,7 +74,7 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
         present = [t.name for t in context.topics(link.name) if t.name in metadata.topics and link.covers_topic(t.name)]
         names = sorted([*present, *(each.name for each in new)])
         survey = _Survey()
-        dropped = await _dropped_configs(context, source, names, survey)
+        dropped = await _read_configs(context, source, names, survey)
         await _measure_ranges(source, link, metadata, names, survey)
         await _sample(context, source, metadata, survey)
         groups = sorted(filter(link.covers_group, await source.list_groups())) if link.groups else []
@@ -75,6 +87,7 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
     copied = selected_acls(link, acls or (), names, groups) if link.copies_acls else set()
     warnings += _warnings(context, link, metadata, copied)
     topics = _topics(metadata, [name for name in names if name not in survey.problems], dropped, survey)
+    warnings += _omissions(topics, survey)
     size = sum(each.size_bytes or 0 for each in topics)
     rate, basis = _rate(context, link, survey)
     return api.LinkChecked(
@@ -92,9 +105,10 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
     )
 
 
-async def _dropped_configs(
+async def _read_configs(
     context: Context, source: Source, names: Sequence[str], survey: _Survey
 ) -> dict[str, tuple[str, ...]]:
+    """Note which topics are compacted, and return the configs of each that would not be copied."""
     dropped = {}
     for start in range(0, len(names), TOPICS_PER_STEP):
         for name, configs in (await source.topic_configs(names[start : start + TOPICS_PER_STEP])).items():
@@ -103,6 +117,8 @@ async def _dropped_configs(
                 survey.note(name, "SourceRefused", message)
             else:
                 dropped[name] = copied_configs(configs.values, context.default_config).dropped
+                if is_compacted(configs.cleanup_policy):
+                    survey.compacted.add(name)
     return dropped
 
 
@@ -111,7 +127,8 @@ async def _measure_ranges(
 ) -> None:
     partitions = [TopicPartition(name, i) for name in names for i in range(len(metadata.topics[name].partitions))]
     starts = await source.list_offsets(partitions, Position.START)
-    firsts = starts if link.from_ms == EARLIEST else await source.list_offsets(partitions, link.from_ms)
+    timed = [each for each in partitions if link.from_ms != EARLIEST and each.topic not in survey.compacted]
+    firsts = starts | (await source.list_offsets(timed, link.from_ms) if timed else {})
     ends = await source.list_offsets(partitions, Position.HIGH_WATERMARK)
     try:
         sizes = await source.partition_sizes(partitions)
@@ -123,6 +140,7 @@ async def _measure_ranges(
             continue
         end = ends[each].offset
         offsets = survey.ranges[each] = range(end if firsts[each].offset < 0 else firsts[each].offset, end)
+        survey.skipped[each.topic] += max(0, offsets.start - starts[each].offset)
         if not offsets:
             survey.sizes[each] = 0
         elif each in sizes:
@@ -130,37 +148,72 @@ async def _measure_ranges(
 
 
 async def _sample(context: Context, source: Source, metadata: SourceMetadata, survey: _Survey) -> None:
-    """Read the beginning of as many partitions as the limits allow, each topic's first partition first."""
+    """Read the beginning of as many partitions as the limits allow, and then of the remaining compacted ones."""
+    survey.unread = {each for each, offsets in survey.ranges.items() if offsets and each.topic in survey.compacted}
+    for leader, partitions in _fetches(metadata, survey.ranges):
+        if survey.sampled_s >= _SAMPLE_S or survey.sampled_bytes >= _SAMPLE_BYTES:
+            break
+        await _read_sample(context, source, leader, partitions, survey)
+    for leader, partitions in _fetches(metadata, survey.unread):
+        if survey.sampled_s >= _COMPACTED_SAMPLE_S:
+            break
+        await _read_sample(context, source, leader, partitions, survey)
+    for each, offsets in survey.ranges.items():
+        if each not in survey.sizes and survey.batch_offsets[each.topic]:
+            survey.sizes[each] = len(offsets) * survey.batch_bytes[each.topic] / survey.batch_offsets[each.topic]
+
+
+def _fetches(
+    metadata: SourceMetadata, partitions: Iterable[TopicPartition]
+) -> Iterator[tuple[int, list[TopicPartition]]]:
+    """Yield a leader and its partitions for each fetch. Leaders take turns, and each topic's first partition is first."""
     by_leader: dict[int, list[TopicPartition]] = defaultdict(list)
-    for each in sorted(survey.ranges, key=lambda each: each.partition):
+    for each in sorted(partitions, key=lambda each: (each.partition, each.topic)):
         if (leader := metadata.topics[each.topic].partitions[each.partition].leader) in metadata.brokers:
             by_leader[leader].append(each)
-    sampled_bytes, sampled_offsets = Counter[str](), Counter[str]()
-    while by_leader and survey.sampled_s < _SAMPLE_S and survey.sampled_bytes < _SAMPLE_BYTES:
+    while by_leader:
         leader = next(iter(by_leader))
         waiting = by_leader.pop(leader)
         if rest := waiting[_PARTITIONS_PER_FETCH:]:
             by_leader[leader] = rest
-        wanted = {each: FetchFrom(survey.ranges[each].start) for each in waiting[:_PARTITIONS_PER_FETCH]}
-        began = context.clock.monotonic()
-        fetched = await source.fetch(leader, wanted, max_bytes=_PARTITIONS_PER_FETCH << 20)
-        survey.sampled_s += context.clock.monotonic() - began
-        for each, result in fetched.items():
-            survey.sampled_bytes += len(result.records)
-            headers, old_offset = whole_batches(result.records)
-            if result.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                survey.note(each.topic, "SourceRefused", "the login needs Read on this topic")
-            elif old_offset is not None:
-                message = (
-                    f"partition {each.partition} has format v0 or v1 at offset {old_offset}: begin later with --from"
-                )
-                survey.note(each.topic, "OldFormat", message)
-            elif headers:
-                sampled_bytes[each.topic] += sum(header.size_bytes for header in headers)
-                sampled_offsets[each.topic] += headers[-1].last_offset + 1 - headers[0].base_offset
-    for each, offsets in survey.ranges.items():
-        if each not in survey.sizes and sampled_offsets[each.topic]:
-            survey.sizes[each] = len(offsets) * sampled_bytes[each.topic] / sampled_offsets[each.topic]
+        yield leader, waiting[:_PARTITIONS_PER_FETCH]
+
+
+async def _read_sample(
+    context: Context, source: Source, leader: int, partitions: Sequence[TopicPartition], survey: _Survey
+) -> None:
+    wanted = {each: FetchFrom(survey.ranges[each].start) for each in partitions}
+    began = context.clock.monotonic()
+    fetched = await source.fetch(leader, wanted, max_bytes=_PARTITIONS_PER_FETCH << 20)
+    survey.sampled_s += context.clock.monotonic() - began
+    for each, result in fetched.items():
+        survey.sampled_bytes += len(result.records)
+        headers, old_offset = whole_batches(result.records)
+        if result.records:
+            survey.unread.discard(each)
+        if result.error == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            survey.note(each.topic, "SourceRefused", "the login needs Read on this topic")
+        elif old_offset is not None:
+            advice = old_format_advice(is_compacted=each.topic in survey.compacted)
+            message = f"partition {each.partition} has format v0 or v1 at offset {old_offset}: {advice}"
+            survey.note(each.topic, "OldFormat", message)
+        elif headers:
+            survey.batch_bytes[each.topic] += sum(header.size_bytes for header in headers)
+            survey.batch_offsets[each.topic] += headers[-1].last_offset + 1 - headers[0].base_offset
+
+
+def _omissions(topics: Sequence[api.CheckedTopic], survey: _Survey) -> list[api.LinkProblem]:
+    """Return warnings about what the start time leaves out, and about what the check has not read."""
+    warnings = []
+    if shortened := [each.name for each in topics if each.skipped_offsets]:
+        count = sum(each.skipped_offsets for each in topics)
+        offsets = f"{count} offset" + "s" * (count != 1)
+        message = f"the start time leaves out {offsets} of {listed(shortened)}, which no consumer can read here"
+        warnings.append(problem("", "RecordsLeftOut", message))
+    if unread := sorted({each.topic for each in survey.unread} - survey.problems.keys()):
+        message = f"the message format of these compacted topics was not read, so check them alone: {listed(unread)}"
+        warnings.append(problem("", "NotSampled", message))
+    return warnings
 
 
 def _topics(
@@ -177,6 +230,8 @@ def _topics(
                 offsets=sum(len(survey.ranges[each]) for each in partitions),
                 size_bytes=round(sum(survey.sizes[each] for each in partitions)) if is_sized else None,
                 dropped_configs=dropped[name],
+                is_compacted=name in survey.compacted,
+                skipped_offsets=survey.skipped[name],
             )
         )
     return tuple(topics)

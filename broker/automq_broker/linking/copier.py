@@ -97,7 +97,7 @@ class Copier:
         if not log.end_offset:
             follower.reached_ms = now_ms
         is_late = log.is_compacted and now_ms - follower.reached_ms > self.delete_retention_ms(follower)
-        for header, batch in whole_batches(fetched.records):
+        for header, batch in whole_batches(fetched.records, is_compacted=log.is_compacted):
             end = header.base_offset + header.last_offset_delta + 1
             if end <= asked:
                 continue

@@ -16,7 +16,7 @@ from automq_broker.engine.engine import Engine
 from automq_broker.linking.copier import Copier
 from automq_broker.linking.follower import NO_BROKER, Follower
 from automq_broker.links.batches import CopyFailed
-from automq_broker.metadata.links import EARLIEST, Link, Reason, TopicState
+from automq_broker.metadata.links import EARLIEST, Link, Reason, TopicState, is_compacted
 from automq_broker.source import (
     NO_TOPIC_ID,
     Fetched,
@@ -189,7 +189,7 @@ class LinkFetcher:
         keys = [each.key for each, _ in unplaced]
         starts = await source.list_offsets(keys, Position.START)
         ends = await source.list_offsets(keys, Position.LOG_END)
-        firsts = starts if self.link.from_ms == EARLIEST else await self._offsets_from(source, unplaced)
+        firsts = starts | await self._offsets_from(source, [each for each, _ in unplaced if not each.has_begun])
         for follower, generation in unplaced:
             start, end, first = starts[follower.key], ends[follower.key], firsts[follower.key]
             if follower.generation != generation:
@@ -202,15 +202,23 @@ class LinkFetcher:
                 follower.wanted_start = max(start.offset, first.offset)
                 self._start(follower, topics[follower.key.topic], follower.wanted_start, None)
 
-    async def _offsets_from(
-        self, source: Source, unplaced: Sequence[tuple[Follower, int]]
-    ) -> dict[TopicPartition, Listed]:
-        """Return the first offsets at or after the link's start time, or the end where there is no such record."""
-        keys = [each.key for each, _ in unplaced]
+    async def _offsets_from(self, source: Source, followers: Sequence[Follower]) -> dict[TopicPartition, Listed]:
+        """Return the first offsets at or after the link's start time, or the end where there is no such record.
+
+        The result omits compacted topics, because an old record can be the current value of its key.
+        """
+        from_ms = self.link.from_ms
+        keys = [each.key for each in followers if not each.partition.log.is_compacted]
+        if from_ms == EARLIEST or not keys:
+            return {}
+        # SAFETY: the source is asked too, because an adopted topic gets the source's configs only later.
+        configs = await source.topic_configs({key.topic for key in keys})
+        unknown = {key: Listed(code, -1) for key in keys if (code := configs[key.topic].error)}
+        keys = [key for key in keys if key not in unknown and not is_compacted(configs[key.topic].cleanup_policy)]
         # ORDER: the end first, so that no record that arrives between the two lookups is skipped.
         ends = await source.list_offsets(keys, Position.HIGH_WATERMARK)
-        found = await source.list_offsets(keys, self.link.from_ms)
-        return {key: each if each.error or each.offset >= 0 else ends[key] for key, each in found.items()}
+        found = await source.list_offsets(keys, from_ms)
+        return unknown | {key: each if each.error or each.offset >= 0 else ends[key] for key, each in found.items()}
 
     def _has_leader(self, follower: Follower, topic: SourceTopic) -> bool:
         """Whether the source's topic is the pinned one and has a leader. If not, the partition fails or is retried."""

@@ -42,7 +42,14 @@ class CopyFailed(AutomqError):
         self.reason = reason
 
 
-def whole_batches(records: memoryview) -> Iterator[tuple[BatchHeader, memoryview]]:
+def old_format_advice(*, is_compacted: bool) -> str:
+    """Return what a user can do about a message of format v0 or v1."""
+    if is_compacted:
+        return "a compacted topic is only copied whole, so exclude it and move it with MirrorMaker 2"
+    return "begin later with --from"
+
+
+def whole_batches(records: memoryview, *, is_compacted: bool) -> Iterator[tuple[BatchHeader, memoryview]]:
     """Yield the batches of a fetch response, except a last one that is cut off.
 
     Raises CopyFailed for a message of format v0 or v1, and for a batch with a wrong size or checksum.
@@ -54,8 +61,8 @@ def whole_batches(records: memoryview) -> Iterator[tuple[BatchHeader, memoryview
         if 0 <= magic < MAGIC:
             raise CopyFailed(
                 Reason.OLD_FORMAT,
-                f"the source has a message of format v{magic} at offset {offset}, and only format v2 can be copied. "
-                "Copy from a later time",
+                f"the source has a message of format v{magic} at offset {offset}, and only format v2 can be copied: "
+                + old_format_advice(is_compacted=is_compacted),
             )
         if magic != MAGIC or size < BATCH_HEADER_BYTES:
             raise _corrupt(offset, f"has the magic byte {magic} and {size} bytes")

@@ -110,7 +110,7 @@ class Link:
     forwards: bool = False
     """Whether produce requests are forwarded. It must be off if the source could issue this cluster's producer ids."""
     from_ms: int = EARLIEST
-    """A partition's copy begins at the first record with at least this timestamp."""
+    """A partition's copy begins at the first record with at least this timestamp, unless its topic is compacted."""
     bytes_per_second: int = 0
     """The rate limit of the whole link, which the brokers share by their number of partitions. 0 is no limit."""
     is_paused: bool = False
@@ -325,6 +325,11 @@ def leaving_out(link_name: str, added: Iterable[str] = (), removed: Iterable[str
 
 
 # --- queries ---
+
+
+def is_compacted(cleanup_policy: str | None) -> bool:
+    """Whether a topic with this `cleanup.policy` is compacted. Its old records are current, so a link copies it whole."""
+    return "compact" in (each.strip() for each in (cleanup_policy or "").split(","))
 
 
 def has_links(state: StateTables) -> bool:

@@ -58,7 +58,10 @@ class AutoMQLinkSpec(Part):
     acls: bool = False
     """Whether to copy the source's ACLs for these topics and groups, including deny rules."""
     start_time: AwareDatetime | None = None
-    """Record timestamp at which each new copy begins, such as 2026-01-31T00:00:00Z. If unset, all records are copied."""
+    """Record timestamp at which each new copy begins, such as 2026-01-31T00:00:00Z. If unset, all records are copied.
+
+    Compacted topics are always copied whole.
+    """
     bytes_per_second: Rate | None = None
     """Maximum copy rate of the whole link, such as 100Mi. If unset, there is no limit."""
     adopt: bool = False

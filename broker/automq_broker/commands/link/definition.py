@@ -47,7 +47,7 @@ def _settings(run: Callable[..., None]) -> Callable[..., None]:
         default="earliest",
         show_default=True,
         callback=values.start_time,
-        help="Begin at this record timestamp (ISO 8601).",
+        help="Begin at this record timestamp (ISO 8601). Compacted topics are copied whole.",
     )
     @click.option(
         "--rate", "bytes_per_second", metavar="RATE", callback=values.rate, help="Bytes per second, such as 100MB."
@@ -110,6 +110,14 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
     if checked.bytes_per_second is not None and checked.seconds is not None:
         duration = f"about {age_text(1000 * checked.seconds)}" if checked.seconds >= 1 else "under a second"
         click.echo(f"That takes {duration} at {size_text(checked.bytes_per_second)}/s, {checked.rate_basis}.")
+    if wanted.start_time_ms is not None:
+        if skipped := [(each.name, each.skipped_offsets) for each in checked.topics if each.skipped_offsets]:
+            click.echo()
+            print_table("", ("topic", "offsets before the start time "), skipped)
+        else:
+            click.echo("The start time leaves out no records.")
+        if whole := [each.name for each in checked.topics if each.is_compacted]:
+            click.echo(f"Compacted topics are copied whole, whatever the start time: {named(whole)}.")
     if wanted.groups:
         click.echo(f"Would copy the offsets of {named(checked.groups, 'group')}.")
     if checked.acls is not None:

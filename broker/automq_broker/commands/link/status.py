@@ -1,6 +1,7 @@
 """`automq link list`, `status` and `verify`."""
 
 import time
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
@@ -13,6 +14,7 @@ from automq_broker.commands.link.client import (
     counted,
     link_name,
     link_options,
+    named,
     question,
     show_problems,
 )
@@ -24,6 +26,13 @@ NEEDS_ATTENTION: Final = 3
 """The exit code of `status` if the source cannot be used, a topic has a problem, or the source got late writes."""
 
 _MEASURING_S: Final = 12.0
+_WHY_SKIPPED: Final = {
+    api.BEFORE_START_TIME: "before the link's start time",
+    api.DELETED_AT_SOURCE: "that the source has deleted",
+    api.DELETED_HERE: "below the start of promoted topics, whose retention runs here",
+    api.NEVER_COPIED: "of promoted partitions that no cut-over has copied",
+    api.QUICK: "between the first and the last batches, because of --quick",
+}
 
 
 @click.command(
@@ -127,7 +136,7 @@ def _note(topic: api.LinkedTopic) -> str:
 
 
 @click.command(
-    short_help="Compare the copied batches with the source's.",
+    short_help="Check that the copy is complete and equals the source.",
     epilog="""\b
 Examples:
   automq link verify old
@@ -139,9 +148,11 @@ Examples:
 @click.option("--quick", is_flag=True, help="Compare only the first and the last batches of each partition.")
 @link_options
 def verify(client: LinkClient, name: str, topics: tuple[str, ...], quick: bool, as_json: bool) -> None:
-    """Compare the copied batches with the source's, by offset and checksum.
+    """Check that the copy is complete, and compare its batches with the source's by offset and checksum.
 
-    This reads everything that both sides have, at both sides. The exit code is 1 if there is a difference.
+    This reads all records at both sides. The exit code is 1 if a batch differs, if a topic has failed or is not being
+    copied, or if records are missing between the link's start and the source's end. A copy that lags gets 5 s to reach
+    that end. The output says what was not compared.
     """
     parts: list[api.LinkVerified] = []
     with progress("comparing", is_shown=not as_json) as bar:
@@ -155,15 +166,27 @@ def verify(client: LinkClient, name: str, topics: tuple[str, ...], quick: bool, 
         batches=sum(each.batches for each in parts),
         size_bytes=sum(each.size_bytes for each in parts),
         skipped_batches=sum(each.skipped_batches for each in parts),
+        skipped_offsets=sum((Counter(each.skipped_offsets) for each in parts), Counter[str]()),
+        dropped_topics=parts[0].dropped_topics,
         differences=tuple(difference for each in parts for difference in each.differences),
     )
     if as_json:
         print_json(total.model_dump(mode="json"))
     else:
-        equal = f"{counted(total.batches, 'batch')} ({size_text(total.size_bytes)})"
-        click.echo(f"Equal at both sides: {equal} in {counted(total.partitions, 'partition')}.")
-        if total.skipped_batches:
-            click.echo(f"Not compared, because one side has compacted them: {counted(total.skipped_batches, 'batch')}.")
-        show_problems("Different, or not compared:", total.differences)
+        _show_verified(total)
     if total.differences:
         raise Refused(f"the comparison found {counted(len(total.differences), 'problem')}")
+
+
+def _show_verified(total: api.LinkVerified) -> None:
+    equal = f"{counted(total.batches, 'batch')} ({size_text(total.size_bytes)})"
+    click.echo(f"Equal at both sides: {equal} in {counted(total.partitions, 'partition')}.")
+    click.echo("Not compared:")
+    if total.skipped_batches:
+        click.echo(f"  {counted(total.skipped_batches, 'batch')} that one side has compacted")
+    for reason, count in total.skipped_offsets.items():
+        click.echo(f"  {counted(count, 'offset')} {_WHY_SKIPPED.get(reason, f'[{reason}]')}")
+    if total.dropped_topics:
+        click.echo(f"  topics whose copies were dropped or deleted: {named(total.dropped_topics)}")
+    click.echo("  records written during the comparison, configs, ACLs and the offsets of groups")
+    show_problems("Problems:", total.differences)

@@ -36,6 +36,15 @@ FOLLOWING, PAUSED, DRAINING, FAILING_OVER, DEMOTING, PROMOTED, FAILED = TOPIC_ST
 FOLLOWED, MOVED = GROUP_STATES = ("followed", "moved")
 """The states of a consumer group that a link covers."""
 
+BEFORE_START_TIME, DELETED_AT_SOURCE, DELETED_HERE, NEVER_COPIED, QUICK = SKIP_REASONS = (
+    "BeforeStartTime",
+    "DeletedAtSource",
+    "DeletedHere",
+    "NeverCopied",
+    "Quick",
+)
+"""Why a comparison leaves out offsets without failing."""
+
 LinkName = Annotated[str, Field(pattern=LINK_NAME_PATTERN, description="Name of the link.")]
 _Pattern = Annotated[str, Field(min_length=1, max_length=1024)]
 _Patterns = Annotated[tuple[_Pattern, ...], Field(max_length=PATTERNS_MAX)]
@@ -60,7 +69,11 @@ class WantedLink(Question):
         default=False, description="Whether to copy the ACLs of these topics and groups, and of transactional ids."
     )
     start_time_ms: CountField | None = Field(
-        default=None, description="Begin each new copy at this record timestamp. Default: the source's earliest offset."
+        default=None,
+        description=(
+            "Begin each new copy at this record timestamp. Compacted topics are copied whole. "
+            "Default: the source's earliest offset."
+        ),
     )
     bytes_per_second: CountField = Field(default=0, description="Limit of the copy rate. 0 means no limit.")
     paused: bool = Field(default=False, description="Whether copying is paused. Paused topics still refuse writes.")
@@ -197,6 +210,8 @@ class CheckedTopic(Answer):
     offsets: int = Field(description="Offsets to copy, over all partitions.")
     size_bytes: int | None = Field(description="Estimated bytes to copy. Null if no sample could be read.")
     dropped_configs: tuple[str, ...] = Field(description="Configs of the source that would not be copied.")
+    is_compacted: bool = Field(default=False, description="Whether it is compacted, and so copied whole.")
+    skipped_offsets: int = Field(default=0, description="Offsets that the start time leaves out, over all partitions.")
 
 
 class LinkChecked(Answer):
@@ -222,7 +237,7 @@ class _TopicSelection(Question):
 
 
 class VerifyLinkRequest(_TopicSelection):
-    """A request to compare the batches of linked topics with the source's. One call works for a few seconds."""
+    """A request to check that linked topics are complete and equal to the source. One call works for a few seconds."""
 
     full: bool = Field(default=False, description="Compare all batches, not only each partition's first and last ones.")
     after: str = Field(
@@ -239,7 +254,15 @@ class LinkVerified(Answer):
     batches: int = Field(description="Batches that are equal at both sides.")
     size_bytes: int = Field(description="Size of those batches.")
     skipped_batches: int = Field(description="Batches that were not compared, because compaction changed one side.")
-    differences: tuple[LinkProblem, ...] = Field(description="The first difference of each partition.")
+    skipped_offsets: dict[str, int] = Field(
+        default={}, description=f"Offsets that were not compared, by reason: {', '.join(SKIP_REASONS)}."
+    )
+    dropped_topics: tuple[str, ...] = Field(
+        default=(), description="Topics that were not compared, because their copies were dropped or deleted."
+    )
+    differences: tuple[LinkProblem, ...] = Field(
+        description="Topics that are not being copied, and the first difference or missing records of each partition."
+    )
     next: str | None = Field(default=None, description="Value of `after` for the next call. Null when done.")
 
 
@@ -301,6 +324,9 @@ class LinkActed(Answer):
 
 
 __all__ = [
+    "BEFORE_START_TIME",
+    "DELETED_AT_SOURCE",
+    "DELETED_HERE",
     "DEMOTING",
     "DRAINING",
     "FAILED",
@@ -314,9 +340,12 @@ __all__ = [
     "LINK_NAME_PATTERN",
     "LOGIN_NAME_PATTERN",
     "MOVED",
+    "NEVER_COPIED",
     "PATTERNS_MAX",
     "PAUSED",
     "PROMOTED",
+    "QUICK",
+    "SKIP_REASONS",
     "TOPIC_STATES",
     "ChangeLinkRequest",
     "CheckLinkRequest",
