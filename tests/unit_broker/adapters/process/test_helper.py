@@ -22,6 +22,8 @@ from automq_broker.ports import HelperLost
 from fakes.system import needs_proc
 
 RULES = Rules(now_ms=0, delete_retention_ms=0, aborts_kept_from=0, unfold_bytes_max=99, block_bytes=99)
+HELPER_PATH = os.pathsep.join(str(Path(__file__).parents[level]) for level in (4, 3))
+"""A helper imports this file for `Busy`, and with it `fakes`."""
 
 
 class Busy:
@@ -42,7 +44,7 @@ class Busy:
 
 
 def test_helper_yields_the_cpu_only_while_yielding_is_enabled(monkeypatch) -> None:
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[4]))
+    monkeypatch.setenv("PYTHONPATH", HELPER_PATH)
 
     async def scenario() -> None:
         async with HelperProcesses().start(Busy) as helper:
@@ -100,7 +102,7 @@ def test_cleaner_work_runs_in_a_helper_and_a_lost_helper_is_reported() -> None:
 @contextlib.asynccontextmanager
 async def watched_closely(make, monkeypatch):
     """Start a helper, then shorten its timeout from a minute to a fifth of a second."""
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[4]))
+    monkeypatch.setenv("PYTHONPATH", HELPER_PATH)
     async with HelperProcesses().start(make) as helper:
         monkeypatch.setattr("automq_broker.adapters.process.worker_process._POLL_S", 0.003)
         yield helper
