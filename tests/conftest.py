@@ -14,6 +14,7 @@ from collections.abc import Generator, Iterator
 
 import pytest
 from fakes.processes.forked import forking
+from fakes.system import open_files
 from hypothesis import settings
 
 settings.register_profile("same", derandomize=True)
@@ -90,6 +91,13 @@ def _without_the_shells_settings() -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _commands_are_forked(_without_the_shells_settings: None) -> Iterator[None]:
     with forking():
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _enough_open_files() -> Iterator[None]:
+    """macOS starts programs with a limit of 256."""
+    with open_files(8192):
         yield
 
 

@@ -36,6 +36,9 @@ def needs_linux(what: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(sys.platform != "linux", reason=f"needs Linux for {what}")
 
 
+needs_buffer_reuse = needs_linux("reusing buffers")
+
+
 @contextmanager
 def open_files(count: int) -> Iterator[None]:
     """Raise this process's limit of open files to at least `count`, as far as the hard limit allows."""

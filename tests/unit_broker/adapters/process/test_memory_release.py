@@ -11,6 +11,7 @@ from automq_broker.adapters.process.buffer_pool import SlabPool
 from automq_broker.adapters.process.memory_trim import release_idle_memory, trim_memory_periodically
 from automq_broker.ports import PreconditionFailed
 from automq_broker.store.hedging import Hedge
+from fakes.system import needs_buffer_reuse
 
 
 @pytest.fixture(autouse=True)
@@ -57,6 +58,7 @@ def test_slabs_that_only_a_cycle_holds_go_back_to_the_system():
     asyncio.run(scenario())
 
 
+@needs_buffer_reuse
 def test_overgrown_pool_shrinks_to_its_size_once_slabs_are_free():
     slabs = SlabPool(size_bytes=4096, max_bytes=4 * 4096)
     held = [slabs.take() for _ in range(6)]
@@ -70,6 +72,7 @@ def test_overgrown_pool_shrinks_to_its_size_once_slabs_are_free():
 @pytest.mark.parametrize(
     ("wanted", "left", "is_heap_trimmed"), [(0.5, 6, False), (3, 3, False), (4, 2, False), (5, 2, True)]
 )
+@needs_buffer_reuse
 def test_idle_memory_is_released_to_make_room_for_a_read(monkeypatch, wanted, left, is_heap_trimmed):
     async def scenario():
         release_idle_memory(slabs, int(wanted * 4096))

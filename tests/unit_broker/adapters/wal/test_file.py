@@ -30,7 +30,7 @@ from automq_broker.wal.ring import Ring
 from automq_broker.wal.superblock import encode_superblock, new_superblock, zeroing_start
 from automq_broker.wal.writer import WalWriter
 from fakes.storage.wal_driver import VOLUME, batch, bodies, drive, header
-from fakes.system import O_DIRECT, needs_linux
+from fakes.system import O_DIRECT, needs_buffer_reuse, needs_linux
 
 MIB = 1 << 20
 BROKER = Path(__file__).parents[4] / "broker"
@@ -631,6 +631,7 @@ def test_what_a_killed_process_acked_is_on_the_disk(path, lives):
         assert recovered.end_lsn <= zeroing_start(superblock, recovered.end_lsn)
 
 
+@needs_buffer_reuse
 def test_pool_releases_idle_slabs_but_none_that_is_in_use():
     pool = SlabPool(MIB, 8 * MIB)
     held = [pool.take() for _ in range(6)]
@@ -647,6 +648,7 @@ def test_pool_releases_idle_slabs_but_none_that_is_in_use():
     assert pool.take() is not None
 
 
+@needs_buffer_reuse
 def test_writer_works_with_the_slab_pool(path):
     async def main():
         device = open_file_wal(path, capacity_bytes=8 * MIB)

@@ -16,6 +16,7 @@ from automq_broker.wire.records import Record
 from fakes.engine.engine_world import Life, World
 from fakes.engine.handler_context import context_of
 from fakes.engine.producing import NOW, partitions
+from fakes.system import needs_buffer_reuse
 from fakes.virtual_time import run_virtual
 
 BATCH = records.encode_batch([Record(timestamp=1_700_000_000_000, key=b"k", value=b"v" * (256 << 10))])
@@ -85,6 +86,7 @@ def request_of(batch):
 
 
 @pytest.mark.parametrize("producer", [{}, {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0}])
+@needs_buffer_reuse
 def test_the_buffer_is_freed_before_the_ack_and_its_reuse_is_not_stored(producer):
     batch = records.encode_batch([records.Record(timestamp=NOW, value=b"v" * 70_000)], **producer)
 

@@ -97,6 +97,7 @@ def test_wrong_settings_are_refused_with_the_reason(options, reason):
 
 def test_every_file_is_synced_with_its_directory_before_the_catalog_names_it(rig, monkeypatch):
     writer, synced = rig.writer(catalog=rig.catalog), set()
+    monkeypatch.setattr("automq_broker.adapters.filesystem.files._FULL_SYNC", None)  # macOS would not call fsync
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
     stage, at_commit = rig.catalog.client._write_metadata, set()
     monkeypatch.setattr(rig.catalog.client, "_write_metadata", lambda **file: stage(**file) or at_commit.update(synced))

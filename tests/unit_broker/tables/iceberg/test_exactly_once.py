@@ -13,6 +13,7 @@ from automq_broker.tables.iceberg.position import POSITION_KEY, Position
 from automq_broker.tables.iceberg.warehouse import Warehouse
 from automq_broker.tables.iceberg.writer import reset, stored_position
 from fakes.storage.table_rig import EAGER, SOURCE, rows, write
+from fakes.system import needs_dev_full
 from pyiceberg.schema import Schema
 from pyiceberg.types import LongType, NestedField
 
@@ -113,6 +114,7 @@ def test_a_commit_that_times_out_counts_once(any_rig, lands):
     any_rig.assert_holds(5)
 
 
+@needs_dev_full
 def test_rows_that_the_disk_refused_are_read_again(rig, monkeypatch):
     writer = rig.writer()
     with monkeypatch.context() as patch:
