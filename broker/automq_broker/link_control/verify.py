@@ -1,6 +1,6 @@
 """Checks that linked topics are complete and equal to the source, for a few seconds per call.
 
-The caller continues from the returned cursor. A call keeps nothing for the next one, so each reads the source's ends anew.
+The caller continues from the returned cursor. A call keeps nothing for the next one, so each reads the source's ends again.
 They are never below the ends at the time of the first call.
 """
 
