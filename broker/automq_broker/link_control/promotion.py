@@ -15,11 +15,11 @@ from automq_broker.link_control.monitor import Measurement, Monitor
 from automq_broker.link_control.topic_sync import link_topics, sync_configs
 from automq_broker.metadata import links
 from automq_broker.metadata.commands import CATCH_UP
-from automq_broker.metadata.links import Link, NewLinkedTopic, TopicState
+from automq_broker.metadata.links import EARLIEST, Link, NewLinkedTopic, TopicState
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.security import acls
 from automq_broker.security.acls import AclIndex, Kind, Resource
-from automq_broker.source import Source, SourceError
+from automq_broker.source import Position, Source, SourceError
 
 audit = logging.getLogger("automq.audit")
 
@@ -79,6 +79,8 @@ async def _check(
             message = "it has an open transaction, and the cut-over waits for its end: stop transactional producers"
             plan.warnings.append(problem(each.name, "OpenTransaction", message))
     source = context.leaders.source_of(link)
+    if link.from_ms != EARLIEST and not plan.problems:
+        await _check_compacted_starts(context, source, batch, plan)
     await _check_groups(source, {each.name for each in batch}, plan)
     if not request.producers_stopped:
         await _plan_fence(source, batch, plan, may_probe=not request.dry_run and not plan.problems)
@@ -104,6 +106,32 @@ def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | No
         why = f" ({lag.leader_error})" if lag.leader_error else ""
         return problem(linked.name, "Lagging", f"the copy is {lag.lag} offsets and {lag.lag_seconds:.0f} s behind{why}")
     return None
+
+
+async def _check_compacted_starts(context: Context, source: Source, batch: Sequence[Linked], plan: _Plan) -> None:
+    """Refuse a compacted topic whose copy begins after the source's start, because it can lack live keys.
+
+    The start time shortens a topic that becomes compacted only later. In release 0.2.0 it shortened every topic.
+    """
+    state = context.metadata.state
+    # ORDER: the copy's starts first, because a whole copy follows the source's starts and is never ahead of them.
+    starts = {
+        key: head.start_offset
+        for each in batch
+        if links.is_compacted(each.topic.configs.get("cleanup.policy"))
+        for key in each.partitions
+        if (head := state.stream_head(each.topic.partitions[key.partition].stream_id)) and head.start_offset
+    }
+    found = await source.list_offsets(list(starts), Position.START) if starts else {}
+    problems = {}
+    for key, start in starts.items():
+        if found[key].error:
+            message = f"the source answers {error_name(found[key].error)} for its start offset"
+            problems[key.topic] = problem(key.topic, "Lagging", message)
+        elif found[key].offset < start:
+            message = "it is compacted, and the start time left out keys: `automq link recopy` copies it whole"
+            problems[key.topic] = problem(key.topic, "Missing", message)
+    plan.problems += problems.values()
 
 
 async def _check_groups(source: Source, topics: set[str], plan: _Plan) -> None:

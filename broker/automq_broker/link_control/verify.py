@@ -1,7 +1,8 @@
 """Checks that linked topics are complete and equal to the source, for a few seconds per call.
 
 The caller continues from the returned cursor. A call keeps nothing for the next one, so each reads the source's ends again.
-They are never below the ends at the time of the first call.
+They are never below the ends at the time of the first call. The cursor also holds the offset at which the comparison of its
+partition stops, because a busy partition can grow faster than it is compared.
 """
 
 import asyncio
@@ -96,6 +97,8 @@ class _Call:
         """When a healthy copy has reached the ends of the last lookup."""
         self._waited_s = 0.0
         self._has_stepped = False
+        self._stop = 0
+        """The offset up to which the current partition is compared, or 0 before its first step."""
         self._partitions = self._batches = self._size_bytes = self._skipped_batches = 0
         self._skipped_offsets = Counter[str]()
         self._dropped: list[str] = []
@@ -126,7 +129,7 @@ class _Call:
 
     async def compare(self, topics: Sequence[Linked], after: str) -> str | None:
         """Compare until the call's time is over, and return the cursor, or None at the end."""
-        name, index, resumed = (after or "/0/0").split("/")
+        name, index, resumed, *stop = (after or "/0/0").split("/")
         first = TopicPartition(name, int(index))
         for chunk in _chunks([each for each in topics if each.name >= name]):
             async with asyncio.timeout(SOURCE_TIMEOUT_S):
@@ -134,9 +137,10 @@ class _Call:
             partitions = await self._look_up(chunk, found)
             for linked in chunk:
                 for key in (each for each in linked.partitions if each >= first and each in partitions):
+                    self._stop = int(stop[0]) if stop and key == first else 0
                     offset = await self._compare_partition(partitions[key], int(resumed) if key == first else 0)
                     if offset is not None:
-                        return f"{key.topic}/{key.partition}/{offset}"
+                        return f"{key.topic}/{key.partition}/{offset}/{self._stop}"
                 # ORDER: the state is read last, because the topic can fail while it is compared.
                 if (obstacle := self._why_stopped(linked) or _source_obstacle(linked, found[linked.name])) is not None:
                     self._problems.append(problem(linked.name, *obstacle))
@@ -223,8 +227,9 @@ class _Call:
             here = _headers(ours)
         end = cut if is_promoted else ours.high_watermark
         following = await self._check_offsets(partition, here, offset, range(min(ours.log_start, end), end))
+        self._stop = self._stop or max(end, partition.end)
         if following < end:
-            return following
+            return following if following < self._stop else None
         if (first_missing := max(end, partition.first_required)) < partition.end:
             offsets = f"offsets {first_missing} to {partition.end - 1}"
             if not is_promoted:

@@ -5,11 +5,13 @@ from collections import Counter
 from uuid import UUID
 
 import pytest
+from automq_broker.commands.link import client, command
 from automq_broker.contract.admin import links as api
-from automq_broker.link_control import check
+from automq_broker.link_control import check, promotion
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.links import TopicState
 from automq_broker.objects.log_cleaning_plan import CleaningConfig
+from click.testing import CliRunner
 from fakes.engine.link_control_world import reasons, run, wanted
 
 OLD_MS, START_MS = 1000, 2000
@@ -129,14 +131,15 @@ def test_check_reads_compacted_partitions_beyond_its_sample_or_says_that_it_has_
 
 @pytest.mark.parametrize("policy", POLICIES)
 @pytest.mark.parametrize("is_promoted", [False, True], ids=["following", "promoted"])
-def test_verify_exposes_a_compacted_topic_that_was_copied_from_a_start_time(policy, is_promoted):
+def test_verify_exposes_a_compacted_topic_that_was_copied_from_a_start_time(policy, is_promoted, monkeypatch):
     async def scenario(world):
         set_policy(world, "delete")
         write_keys(world.log)
         await create_from_start_time(world)
         set_policy(world, policy)  # the copy is now what an earlier release made of a compacted topic
         await world.until(lambda: world.copy.is_compacted)
-        if is_promoted:
+        if is_promoted:  # by an earlier release, which did not refuse it
+            monkeypatch.setattr(promotion, "_check_compacted_starts", lambda *_: asyncio.sleep(0))
             await promote(world)
         for full in (False, True):
             (found,) = (await verified(world, full=full)).differences
@@ -299,3 +302,52 @@ def test_verify_reports_topics_and_partitions_without_a_copy():
         assert found.dropped_topics == ("t-dropped",)
 
     run(scenario)
+
+
+def test_a_shortened_topic_that_is_compacted_is_promoted_only_after_a_new_copy():
+    async def scenario(world):
+        set_policy(world, "delete")
+        write_keys(world.log)
+        await create_from_start_time(world)
+        set_policy(world, "compact")
+        await world.until(lambda: world.copy.is_compacted)
+        assert reasons((await world.start_promotion(producers_stopped=True)).problems) == [("t", "Missing")]
+        await world.act("recopy", "t")
+        await asyncio.sleep(15)
+        await promote(world)
+        assert len(await world.read()) == 52
+
+    run(scenario)
+
+
+@pytest.mark.thorough
+def test_verify_ends_although_a_partition_grows_faster_than_it_is_compared():
+    async def write_steadily(log):
+        while True:
+            log.write([bytes(400_000)])
+            await asyncio.sleep(0.04)
+
+    async def scenario(world):
+        await world.create()
+        for _ in range(60):
+            world.log.write([bytes(400_000)])
+        await asyncio.sleep(1)
+        world.source.latency_s = 0.3
+        writer = asyncio.create_task(write_steadily(world.log))
+        async with asyncio.timeout(15):
+            result = await verified(world)
+        writer.cancel()
+        assert result.differences == ()
+        assert result.batches >= 60
+
+    run(scenario)
+
+
+def test_the_command_fails_if_the_broker_is_too_old_to_check_completeness(monkeypatch, tmp_path):
+    of_0_2_0 = (
+        '{"partitions": 1, "batches": 1, "size_bytes": 70, "skipped_batches": 0, "differences": [], "next": null}'
+    )
+    monkeypatch.setattr(client.LinkClient, "ask", lambda _client, _call, model, _: model.model_validate_json(of_0_2_0))
+    result = CliRunner().invoke(command, ["verify", "old", "--admin", "http://127.0.0.1:1", "--data", str(tmp_path)])
+    assert "upgrade all brokers" in str(result.exception)
+    assert "Equal" not in result.output

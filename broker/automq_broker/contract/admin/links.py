@@ -242,7 +242,7 @@ class VerifyLinkRequest(_TopicSelection):
     full: bool = Field(default=False, description="Compare all batches, not only each partition's first and last ones.")
     after: str = Field(
         default="",
-        pattern="^([a-zA-Z0-9._-]{1,249}/[0-9]{1,9}/[0-9]{1,18})?$",
+        pattern="^([a-zA-Z0-9._-]{1,249}/[0-9]{1,9}(/[0-9]{1,18}){1,2})?$",
         description="`next` of the previous response.",
     )
 
