@@ -12,10 +12,14 @@ import re
 import subprocess
 import sys
 import tempfile
-import tomllib
 import venv
 from collections.abc import Sequence
 from pathlib import Path
+
+if not (3, 11) <= sys.version_info[:2] <= (3, 14):
+    sys.exit(f"Python 3.11 to 3.14 is needed, but {sys.executable} is {sys.version.split()[0]}.")
+
+import tomllib  # after the check, because Python 3.10 lacks it
 
 ROOT = Path(__file__).resolve().parent.parent
 LOCK = ROOT / "requirements.txt"

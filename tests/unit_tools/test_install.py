@@ -48,6 +48,13 @@ def test_a_python_that_is_too_new_is_refused(checkout):
     assert not (checkout / ".venv").exists()
 
 
+def test_the_script_refuses_a_python_that_is_too_old_without_a_traceback(checkout):
+    old = "import runpy, sys; sys.version_info = (3, 10, 0); sys.modules['tomllib'] = None; runpy.run_path('tools/install.py')"
+    ended = subprocess.run([sys.executable, "-c", old], cwd=checkout, capture_output=True, text=True, check=False)
+    assert ended.returncode == 1
+    assert ended.stderr.startswith("Python 3.11 to 3.14 is needed")
+
+
 def test_a_python_without_ensurepip_names_the_package_and_leaves_nothing_behind(checkout):
     ended = make_setup(checkout, "import sys; sys.modules['ensurepip'] = None")
     assert ended.returncode != 0
