@@ -12,6 +12,9 @@ INSTALL = $(NEEDS_PYTHON); "$(PYTHON)" tools/install.py --editable $(VENV)
 LOCKED := pyproject.toml requirements.txt
 TYPED  := broker operator tools e2e
 
+# Many container images set this variable. Every broker and command would then compile its modules at each start.
+unexport PYTHONDONTWRITEBYTECODE
+
 .DEFAULT_GOAL := help
 BUILDER ?= $(firstword $(foreach p,docker podman buildah,$(shell $(p) info >/dev/null 2>&1 && echo $(p))))
 TAG     := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
@@ -26,7 +29,7 @@ setup: $(STAMP) ## create .venv and install the project with its test tools
 
 $(STAMP): $(LOCKED)
 	@echo "Installing the project and its test tools into $(VENV); the first time this takes a few minutes."
-	@$(INSTALL) broker,operator,tables,dev
+	@$(INSTALL) broker,operator,tables,dev --no-compile
 	@touch $@
 
 # `make run` skips the test tools, which take most of the installation time.
@@ -36,7 +39,7 @@ $(RUNS): $(LOCKED)
 	@touch $@
 
 $(VENV)/.e2e $(VENV)/.docs: $(VENV)/.%: $(LOCKED)
-	@$(INSTALL) $*
+	@$(INSTALL) $* --no-compile
 	@touch $@
 
 lock: ## write requirements.txt after a change of pyproject.toml (ARGS=--upgrade takes the newest versions)

@@ -6,7 +6,6 @@ new examples instead.
 
 import gc
 import logging
-import math
 import os
 import zlib
 from collections import defaultdict
@@ -44,18 +43,18 @@ def pytest_collection() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Divide the cases of each `sampled(n, ci=m)` test, before pytest selects by markers.
 
-    `make test` runs n cases, CI runs m more (by default a third of the others), and the rest are nightly. A checksum of
+    `make test` runs n cases, CI runs m more (by default none), and the rest are nightly. A checksum of
     the case's id decides, so the selection is the same for every commit and does not follow the parameters' order.
     """
-    cases: defaultdict[tuple[str, int, int | None], list[pytest.Item]] = defaultdict(list)
+    cases: defaultdict[tuple[str, int, int], list[pytest.Item]] = defaultdict(list)
     for item in items:
         if (marker := item.get_closest_marker("sampled")) and not item.get_closest_marker("thorough"):
-            cases[item.nodeid.partition("[")[0], marker.args[0], marker.kwargs.get("ci")].append(item)
+            cases[item.nodeid.partition("[")[0], marker.args[0], marker.kwargs.get("ci", 0)].append(item)
     for (_, count, in_ci), found in cases.items():
         others = sorted(found, key=lambda item: zlib.crc32(item.name.partition("[")[2].encode()))[count:]
         for item in others:
             item.add_marker(pytest.mark.thorough)
-        for item in others[math.ceil(len(others) / 3) if in_ci is None else in_ci :]:
+        for item in others[in_ci:]:
             item.add_marker(pytest.mark.nightly)
 
 

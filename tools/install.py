@@ -61,8 +61,8 @@ def _has_pip(environment: Path) -> bool:
 
 
 def _pip_install(environment: Path, *arguments: str) -> None:
-    """Run pip, and exit with its status if it fails. COST: compiling all modules at once would double the time."""
-    options = ["--quiet", "--disable-pip-version-check", "--no-compile", "--prefer-binary"]
+    """Run pip, and exit with its status if it fails."""
+    options = ["--quiet", "--disable-pip-version-check", "--prefer-binary"]
     command = [str(environment / "bin" / "python"), "-m", "pip", "install", *options, *arguments]
     if status := subprocess.run(command, cwd=ROOT, check=False).returncode:
         sys.exit(status)
@@ -76,15 +76,17 @@ def main() -> None:
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--editable", action="store_true", help="run the project from this checkout")
     kind.add_argument("--only-dependencies", action="store_true", help="do not install the project itself")
+    parser.add_argument("--no-compile", action="store_true", help="leave it to the first import to compile each module")
     arguments = parser.parse_args()
     environment = arguments.environment.absolute()
     prepare(environment)
     # The relative name works in a checkout whose path contains spaces, at which pip would split a build constraint.
     locked = ["--constraint", LOCK.name, "--build-constraint", LOCK.name]
-    _pip_install(environment, "--require-hashes", *locked, *requirements(arguments.extras.split(",")))
+    options = ["--no-compile"] if arguments.no_compile else []
+    _pip_install(environment, *options, "--require-hashes", *locked, *requirements(arguments.extras.split(",")))
     if not arguments.only_dependencies:
         editable = ["--editable"] if arguments.editable else []
-        _pip_install(environment, "--no-deps", "--build-constraint", LOCK.name, *editable, ".")
+        _pip_install(environment, *options, "--no-deps", "--build-constraint", LOCK.name, *editable, ".")
 
 
 if __name__ == "__main__":

@@ -284,9 +284,15 @@ def test_violation_is_matched_by_its_whole_name() -> None:
     assert not begins_with_any("I15: something spins", ("I2", "I1"))
 
 
+IN_CI = ("a sweep by age alone", "commits at any broker epoch", "an aborted list lost in object compaction")
+"""One mutant for each kind of simulation shows that its checks still work. The others run nightly."""
+
+
 @pytest.mark.thorough
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name in IN_CI else pytest.mark.nightly) for name in MUTANTS]
+)
 def test_the_simulator_finds(name: str, tmp_path: Path) -> None:
     mutant = MUTANTS[name]
     copy = tmp_path / "automq_broker"

@@ -52,7 +52,7 @@ def test_broken(): assert False
 
 SAMPLED = """
 import pytest, time
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(2, ci=1)
 @pytest.mark.parametrize("case", "abcde")
 def test_a(case):
     start = time.process_time()

@@ -243,7 +243,7 @@ def _with_closed(closing: str, *words: object) -> subprocess.CompletedProcess[st
     return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("closing", ["<&-", ">&-", "<&- >&- 2>&-"])
 def test_the_event_loop_does_not_get_the_number_of_a_closed_stream(closing: str, tmp_path: Path) -> None:
     assert _with_closed(closing, "verify", "--bucket", tmp_path).returncode == 2

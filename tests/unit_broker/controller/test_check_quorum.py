@@ -95,6 +95,7 @@ async def test_a_surviving_minority_does_not_pass_leadership_around() -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 @story
 async def test_three_isolated_zones_change_the_controller_with_increasing_backoff() -> None:
     world = ClusterWorld()
@@ -148,7 +149,7 @@ async def test_a_broker_whose_peers_are_dead_keeps_leadership() -> None:
     assert world.heads()[-1].epoch == 1
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize(("dead", "sides"), [((3, 4), [[2]]), ((), [[2], [3], [4]]), ((4,), [[2, 3]])])
 @story
 async def test_fenced_brokers_without_a_larger_group_decline_the_offer(dead, sides) -> None:

@@ -146,7 +146,7 @@ def test_a_moved_directory_is_not_sent_back_to_the_bucket_it_had(
     assert (len(layouts), "earlier runs" in result.output) == (1, False)
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize(
     "options", [("--bucket", "s3://orders?regoin=x"), ("--set", "s3.wal.path=s3://logs?regoin=x")], ids=["data", "log"]
 )

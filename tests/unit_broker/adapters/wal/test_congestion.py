@@ -75,7 +75,7 @@ async def move(store, call, size, rounds=1):
     await asyncio.gather(*(one_after_the_other() for _ in range(64 * MIB // size)))
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("mib_per_s", [0.6, 1.0, 2.0])
 @pytest.mark.parametrize(("call", "size"), [(put, 8 * MIB), (put, 2 * MIB), (read, MIB)])
 def test_busy_wal_uses_at_least_half_of_a_link_that_has_become_slow(mib_per_s, call, size):

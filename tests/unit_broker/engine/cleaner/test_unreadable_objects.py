@@ -213,7 +213,7 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
     await configure("compact")
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=3)
 @pytest.mark.parametrize("how", ["missing", "damaged"])
 @pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.thorough), 2], ids=["its own", "shared"])
 @pytest.mark.parametrize(
@@ -255,7 +255,7 @@ def test_compaction_resumes_once_records_below_the_logged_offset_are_deleted(
 
 
 @pytest.mark.parametrize("where", ["block", "index"])
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 def test_log_message_names_the_object_to_restore(where: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         world = World()

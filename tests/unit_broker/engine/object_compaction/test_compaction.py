@@ -141,7 +141,7 @@ def test_the_settings_of_compaction_reach_its_plans() -> None:
 
 
 @pytest.mark.parametrize("failure", ["missing", "missing, its index cached", "damaged", "withheld"])
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 def test_unreadable_object_is_reported_once_and_all_others_are_compacted(
     failure: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -61,7 +61,7 @@ async def forgotten_beside_a_neighbour(world: World, count: int, *, is_due: bool
             await together(life.running.engine, dict.fromkeys(some, plain(NEW)))
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("count", [1, 25])
 @pytest.mark.parametrize("is_due", [False, True])
 def test_restored_object_is_compacted_although_the_marker_is_elsewhere(count, is_due) -> None:

@@ -135,7 +135,7 @@ def test_a_batch_that_grows_above_the_limit_by_recompressing_is_too_large() -> N
     run_virtual(scenario())
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("codec", [1, 2, 3, 4])
 def test_broken_and_bomb_batches_are_refused_and_the_next_one_is_taken(codec: int) -> None:
     async def scenario() -> None:

@@ -184,7 +184,7 @@ def test_count_stays_exact_and_excludes_open_transactions(seed: int) -> None:
         assert all(each.find(key).is_open for each, key in still_open)
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("producers", [19, 20, 21, 40])
 def test_a_sample_finds_the_oldest_also_where_all_partitions_know_the_same_producers(producers: int) -> None:
     limits: list[int] = []
@@ -267,6 +267,7 @@ def test_takeover_keeps_no_more_producers_than_its_pod_has_memory_for() -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_busy_producers_take_no_more_than_the_budget_counts_for_them() -> None:
     states, count = ProducerStates(expiration_ms=1, producers_max=20_000), 5000
     with traced_heap() as kept_bytes:

@@ -89,7 +89,7 @@ def test_hanging_object_leaves_threads_for_other_objects(objects: int, readers: 
 
 
 @pytest.mark.parametrize(("objects", "partitions"), [(1, 4), (1, 100), (2, 24), (8, 24)])
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 def test_hanging_producer_state_blocks_no_other_and_is_eventually_given_up(objects: int, partitions: int) -> None:
     async def scenario() -> None:
         async with hanging(objects=objects) as w:
@@ -103,6 +103,7 @@ def test_hanging_producer_state_blocks_no_other_and_is_eventually_given_up(objec
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_hundreds_of_partitions_give_up_as_quickly_as_a_few(monkeypatch: pytest.MonkeyPatch) -> None:
     """A takeover has a deadline, and commits nothing of a partition until its state is loaded or given up."""
     monkeypatch.setattr(checkpoint_reader, "LIMIT_S", PRESSED_LIMIT_S)

@@ -119,7 +119,7 @@ def end_cut_off(policy: str, number: int) -> bool:
     return was_killed
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
 def test_next_operator_finishes_a_deletion_interrupted_at_any_write(policy: str) -> None:
     """Covers every write: the loop ends with the first run in which the operator was not killed."""

@@ -209,7 +209,7 @@ def test_operator_works_without_permission_to_read_events() -> None:
     world.settle(reconciler)
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_pvc_deleted_under_a_live_broker_is_replaced(replicas: int) -> None:
     world = KubeWorld.of()
@@ -238,7 +238,7 @@ def without_version(world: KubeWorld) -> None:
     world.api.put(world.resource | {"spec": dict(world.resource["spec"])})
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("is_new", [True, False], ids=["a new cluster", "a rollout"])
 def test_bad_version_is_reverted_when_it_is_removed_from_the_spec(is_new: bool) -> None:
     world = KubeWorld.of()

@@ -52,7 +52,7 @@ def test_wal_on_an_out_of_service_node_is_taken_over_by_a_survivor() -> None:
     assert recovery["stage"] == "done"
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("is_frozen", [False, True], ids=["dead", "frozen"])
 def test_unresponsive_node_alone_is_no_proof_of_death(is_frozen: bool) -> None:
     world, reconciler = running()
@@ -104,7 +104,7 @@ def test_an_operator_that_is_killed_anywhere_is_continued_by_the_next_one(surviv
     assert world.brokers[1].epoch > 3
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("seed", range(12))
 def test_failed_calls_and_lost_responses_do_no_harm(seed: int) -> None:
     world, reconciler = running()

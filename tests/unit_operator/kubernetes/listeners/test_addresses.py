@@ -19,7 +19,7 @@ from unit_operator.kubernetes.listeners.support import (
 from unit_operator.kubernetes.rollout.support import uids
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("replicas", [1, 3])
 @pytest.mark.parametrize(
     ("before", "after", "wanted"),
@@ -145,7 +145,7 @@ def test_a_restart_brings_a_broker_the_address_of_a_service_that_was_made_again(
     assert advertised_addresses(world)[1] == "lb1.second:9094"
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize(
     ("after", "spec"),
     [(BALANCED, {"security": {"authorization": {}}}), (BALANCED | {"port": 9095}, {})],

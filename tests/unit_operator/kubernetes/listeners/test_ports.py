@@ -18,7 +18,7 @@ from unit_operator.kubernetes.listeners.support import (
 )
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize(
     ("listener", "service", "meanwhile"),
     [

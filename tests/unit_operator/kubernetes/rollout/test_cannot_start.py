@@ -48,7 +48,7 @@ def test_correcting_a_missing_image_is_enough_for_a_new_cluster() -> None:
     assert world.condition("PodsCannotStart") == {}
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("then", [GOOD, FIRST], ids=["another", "the one before"])
 def test_rollout_to_a_missing_image_halts_at_one_broker_and_resumes_when_corrected(then: str) -> None:
     world, reconciler = cluster(image=FIRST)
@@ -82,6 +82,7 @@ def test_repeated_exits_within_the_restart_grace_do_not_extend_it() -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_crash_looping_pod_is_recreated_only_for_a_new_revision() -> None:
     world, reconciler = cluster()
     world.settle(reconciler)
@@ -96,7 +97,7 @@ def test_crash_looping_pod_is_recreated_only_for_a_new_revision() -> None:
     until_settled(world, reconciler)
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("node_id", range(3))
 def test_crash_looping_broker_gets_the_new_revision_first(node_id: int) -> None:
     world, reconciler = cluster()

@@ -174,7 +174,7 @@ def test_broker_count_is_not_resumed_from_an_interrupted_first_creation() -> Non
     assert len(carrying(world)) == 6
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("wal", ["EBS", "S3"])
 def test_a_broker_that_keeps_crashing_does_not_keep_others_from_being_added(wal: str) -> None:
     world, reconciler = watermarked("ab", 4, wal={"type": wal})

@@ -158,7 +158,7 @@ def certified(world):
     return names_in(world.api.objects["Secret", "shop", "orders-certificate"])
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize(("before", "after"), [(OLD, NEW), ({}, NEW), (OLD, {})])
 def test_clients_accept_every_broker_at_every_step(before, after, tmp_path):
     world, reconciler = outside_window(before)
@@ -174,7 +174,7 @@ def test_clients_accept_every_broker_at_every_step(before, after, tmp_path):
     assert len({*former, *advertised_addresses(world)}) == 6
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=1)
 @pytest.mark.parametrize("security", [TLS["security"], ISSUER])
 @pytest.mark.parametrize("after", [NEW, OLD | {"tls": False}])
 def test_a_former_name_goes_with_the_last_broker_that_needs_it(security, after):
