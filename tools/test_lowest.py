@@ -33,7 +33,7 @@ TESTS = (
     "tests/unit_broker/telemetry/test_telemetry.py",
     "tests/unit_operator/test_ec2.py",
 )
-_LOWEST = re.compile(r"([A-Za-z0-9_-]+)>=([0-9.]+)")
+_LOWEST = re.compile(r"([A-Za-z0-9_-]+)[>~]=([0-9.]+)")
 
 
 def lowest(project: dict[str, object]) -> Iterator[str]:
@@ -57,7 +57,17 @@ def main() -> int:
     constraints = PLACE / "constraints.txt"
     constraints.write_text("\n".join(sorted(set(lowest(project)))) + "\n")
     python = str(PLACE / "bin" / "python")
-    install = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-c", str(constraints)]
+    install = [
+        python,
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--disable-pip-version-check",
+        "--no-compile",
+        "-c",
+        str(constraints),
+    ]
     subprocess.run([*install, "-e", f"{ROOT}[{','.join(EXTRAS)}]", *TOOLS], check=True)
     # Old versions may emit warnings that newer ones have fixed, so warnings are not errors here.
     pytest = [python, "-m", "pytest", "-W", "default", "-p", "no:cacheprovider", *TESTS]
