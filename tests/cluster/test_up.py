@@ -98,6 +98,7 @@ def test_killed_broker_is_taken_over_without_losing_or_duplicating_records(
     assert "fence broker 2" in cluster.log()
 
 
+@pytest.mark.nightly
 def test_a_frozen_broker_is_only_suspected_and_serves_again_when_it_thaws(cluster: UpProcess) -> None:
     pid = cluster.pid(3)
     cluster.signal(3, signal.SIGSTOP)
@@ -112,6 +113,7 @@ def test_a_frozen_broker_is_only_suspected_and_serves_again_when_it_thaws(cluste
     assert cluster.pid(3) == pid
 
 
+@pytest.mark.nightly
 def test_gracefully_stopped_cluster_restarts_with_the_same_leaders(cluster: UpProcess) -> None:
     before = leaders_by_partition(cluster.bootstrap)
     assert set(before.values()) == {1, 2, 3}
@@ -131,6 +133,7 @@ def test_a_second_up_takes_the_brokers_of_a_killed_one_over(cluster: UpProcess) 
     cluster.wait_told("broker 1: recovered", 60)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("cluster", [("s3.wal.path=s3",)], ids=["s3"], indirect=True)
 def test_any_broker_reports_the_cost_of_the_whole_cluster(cluster: UpProcess) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap})

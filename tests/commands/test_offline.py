@@ -199,6 +199,7 @@ def test_rescue_is_not_misled_by_the_log_of_another_cluster(left: Path) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_rescue_takes_nothing_from_the_head_of_another_cluster(left: Path) -> None:
     """Its metadata have no row for these streams, which would pass for deleted."""
     trial = started(left / "trial")
@@ -326,6 +327,7 @@ def test_rescue_replaces_a_damaged_head_on_request(left: Path, damaged: bytes) -
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_a_rescue_builds_on_the_newest_metadata_also_after_earlier_ones(left: Path) -> None:
     from confluent_kafka.admin import AdminClient, NewTopic
 

@@ -195,6 +195,7 @@ def group_codes(broker: BrokerProcess, groups: list[str]) -> list[int]:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_reassigning_makes_the_first_broker_of_the_list_the_leader(
     tool: Tool, brokers: list[BrokerProcess], fresh: Fresh, tmp_path: Path
 ) -> None:
@@ -268,6 +269,7 @@ def test_elections_say_that_the_preferred_leader_leads(tool: Tool, brokers: list
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_brokers_are_configured_one_by_one_and_all_at_once(tool: Tool) -> None:
     one, all_of_them = (
         ["--entity-type", "brokers", "--entity-name", "2"],
