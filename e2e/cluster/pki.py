@@ -1,6 +1,7 @@
 """Keys, certificates and kubeconfigs of the local cluster: one main CA, and one for aggregated APIs."""
 
 import datetime
+import hashlib
 import ipaddress
 import json
 from collections.abc import Sequence
@@ -143,7 +144,14 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicK
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(hours=1))
         .not_valid_after(now + datetime.timedelta(days=30))
+        # Python 3.13 and later reject certificates without key identifiers. Each CA here has a name of its own.
+        .add_extension(x509.SubjectKeyIdentifier(_key_id(subject)), critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier(_key_id(issuer), None, None), critical=False)
     )
+
+
+def _key_id(name: x509.Name) -> bytes:
+    return hashlib.sha256(name.public_bytes()).digest()[:20]
 
 
 def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
