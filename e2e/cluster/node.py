@@ -14,7 +14,7 @@ from e2e.csi.loops import detach, loops_on
 from e2e.support.paths import DISKS, LOGS, ROOT
 
 INIT = Path(__file__).resolve().parent / "node_init.sh"
-BOOT_SECONDS = 120.0
+BOOT_SECONDS = 300.0
 
 # The shell first joins every group, because a cgroup namespace is rooted at its creator's group.
 _ENTER = """
