@@ -21,6 +21,7 @@ from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers import registry as index
 from automq_broker.handlers.context import RequestContext, Services, TransactionServices
 from automq_broker.handlers.fetch.read_replica import ReadReplicaFetch
+from automq_broker.handlers.metadata_cache import MetadataCache
 from automq_broker.metadata.configs import group as group_configs
 from automq_broker.metadata.records import Record, TopicAdded, TopicRemoved
 from automq_broker.network.connection.context import ConnectionContext
@@ -127,6 +128,7 @@ def build_services(
     return Services(
         engine=running.engine,
         metadata=running.engine.metadata,
+        metadata_cache=MetadataCache(running.engine),
         groups=groups,
         transactions=transactions,
         settings=config.handler_settings(settings),

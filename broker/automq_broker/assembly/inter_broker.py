@@ -191,6 +191,7 @@ def _limits(settings: Settings) -> Limits:
         receive_rate_min=min(given.receive_rate_min, usual.receive_rate_min),
         before_authentication=BEFORE_PROOF,
         waiting=WAITING,
+        urgent=frozenset(key for key, _ in ACCEPTED),
         cancelled_when_lost=WAITING,
     )
 

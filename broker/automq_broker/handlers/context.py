@@ -17,6 +17,7 @@ from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.engine.txn_verification import TransactionalAppends
 from automq_broker.handlers.audit_log import DenialLog
 from automq_broker.handlers.fetch_pacing import FetchPacer
+from automq_broker.handlers.metadata_cache import MetadataCache
 from automq_broker.handlers.produce_pipeline import RefusedBatches
 from automq_broker.handlers.stale_coordinators import CoordinatorLookups
 from automq_broker.handlers.timeouts import write_timeout_s
@@ -226,6 +227,7 @@ class Services:
 
     engine: Engine
     metadata: Metadata
+    metadata_cache: MetadataCache
     groups: "GroupCoordinators"
     settings: HandlerSettings
     clock: Clock

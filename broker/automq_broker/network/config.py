@@ -8,7 +8,10 @@ from typing import Protocol
 KIB, MIB = 1 << 10, 1 << 20
 
 PRODUCE, FETCH, JOIN_GROUP, SYNC_GROUP, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 0, 1, 11, 14, 17, 18, 36
-SHARE_FETCH = 78
+SHARE_FETCH, SHARE_ACKNOWLEDGE = 78, 79
+_OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT = 8, 68, 76, 88
+_MEMBERSHIP = (JOIN_GROUP, SYNC_GROUP, _OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT)
+"""The requests that keep a member in its group. A heartbeat waits behind a commit on the same connection."""
 
 
 class TlsContext(Protocol):
@@ -113,6 +116,9 @@ class Limits:
 
     They are never logged as slow, and are abandoned first at shutdown.
     """
+
+    urgent: frozenset[int] = frozenset({PRODUCE, FETCH, SHARE_FETCH, SHARE_ACKNOWLEDGE, *_MEMBERSHIP})
+    """The APIs whose large requests do not queue behind other long work; see `concurrency.time_slicer`."""
 
     cancelled_when_lost: frozenset[int] = frozenset({FETCH, SHARE_FETCH, SASL_AUTHENTICATE})
     """The APIs whose handlers are cancelled when the client disconnects."""

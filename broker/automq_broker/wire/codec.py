@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from automq_broker.wire import primitives
 from automq_broker.wire.primitives import MAX_ITEMS, MAX_TAGS, Buffer, Cursor, Reader, Sink, WireError, Writer
-from automq_broker.wire.schema import Array, Field, Message, NewDefault, Versions
+from automq_broker.wire.schema import Array, EncodedRows, Field, Message, NewDefault, Versions
 
 M = TypeVar("M", bound=Message)
 
@@ -51,6 +51,33 @@ class Codec(NamedTuple):
     write_tags: WriteStep | None = None
     pack_all: Callable[[Iterable[Message]], bytes] | None = None
     """For a struct with only fixed-width fields: packs all items of an array without a Python call for each item."""
+    layout: "StructLayout | ArrayLayout | None" = None
+    """The parts that `stepwise` visits, if the type is or contains an array that takes a Python call for each item."""
+
+
+class NestedField(NamedTuple):
+    """A struct's field that has a layout of its own."""
+
+    name: str
+    codec: Codec
+
+
+class StructLayout(NamedTuple):
+    """The steps that read and write a struct, with a NestedField in place of each step that may be long."""
+
+    message_class: type[Message]
+    read_steps: list[ReadStep | NestedField]
+    write_steps: list[WriteStep | NestedField]
+    is_nullable: bool = False
+
+
+class ArrayLayout(NamedTuple):
+    """The functions that read and write an array's count, which is negative for null, and its items."""
+
+    item: Codec
+    read_count: Callable[[Cursor], int]
+    write_count: Callable[[bytearray, int], None]
+    write_items: Writer
 
 
 def decode(message_class: type[M], version: int, view: memoryview, position: int = 0, *, items: int = MAX_ITEMS) -> M:
@@ -118,7 +145,14 @@ def _compile(message_class: type[Message], version: int) -> Codec:
     size_min = sum(codecs[field.name].size_min for field in plain) + is_flexible
     read, write = _struct_reader(message_class, read_steps), _struct_writer(write_steps)
     is_flat = len(runs) == 1 and len(plain) > 1 and not tagged
-    return Codec(read, write, size_min, known_tags, write_tags, _packer(plain, is_flexible) if is_flat else None)
+    layout = None
+    for place, (field, *_) in enumerate(runs):
+        if codecs[field.name].layout is not None:
+            layout = layout or StructLayout(message_class, [*read_steps], [*write_steps])
+            nested = NestedField(field.name, codecs[field.name])
+            layout.read_steps[len(absent) + place] = layout.write_steps[place] = nested
+    pack_all = _packer(plain, is_flexible) if is_flat else None
+    return Codec(read, write, size_min, known_tags, write_tags, pack_all, layout)
 
 
 def _packer(fields: list[Field], is_flexible: bool) -> Callable[[Iterable[Message]], bytes]:
@@ -311,7 +345,8 @@ def _nullable_struct(codec: Codec) -> Codec:
         cursor.position += 1
         return None if marker > 0x7F else codec.read(cursor)
 
-    return Codec(read, _marked_writer(codec, null_marker=0xFF), 1)
+    layout = codec.layout._replace(is_nullable=True) if isinstance(codec.layout, StructLayout) else None
+    return Codec(read, _marked_writer(codec, null_marker=0xFF), 1, layout=layout)
 
 
 def _nullable_tagged_struct(codec: Codec) -> Codec:
@@ -341,16 +376,22 @@ def _array_codec(item: str | type[Message], version: int, is_flexible: bool, is_
     read_length, write_length = primitives.length_functions("array", is_flexible)
     inner = _primitive_codec(item, is_flexible, False) if isinstance(item, str) else struct_codec(item, version)
     letter = _FIXED.get(item) if isinstance(item, str) else None
-    read_item, write_item, item_size_min = inner.read, inner.write, inner.size_min
+    read_item, write_items, item_size_min = inner.read, _items_writer(inner, letter), inner.size_min
 
-    def read(cursor: Cursor) -> list[Any] | None:
-        count = read_length(cursor)
+    def read_count(cursor: Cursor) -> int:
+        count: int = read_length(cursor)
         if count < 0:
             primitives.check_null(is_nullable)
-            return None
-        if count * item_size_min > len(cursor.view) - cursor.position:
+        elif count * item_size_min > len(cursor.view) - cursor.position:
             raise WireError(f"array of {count} items exceeds the {len(cursor.view) - cursor.position} bytes left")
-        _spend(cursor, count)
+        else:
+            _spend(cursor, count)
+        return count
+
+    def read(cursor: Cursor) -> list[Any] | None:
+        count = read_count(cursor)
+        if count < 0:
+            return None
         if letter:
             values = struct.unpack_from(f">{count}{letter}", cursor.view, cursor.position)
             cursor.position += count * item_size_min
@@ -363,15 +404,28 @@ def _array_codec(item: str | type[Message], version: int, is_flexible: bool, is_
             write_length(sink.head, -1)
             return
         write_length(sink.head, len(values))
+        write_items(sink, values)
+
+    layout = None if letter else ArrayLayout(inner, read_count, write_length, write_items)
+    return Codec(read, write, 1 if is_flexible else 4, layout=layout)
+
+
+def _items_writer(item: Codec, letter: str | None) -> Writer:
+    """Return a writer for an array's items. `letter` is their `struct` format character, if they have one."""
+    write_item, pack_all = item.write, item.pack_all
+
+    def write(sink: Sink, values: list[Any]) -> None:
         if letter:
             sink.head += struct.pack(f">{len(values)}{letter}", *values)
-        elif inner.pack_all is not None:
-            sink.head += inner.pack_all(values)
+        elif type(values) is EncodedRows:
+            sink.head += b"".join(values)
+        elif pack_all is not None:
+            sink.head += pack_all(values)
         else:
             for value in values:
                 write_item(sink, value)
 
-    return Codec(read, write, 1 if is_flexible else 4)
+    return write
 
 
 def _spend(cursor: Cursor, count: int) -> None:

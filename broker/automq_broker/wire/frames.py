@@ -11,7 +11,8 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from automq_broker.wire import codec, fetch, produce
+from automq_broker.kernel.steps import Steps
+from automq_broker.wire import codec, fetch, produce, stepwise
 from automq_broker.wire.index import ALL_APIS, request_class, response_class
 from automq_broker.wire.primitives import Buffer, Cursor, Sink, WireError
 from automq_broker.wire.schema import Message
@@ -20,6 +21,7 @@ _HEADER = struct.Struct(">hhih")
 _RESPONSE_HEAD = struct.Struct(">4xi")
 _INT32 = struct.Struct(">i")
 _API_VERSIONS = 18
+_SMALL_REQUEST_BYTES = 512
 _RESPONSE_ITEMS = 20_000_000
 """The most array items that our own clients accept in a response. The limit is high, because they trust their broker."""
 
@@ -85,8 +87,10 @@ def decode_request_header(frame: memoryview) -> tuple[RequestHeader, int]:
     return RequestHeader(key, version, correlation_id, client_id), position
 
 
-def decode_request(header: RequestHeader, frame: memoryview, position: int) -> Any:
+def decode_request(header: RequestHeader, frame: memoryview, position: int, *, in_steps: bool = False) -> Any:
     """Decode a request body. Its `bytes` and `records` fields are views into `frame`.
+
+    With `in_steps`, the result for a large request is the `Steps` that decode it.
 
     Raises UnsupportedVersion for a key or version outside Kafka's table, and WireError for malformed bytes.
     """
@@ -94,11 +98,15 @@ def decode_request(header: RequestHeader, frame: memoryview, position: int) -> A
     _check_version(key, version)
     if key in _TUNED_REQUESTS:
         return _TUNED_REQUESTS[key](version, frame, position)
+    if in_steps and len(frame) > _SMALL_REQUEST_BYTES:
+        return stepwise.decode(request_class(key), version, frame, position)
     return codec.decode(request_class(key), version, frame, position)
 
 
-def encode_response(header: RequestHeader, message: Message) -> list[Buffer]:
+def encode_response(header: RequestHeader, message: Message, *, in_steps: bool = False) -> Any:
     """Encode a response with its length prefix, as buffers to be written in order.
+
+    With `in_steps`, the result for a response that may be large is the `Steps` that encode it.
 
     Record segments are passed through without a copy, and the bytes between them are joined. Raises WireError if a
     value does not fit its field.
@@ -110,8 +118,15 @@ def encode_response(header: RequestHeader, message: Message) -> list[Buffer]:
         sink.head.append(0)
     if key in _TUNED_RESPONSES:
         _TUNED_RESPONSES[key](sink, message, version)
+    elif in_steps:
+        return _frame_after(stepwise.encode_into(sink, message, version), sink)
     else:
         codec.encode_into(sink, message, version)
+    return finish_frame(sink)
+
+
+def _frame_after(encoding: Steps[None], sink: Sink) -> Steps[list[Buffer]]:
+    yield from encoding
     return finish_frame(sink)
 
 

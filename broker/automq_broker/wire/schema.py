@@ -108,6 +108,15 @@ class Message:
         return f"{type(self).__name__}({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"
 
 
+class EncodedRows(list[Any]):
+    """The items of an array of structs, each already encoded as `bytes` in the message's version.
+
+    A handler uses it in place of a list of messages, to reuse rows of earlier responses.
+    """
+
+    __slots__ = ()
+
+
 class _New:
     """The type of NEW, a default argument that makes a Kafka message's constructor create an empty list or struct."""
 

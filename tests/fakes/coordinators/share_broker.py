@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-import inspect
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,7 +15,7 @@ from automq_broker.handlers import registry as index
 from automq_broker.handlers.find_coordinator import create_coordinators_topic
 from automq_broker.wire import codec
 from automq_broker.wire.index import APIS
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.virtual_time import LoopClock
 
 SESSIONS_MAX = 5
@@ -71,7 +70,7 @@ class ShareBroker:
         peer = self._peers.setdefault(getattr(request, "member_id", ""), fresh)
         context = dataclasses.replace(self.context, api_version=entry.max_version, peer=peer, connection_id=peer.number)
         answer = index.find(entry.key).load()(over_the_wire(request, entry.max_version), context)
-        return over_the_wire(await answer if inspect.isawaitable(answer) else answer, entry.max_version)
+        return over_the_wire(await response_of(answer), entry.max_version)
 
     def hang_up(self, member_id: str) -> None:
         if (peer := self._peers.get(member_id)) is not None and peer.on_lost is not None:

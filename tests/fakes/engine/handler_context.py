@@ -1,15 +1,21 @@
 """Builds a request context on a broker with fake storage, for tests that call one API handler."""
 
 import uuid
+from collections.abc import Callable
 from dataclasses import replace
-from types import SimpleNamespace
+from types import GeneratorType, SimpleNamespace
 from typing import Any
 
 from automq_broker.assembly.config import handler_settings
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.handlers.authorization import EverythingAllowed
 from automq_broker.handlers.context import RequestContext, Services
+from automq_broker.handlers.metadata_cache import MetadataCache
+from automq_broker.kernel.steps import finish
+from automq_broker.network.connection.inflight_request import resolved
 from automq_broker.network.limits.quotas import ClientQuotas
 from automq_broker.settings import load_settings
+from automq_broker.wire import codec
 from fakes.engine.engine_world import Life
 from fakes.virtual_time import LoopClock
 
@@ -29,6 +35,7 @@ def context_of(life: Life, client_id: str = "rdkafka", api_version: int = 8, **s
     fields: dict[str, Any] = {
         "engine": life.running.engine,
         "metadata": life.control,
+        "metadata_cache": MetadataCache(life.running.engine),
         "groups": SimpleNamespace(partition_of=lambda _: 0),
         "settings": replace(_DEFAULTS, **{"node_id": 1, **settings}),
         "clock": LoopClock(),
@@ -45,3 +52,22 @@ def context_of(life: Life, client_id: str = "rdkafka", api_version: int = 8, **s
     return RequestContext(
         api_version, client_id, 1, "PLAINTEXT", "fake", "User:ANONYMOUS", 1, False, Services(**fields), PEER
     )
+
+
+async def response_of(result: Any) -> Any:
+    """Return the response for whatever a handler has returned: the response itself, an awaitable, or steps."""
+    return await resolved(await run_sliced(result) if isinstance(result, GeneratorType) else result)
+
+
+async def received(handle: Callable[..., Any], request: Any, context: RequestContext) -> Any:
+    """Return a handler's response as a client decodes it in the context's API version."""
+    return _decoded(await response_of(handle(request, context)), context.api_version)
+
+
+def received_now(handle: Callable[..., Any], request: Any, context: RequestContext) -> Any:
+    """Like `received`, for a handler whose steps wait for nothing."""
+    return _decoded(finish(handle(request, context)), context.api_version)
+
+
+def _decoded(response: Any, version: int) -> Any:
+    return codec.decode(type(response), version, memoryview(codec.encode(response, version)))

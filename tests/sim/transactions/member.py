@@ -1,7 +1,6 @@
 """A simulated broker with transaction coordinators, called through the Kafka API handlers."""
 
 import asyncio
-import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -10,12 +9,11 @@ from typing import Any
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.engine.task_supervisor import Supervisor
-from automq_broker.kernel.deferred import Deferred
 from automq_broker.kernel.ids import NodeId
 from automq_broker.ports import PeerUnavailable
 from automq_broker.wire.apis.k20006_order_markers import OrderMarkersRequest
 from automq_broker.wire.apis.k20007_join_transactions import JoinTransactionsRequest
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 
 from sim.cluster.member import Member
 
@@ -31,11 +29,7 @@ class TransactionalMember(Member):
 
     async def handle(self, handler: Callable[..., Any], request: Any, version: int) -> Any:
         """Handle a client request. Must run inside the process."""
-        answer = handler(request, replace(self._request_context, api_version=version))
-        if isinstance(answer, Deferred):
-            later, answer = answer, asyncio.get_running_loop().create_future()
-            later.then(lambda response: answer.done() or answer.set_result(response))
-        return await answer if inspect.isawaitable(answer) else answer
+        return await response_of(handler(request, replace(self._request_context, api_version=version)))
 
     async def serve(self, request: Any) -> Any:
         """Handle a request from another broker."""

@@ -1,7 +1,6 @@
 """A link's consumer groups follow the source's offsets, and move here so that no record is read twice or skipped."""
 
 import asyncio
-import inspect
 import uuid
 from dataclasses import replace
 
@@ -23,6 +22,7 @@ from automq_broker.wire.apis import k68_consumer_group_heartbeat as k68
 from automq_broker.wire.apis import k88_streams_group_heartbeat as k88
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.engine_world import ENGINE_CONFIG
+from fakes.engine.handler_context import received
 from fakes.engine.link_world import LinkWorld
 from fakes.engine.moves_world import in_cluster
 from fakes.virtual_time import LoopClock, run_virtual
@@ -95,8 +95,7 @@ class GroupWorld(LinkWorld):
     async def ask(self, handle, request, version, client_id="app"):
         context = replace(self.context(version), client_id=client_id)
         context.services.groups = self.node.groups
-        response = handle(request, context)
-        return await response if inspect.isawaitable(response) else response
+        return await received(handle, request, context)
 
     async def join(self, protocol="consumer", name="g"):
         """Send one request to join, and return its error code."""

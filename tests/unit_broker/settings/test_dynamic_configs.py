@@ -16,6 +16,7 @@ from automq_broker.settings import load_settings
 from automq_broker.settings.loading.load import SPECS
 from automq_broker.settings.schema.fields import Update
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from fakes.engine.handler_context import received_now
 from fakes.metadata.meta_port import MetaPort
 from fakes.metadata.meta_world import MetaWorld
 
@@ -96,9 +97,9 @@ def test_defaults_of_all_brokers_are_shown_also_where_one_has_its_own() -> None:
 def test_the_log_level_is_that_of_the_one_logger(name: str, code: int) -> None:
     configs = _configs(MetaWorld(nodes=1), automq_log_level="warning")
     services = SimpleNamespace(broker_configs=configs, settings=SimpleNamespace(node_id=1))
-    context = cast(RequestContext, SimpleNamespace(services=services, allows=lambda *_: True))
+    context = cast(RequestContext, SimpleNamespace(api_version=4, services=services, allows=lambda *_: True))
     asked = DescribeConfigsResource(resource_type=8, resource_name=name, configuration_keys=None)
-    (told,) = describe_configs.handle(DescribeConfigsRequest(resources=[asked]), context).results
+    (told,) = received_now(describe_configs.handle, DescribeConfigsRequest(resources=[asked]), context).results
     assert told.error_code == code
     assert [(row.name, row.value, row.config_source) for row in told.configs] == [("root", "WARN", 6)] * (not code)
 

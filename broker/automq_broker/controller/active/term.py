@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.controller.active.leadership import ControllerLeadership
 from automq_broker.controller.config import ControllerConfig
 from automq_broker.controller.log.head_store import HeadStore, MetadataLost
@@ -238,7 +238,7 @@ class Term:
                 draft.replay(record)
             records.extend(decided)
 
-        slicer = TimeSlicer(_COMMANDS_PER_BREATH)
+        slicer = TimeSlicer(_COMMANDS_PER_BREATH, Priority.URGENT)
         for waiting in batch:
             if isinstance(waiting.command, AllocateProducerIds):
                 add(producer_ids.skipped_to(draft, self._began_ms))

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.controller.config import ControllerConfig
 from automq_broker.controller.log.head_store import HeadStore, MetadataLost
 from automq_broker.controller.log.image import RecentBatches
@@ -111,11 +111,11 @@ async def _load_delta(bucket: HeadStore, key: str) -> list[Batch]:
 
 async def _replay(loaded: LoadedState, batches: list[Batch], last_seq: int) -> int:
     """Replay what is newer than `last_seq`; a delta may begin with batches that the snapshot holds already."""
-    by_bytes = TimeSlicer(_BYTES_PER_BREATH)
+    by_bytes = TimeSlicer(_BYTES_PER_BREATH, Priority.URGENT)
     for batch in batches:
         if batch.seq <= last_seq:
             continue
-        by_records = TimeSlicer(_RECORDS_PER_BREATH)
+        by_records = TimeSlicer(_RECORDS_PER_BREATH, Priority.URGENT)
         for record in batch.records():
             loaded.state.replay(record)
             await by_records.spend()

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Any
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.engine.produce.appender import Appender, Done
@@ -263,7 +263,7 @@ async def expire_producers(open_partitions: OpenPartitions, interval_s: float, c
     """
     while True:
         await asyncio.sleep(interval_s)
-        slicer = TimeSlicer(_PARTITIONS_PER_SLICE)
+        slicer = TimeSlicer(_PARTITIONS_PER_SLICE, Priority.URGENT)
         for partition in list(open_partitions.by_stream.values()):
             producers = partition.log.producers
             if producers.is_complete:

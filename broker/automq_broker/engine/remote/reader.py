@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from automq_broker.cache.blocks import BlockCache
 from automq_broker.cache.readahead import ReadAhead
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.engine.bucket_client import DataStore
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.remote.get_limiter import RETRY_S_MAX, GetLimiter, GetRetriesExhausted
@@ -385,7 +385,7 @@ async def _checked(data: memoryview, run: StreamEntries) -> list[Buffer | Corrup
 
     COST: verifying all blocks in one loop iteration would delay producers.
     """
-    start, slicer = run[0].position, TimeSlicer(_BYTES_PER_SLICE)
+    start, slicer = run[0].position, TimeSlicer(_BYTES_PER_SLICE, Priority.URGENT)
     blocks: list[Buffer | Corrupt] = []
     for entry in run:
         block = data[entry.position - start : entry.position - start + entry.length]

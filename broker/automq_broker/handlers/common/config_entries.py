@@ -27,8 +27,12 @@ def effective(configs: Mapping[str, str], name: str, broker: BrokerConfigs) -> s
 
 def topic_rows(configs: Mapping[str, str], context: RequestContext) -> list[ConfigRow]:
     """Return the entries of Kafka's topic configs and of the table configs that are set, sorted by name."""
-    names = sorted(name for name in ALL_CONFIGS if name in TOPIC_CONFIGS or name in configs)
-    return [_row(ALL_CONFIGS[name], configs, context.services.broker_configs) for name in names]
+    return [topic_row(name, configs, context) for name in topic_config_names(configs)]
+
+
+def topic_config_names(configs: Mapping[str, str]) -> list[str]:
+    """Return the names of the entries that `topic_rows` returns."""
+    return sorted(TOPIC_CONFIGS.keys() | (ALL_CONFIGS.keys() & configs.keys()))
 
 
 def inherited(config: TopicConfig, broker: BrokerConfigs) -> tuple[str, ConfigSource]:
@@ -54,7 +58,9 @@ def _inherited_time(config: TopicConfig, broker: BrokerConfigs) -> tuple[str, Co
     return config.default, ConfigSource.DEFAULT
 
 
-def _row(config: TopicConfig, configs: Mapping[str, str], broker: BrokerConfigs) -> ConfigRow:
+def topic_row(name: str, configs: Mapping[str, str], context: RequestContext) -> ConfigRow:
+    """Return one entry of a topic that sets these configs."""
+    config, broker = ALL_CONFIGS[name], context.services.broker_configs
     value, source = inherited(config, broker)
     if config.name in configs:
         value, source = configs[config.name], ConfigSource.TOPIC

@@ -8,15 +8,19 @@ Sensitive values are null. There is one logger, `root`, which has the broker's l
 without existing. A client metrics subscription consists only of its configs.
 """
 
+from collections.abc import Mapping
+
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
-from automq_broker.handlers.common.config_entries import group_rows, topic_rows
+from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.metadata.configs.topic import plain
 from automq_broker.metadata.control.topics import check_name
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.telemetry import subscriptions
+from automq_broker.wire import codec
 from automq_broker.wire.apis.k32_describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -26,43 +30,83 @@ from automq_broker.wire.apis.k32_describe_configs import (
     DescribeConfigsSynonym,
 )
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.schema import EncodedRows
 
 BROKER_LOGGER = 8
 """Kafka's resource type for broker loggers. No configs are stored for it."""
 
 _LEVELS = {"debug": "DEBUG", "info": "INFO", "warning": "WARN", "error": "ERROR"}
+_RESOURCE_COST = 6
+_ENTRY_COST = 20
 
 
-def handle(request: DescribeConfigsRequest, context: RequestContext) -> DescribeConfigsResponse:
+def handle(request: DescribeConfigsRequest, context: RequestContext) -> Steps[DescribeConfigsResponse]:
     """Return one result per resource. An error for one resource does not affect the others."""
-    return DescribeConfigsResponse(results=[_describe(resource, request, context) for resource in request.resources])
+    results = yield from collected(map(_Describer(request, context).describe, request.resources))
+    return DescribeConfigsResponse(results=results)
 
 
-def _describe(
-    resource: DescribeConfigsResource, request: DescribeConfigsRequest, context: RequestContext
-) -> DescribeConfigsResult:
-    result = DescribeConfigsResult(
-        resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=""
-    )
-    try:
-        check_rights(Operation.DESCRIBE_CONFIGS, resource.resource_type, resource.resource_name, context)
-        rows = rows_of(resource.resource_type, resource.resource_name, context)
-    except ClientFault as fault:
-        result.error_code, result.error_message = fault.code, fault.message
+class _Describer:
+    """Builds the results of one request. Most topics have the same entries, so each distinct entry is encoded once."""
+
+    def __init__(self, request: DescribeConfigsRequest, context: RequestContext) -> None:
+        self._request = request
+        self._context = context
+        self._entries: dict[tuple[str, str | None], bytes] = {}
+        """By the config's name and the topic's own value."""
+        self._topics: dict[tuple[frozenset[str], tuple[tuple[str, str], ...]], EncodedRows] = {}
+        """By the requested names and the topic's own configs."""
+
+    def describe(self, resource: DescribeConfigsResource) -> Steps[DescribeConfigsResult]:
+        """Return the requested entries of a resource, or its error."""
+        kind, name, context = resource.resource_type, resource.resource_name, self._context
+        result = DescribeConfigsResult(resource_type=kind, resource_name=name, error_message="")
+        wanted = frozenset(resource.configuration_keys or ())
+        yield _RESOURCE_COST
+        try:
+            check_rights(Operation.DESCRIBE_CONFIGS, kind, name, context)
+            if kind == ResourceType.TOPIC:
+                result.configs = yield from self._of_topic(_own_configs(name, context), wanted)
+            else:
+                rows = rows_of(kind, name, context)
+                yield len(rows) * _RESOURCE_COST
+                chosen = [row for row in rows if not wanted or row.name in wanted]
+                result.configs = EncodedRows((yield from mapped(self._encode, chosen, _ENTRY_COST)))
+        except ClientFault as fault:
+            result.error_code, result.error_message = fault.code, fault.message
         return result
-    wanted = set(resource.configuration_keys or ())
-    result.configs = [_result(row, request) for row in rows if not wanted or row.name in wanted]
-    return result
+
+    def _of_topic(self, configs: Mapping[str, str], wanted: frozenset[str]) -> Steps[EncodedRows]:
+        key = (wanted, tuple(configs.items()))
+        if key not in self._topics:
+            entries = [
+                (name, configs.get(name)) for name in topic_config_names(configs) if not wanted or name in wanted
+            ]
+            for name, value in entries:
+                if (name, value) not in self._entries:
+                    own = {} if value is None else {name: plain(name, value)}
+                    self._entries[name, value] = self._encode(topic_row(name, own, self._context))
+                    yield _ENTRY_COST
+            self._topics[key] = EncodedRows(map(self._entries.get, entries))
+            yield _ENTRY_COST
+        return self._topics[key]
+
+    def _encode(self, row: ConfigRow) -> bytes:
+        return codec.encode(_result(row, self._request), self._context.api_version)
+
+
+def _own_configs(name: str, context: RequestContext) -> Mapping[str, str]:
+    topic = context.services.metadata.state.topic(name)
+    if topic is None:
+        check_name(name)
+        raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    return topic.configs
 
 
 def rows_of(resource_type: int, name: str, context: RequestContext) -> list[ConfigRow]:
     """Return the config entries of one resource. Raises ClientFault."""
     if resource_type == ResourceType.TOPIC:
-        check_name(name)
-        topic = context.services.metadata.state.topic(name)
-        if topic is None:
-            raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        return topic_rows({name: plain(name, value) for name, value in topic.configs.items()}, context)
+        return topic_rows({key: plain(key, value) for key, value in _own_configs(name, context).items()}, context)
     if resource_type == ResourceType.BROKER:
         check_broker_name(name, context)
         configs = context.services.broker_configs

@@ -9,14 +9,18 @@ error, whether it exists or not.
 
 Automatic topic creation needs both the request's flag and the broker's setting, and never happens for "all topics". The
 error is LEADER_NOT_AVAILABLE while the topic is being created or its partitions are opening.
+
+Topic rows come from `handlers.metadata_cache`. Every request is authorized anew, and a row with authorized operations is
+reused only for a client that has the same ones.
 """
 
 import asyncio
-from typing import TypeAlias
+from collections.abc import Awaitable
+from typing import Final, TypeAlias
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, authorized_operations, topic_named
 from automq_broker.handlers.common.metadata_view import (
-    PartitionView,
     brokers_by_rack,
     controller_id,
     live_brokers,
@@ -27,9 +31,11 @@ from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.topics.auto_create import create_automatically
 from automq_broker.handlers.topics.create_topics import may_create_topic
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.control.topics import check_name
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, QUORUM_TOPIC
-from automq_broker.metadata.rows import TopicRow
+from automq_broker.metadata.rows import PartitionRow, TopicRow
+from automq_broker.wire import codec, stepwise
 from automq_broker.wire.apis.k03_metadata import (
     MetadataRequest,
     MetadataRequestTopic,
@@ -39,17 +45,46 @@ from automq_broker.wire.apis.k03_metadata import (
     MetadataResponseTopic,
 )
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.schema import ZERO_UUID
+from automq_broker.wire.schema import EncodedRows
 
 _Found: TypeAlias = TopicRow | MetadataResponseTopic
 """A topic, or a response row with the error for it."""
 
+_Creation: TypeAlias = "asyncio.Task[_Found]"
 
-async def handle(request: MetadataRequest, context: RequestContext) -> MetadataResponse:
+_LOOKUP_COST: Final = 4
+_PARTITION_COST: Final = 8
+_OPERATIONS_COST: Final = 20
+_CREATION_COST: Final = 200
+
+
+def handle(request: MetadataRequest, context: RequestContext) -> Steps[MetadataResponse | Awaitable[MetadataResponse]]:
     """Return the brokers and topics from the committed metadata."""
-    topics = _visible(context) if _is_all(request, context) else await _named(request, context)
-    # ORDER: read brokers and leaders without an await in between. kafka-python's `poll` raises an exception for a
-    # leader that is not in the broker list.
+    if _is_all(request, context):
+        return (yield from _response((yield from _visible(context)), request, context))
+    topics = yield from _named(request, context)
+    found = [each for each in topics if not isinstance(each, asyncio.Task)]
+    if len(found) < len(topics):
+        return _after_creations(topics, request, context)
+    return (yield from _response(found, request, context))
+
+
+async def _after_creations(
+    topics: "list[_Found | _Creation]", request: MetadataRequest, context: RequestContext
+) -> MetadataResponse:
+    found = [await each if isinstance(each, asyncio.Task) else each for each in topics]
+    return await run_sliced(_response(found, request, context))
+
+
+def _response(topics: list[_Found], request: MetadataRequest, context: RequestContext) -> Steps[MetadataResponse]:
+    # ORDER: the rows are built again if the brokers have changed meanwhile. kafka-python's `poll` raises an exception
+    # for a leader that is not in the broker list.
+    cache = context.services.metadata_cache
+    while True:
+        broker_changes = cache.broker_changes
+        rows = yield from _rows(topics, request, context)
+        if broker_changes == cache.broker_changes:
+            break
     response = MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=broker.node_id, host=broker.host, port=broker.port, rack=broker.rack)
@@ -57,7 +92,7 @@ async def handle(request: MetadataRequest, context: RequestContext) -> MetadataR
         ],
         cluster_id=context.services.metadata.state.cluster_id,
         controller_id=controller_id(context),
-        topics=[_known(each, request, context) if isinstance(each, TopicRow) else each for each in topics],
+        topics=rows,
     )
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = authorized_operations(THE_CLUSTER, context)
@@ -68,42 +103,59 @@ def _is_all(request: MetadataRequest, context: RequestContext) -> bool:
     return request.topics is None or (context.api_version == 0 and not request.topics)
 
 
-def _visible(context: RequestContext) -> list[_Found]:
-    topics = sorted(context.services.metadata.state.topics(), key=lambda each: each.name)
-    return [each for each in topics if context.would_allow(Operation.DESCRIBE, topic_named(each.name))]
+def _visible(context: RequestContext) -> Steps[list[_Found]]:
+    metadata = context.services.metadata
+    found: list[_Found] = []
+    for name in sorted(metadata.state.topic_ids):
+        if context.would_allow(Operation.DESCRIBE, topic_named(name)) and (known := metadata.state.topic(name)):
+            found.append(known)
+        yield _LOOKUP_COST
+    return found
 
 
-async def _named(request: MetadataRequest, context: RequestContext) -> list[_Found]:
+def _named(request: MetadataRequest, context: RequestContext) -> Steps["list[_Found | _Creation]"]:
     wanted = request.topics or []
-    if any(want.topic_id != ZERO_UUID for want in wanted):  # as in Kafka, names are ignored if there are ids
-        wanted = [want for want in wanted if want.topic_id != ZERO_UUID]
-    asked = {(want.name, want.topic_id): want for want in wanted}.values()
-    return await asyncio.gather(*(_asked(want, request, context) for want in asked))
+    # As in Kafka, names are ignored if there are ids.
+    by_id = [want for want in wanted if want.topic_id.int]
+    found: dict[tuple[str | None, int], _Found | _Creation] = {}
+    for want in by_id or wanted:
+        if (key := (want.name, want.topic_id.int)) not in found:
+            found[key] = _by_id(want, context) if by_id else _by_name(want.name, request, context)
+        yield _CREATION_COST if isinstance(found[key], asyncio.Task) else _LOOKUP_COST
+    return list(found.values())
 
 
-async def _asked(want: MetadataRequestTopic, request: MetadataRequest, context: RequestContext) -> _Found:
-    if want.topic_id != ZERO_UUID:
-        return _by_id(want, context)
-    if want.name is None:
-        return MetadataResponseTopic(name="", topic_id=want.topic_id, error_code=ErrorCode.INVALID_REQUEST)
-    if not context.allows(Operation.DESCRIBE, topic_named(want.name)):
-        return _none(want.name, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-    known = context.services.metadata.state.topic(want.name)
-    return await _missing(want.name, request, context) if known is None else known
+def _by_name(name: str | None, request: MetadataRequest, context: RequestContext) -> "_Found | _Creation":
+    if name is None:
+        return MetadataResponseTopic(name="", error_code=ErrorCode.INVALID_REQUEST)
+    if not context.allows(Operation.DESCRIBE, topic_named(name)):
+        return _none(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    return context.services.metadata.state.topic(name) or _missing(name, request, context)
 
 
-async def _missing(name: str, request: MetadataRequest, context: RequestContext) -> _Found:
-    """Create a missing topic if both the client and the broker allow that; otherwise return an error row."""
+def _missing(name: str, request: MetadataRequest, context: RequestContext) -> "_Found | _Creation":
+    """Start to create a missing topic if both the client and the broker allow that; otherwise return an error row."""
     may_create = request.allow_auto_topic_creation and context.services.settings.auto_create_topics
     if may_create and not may_create_topic(name, context):
         return _none(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     try:
         check_name(name)
-        if not may_create or name == QUORUM_TOPIC:
-            raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    except ClientFault as fault:
+        return _not_created(name, fault.code, request, context)
+    if not may_create or name == QUORUM_TOPIC:
+        return _not_created(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, request, context)
+    return asyncio.create_task(_create(name, request, context))
+
+
+async def _create(name: str, request: MetadataRequest, context: RequestContext) -> _Found:
+    try:
         return await create_automatically(name, context)
     except ClientFault as fault:
-        row = _none(name, ErrorCode(fault.code))
+        return _not_created(name, fault.code, request, context)
+
+
+def _not_created(name: str, code: int, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
+    row = _none(name, ErrorCode(code))
     if request.include_topic_authorized_operations:
         row.topic_authorized_operations = authorized_operations(topic_named(name), context)
     return row
@@ -125,38 +177,54 @@ def _by_id(want: MetadataRequestTopic, context: RequestContext) -> _Found:
     return known
 
 
-def _known(known: TopicRow, request: MetadataRequest, context: RequestContext) -> MetadataResponseTopic:
-    row = MetadataResponseTopic(
-        name=known.name,
-        topic_id=known.topic_id,
-        is_internal=known.is_internal,
-        partitions=[_partition(partition_view(row, context, known.replication_factor)) for row in known.partitions],
+def _rows(topics: list[_Found], request: MetadataRequest, context: RequestContext) -> Steps[EncodedRows]:
+    services, version = context.services, context.api_version
+    listener = None if services.settings.read_replica_lag_bytes is None else context.listener
+    rows = EncodedRows()
+    for found in topics:
+        yield _LOOKUP_COST
+        if isinstance(found, MetadataResponseTopic):
+            rows.append(codec.encode(found, version))
+            continue
+        operations = None
+        if request.include_topic_authorized_operations:
+            operations = authorized_operations(topic_named(found.name), context)
+            yield _OPERATIONS_COST
+        # A topic that was deleted since its lookup is reported without leaders, so clients ask again.
+        current = services.metadata.state.topic_by_id(found.topic_id)
+        forms = {} if current is None else services.metadata_cache.forms_of(found.topic_id)
+        form = (version, operations, listener)
+        if form not in forms:
+            forms[form] = yield from _encoded(current or found, operations, context)
+        rows.append(forms[form])
+    return rows
+
+
+def _encoded(known: TopicRow, operations: int | None, context: RequestContext) -> Steps[bytes]:
+    by_rack = brokers_by_rack(context)
+    row = MetadataResponseTopic(name=known.name, topic_id=known.topic_id, is_internal=known.is_internal)
+    row.partitions = yield from mapped(
+        lambda each: _partition(known, each, by_rack, context), known.partitions, _PARTITION_COST
     )
-    if by_rack := brokers_by_rack(context):
-        _name_read_replicas(row, known, by_rack)
-    if request.include_topic_authorized_operations:
-        row.topic_authorized_operations = authorized_operations(topic_named(known.name), context)
-    return row
+    if operations is not None:
+        row.topic_authorized_operations = operations
+    return (yield from stepwise.encode(row, context.api_version))
 
 
-def _name_read_replicas(row: MetadataResponseTopic, known: TopicRow, by_rack: dict[str, list[int]]) -> None:
-    """Add the read replicas to the replica lists.
-
-    The Java consumer follows a preferred read replica only if it is listed.
-    """
-    for reported, partition in zip(row.partitions, known.partitions, strict=True):
-        if not reported.error_code:
-            others = list(read_replicas(known, partition.stream_id, reported.leader_id, by_rack).values())
-            reported.replica_nodes = reported.isr_nodes = reported.replica_nodes[len(others) :] + others
-
-
-def _partition(view: PartitionView) -> MetadataResponsePartition:
+def _partition(
+    known: TopicRow, partition: PartitionRow, by_rack: dict[str, list[int]], context: RequestContext
+) -> MetadataResponsePartition:
+    view = partition_view(partition, context, known.replication_factor)
+    replicas = view.replicas
+    if by_rack and not view.error_code:  # the Java consumer follows a preferred read replica only if it is listed
+        others = list(read_replicas(known, partition.stream_id, view.leader_id, by_rack).values())
+        replicas = replicas[len(others) :] + others
     return MetadataResponsePartition(
         error_code=view.error_code,
         partition_index=view.index,
         leader_id=view.leader_id,
         leader_epoch=view.leader_epoch,
-        replica_nodes=view.replicas,
-        isr_nodes=view.replicas,
+        replica_nodes=replicas,
+        isr_nodes=replicas,
         offline_replicas=[],
     )

@@ -6,9 +6,11 @@ without a response.
 
 import asyncio
 from collections import deque
+from types import GeneratorType
 from typing import Any, Protocol, cast
 
 from automq_broker.kernel.errors import CloseConnection
+from automq_broker.kernel.steps import Steps
 from automq_broker.network.config import API_VERSIONS, PRODUCE
 from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.connection.inflight_request import RequestSlot
@@ -207,7 +209,11 @@ class Connection(ResponseWriter):
                 return
             self.view.client_id = header.client_id
             self.requests += 1
-            request = SaslAuthenticateRequest(auth_bytes=frame) if is_bare else decode_request(header, frame, position)
+            request: Any = (
+                SaslAuthenticateRequest(auth_bytes=frame)
+                if is_bare
+                else decode_request(header, frame, position, in_steps=True)
+            )
             self._respond(slot, self._dispatch(header, request))
         except UnsupportedVersion:
             self._refuse(slot, "unsupported")
@@ -220,7 +226,9 @@ class Connection(ResponseWriter):
             raise
 
     def _dispatch(self, header: RequestHeader, request: Any) -> Any:
-        """Pass a decoded request to its handler, and return the handler's result."""
+        """Pass a request, or the steps that decode it, to its handler, and return the handler's result."""
+        if type(request) is GeneratorType:
+            return self._decode_and_dispatch(header, request)
         shared = self._shared
         if header.api_key == PRODUCE:
             shared.intake.count_batches(batch_count(request))
@@ -231,6 +239,17 @@ class Connection(ResponseWriter):
         if shared.quotas.is_on:
             return shared.quotas.serve(shared.serve, header, request, self.view)
         return shared.serve(header, request, self.view)
+
+    def _decode_and_dispatch(self, header: RequestHeader, decoding: Steps[Any]) -> Steps[Any]:
+        try:
+            request = yield from decoding
+        except WireError as error:
+            raise CloseConnection("undecodable") from error
+        # A producer with acks=0 may disconnect straight after its last request.
+        if self.view.is_closed and header.api_key != PRODUCE:
+            return None
+        response = self._dispatch(header, request)
+        return (yield from response) if type(response) is GeneratorType else response
 
     def _waits_for_login_scheduler(self, slot: RequestSlot, frame: memoryview) -> bool:
         """Hold a login request until the login scheduler admits it. Returns whether the request is held."""

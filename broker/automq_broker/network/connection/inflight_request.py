@@ -23,6 +23,15 @@ _EXPECTED_ERRORS = (CloseConnection, Fenced)
 _UNKNOWN = RequestHeader(-1, 0, 0, None)
 
 
+async def resolved(response: Any) -> Any:
+    """Return a handler's response, waiting for it if the handler returned one of AWAITED."""
+    if isinstance(response, Deferred):
+        arrived = asyncio.get_running_loop().create_future()
+        response.then(lambda result: None if arrived.cancelled() else arrived.set_result(result))
+        return await arrived
+    return await response if isinstance(response, asyncio.Future | types.CoroutineType) else response
+
+
 class SlotOwner(Protocol):
     """The interface through which a request in flight reports its response or failure to its client connection."""
 
@@ -134,7 +143,7 @@ class RequestSlot:
 
     def _task_ended(self, work: "Coroutine[Any, Any, Any]", task: "asyncio.Future[None]") -> None:
         work.close()  # the coroutine never started if the task was cancelled at once
-        if self.task is None:
+        if self.task is not task:
             task.result()  # an error after the response is not the handler's, so the loop reports it unchanged
         else:
             self._done(task)

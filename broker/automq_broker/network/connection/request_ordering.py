@@ -65,5 +65,12 @@ _WAITS_FOR: Final = {
 KINDS: Final = dict.fromkeys(ALL_APIS, _OTHER) | {_PRODUCE: _APPENDS, _LIST_OFFSETS: _ENDS} | _CHANGES
 """The kind of each API as one bit. A connection tracks its unfinished requests as the union of their bits."""
 
-WAITS_FOR: Final = dict.fromkeys(ALL_APIS, _ANY_CHANGE) | _WAITS_FOR
+SLICED: Final = _ALL + 1
+"""The kind of a request of any API while it is decoded, handled or encoded in slices.
+
+Every later request waits for it. So handlers take effect in arrival order, and a connection builds one large response at
+a time.
+"""
+
+WAITS_FOR: Final = {key: _WAITS_FOR.get(key, _ANY_CHANGE) | SLICED for key in ALL_APIS}
 """The kinds of earlier requests that each API waits for. COST: tables and bit masks, because every request checks them."""

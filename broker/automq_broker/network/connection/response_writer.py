@@ -7,14 +7,18 @@ here.
 import asyncio
 from collections import deque
 from collections.abc import Sequence
+from types import CoroutineType, GeneratorType
 from typing import Any
 
+from automq_broker.concurrency.time_slicer import Priority, run_slice, run_sliced
+from automq_broker.kernel.steps import Steps
 from automq_broker.network.config import API_VERSIONS, PRODUCE, SASL_AUTHENTICATE
 from automq_broker.network.connection.context import ConnectionContext
-from automq_broker.network.connection.inflight_request import AWAITED, RequestSlot
-from automq_broker.network.connection.request_ordering import KINDS, WAITS_FOR
+from automq_broker.network.connection.inflight_request import AWAITED, RequestSlot, resolved
+from automq_broker.network.connection.request_ordering import KINDS, SLICED, WAITS_FOR
 from automq_broker.network.connection.request_reader import PauseReason, RequestReader
 from automq_broker.network.connection.server_state import ServerState
+from automq_broker.network.limits.fair_scheduler import COST_PER_REQUEST
 from automq_broker.network.limits.quotas import NO_LIMIT
 from automq_broker.network.limits.response_memory import ALWAYS_BYTES, kept_alive
 from automq_broker.ports import Buffer
@@ -67,6 +71,7 @@ class ResponseWriter(RequestReader):
         "_out",
         "_out_bytes",
         "_sends_unacked",
+        "_sliced",
         "_slots",
         "_throttled_by",
         "_waiting_bytes",
@@ -94,6 +99,8 @@ class ResponseWriter(RequestReader):
         self._exclusive: RequestSlot | None = None
         # The kinds of the requests in flight, as bits. It may include requests that have finished since.
         self._in_flight_kinds = 0
+        # The number of requests that are running in slices.
+        self._sliced = 0
         view.response_memory, view.quotas = shared.response_memory, shared.quotas
         # The version of the quotas under which the client was throttled.
         self._throttled_by = 0
@@ -114,6 +121,8 @@ class ResponseWriter(RequestReader):
 
     def _respond(self, slot: RequestSlot, response: Any) -> None:
         """Send a handler's result, or queue the request if the result is an awaitable or earlier responses are outstanding."""
+        if type(response) is GeneratorType:
+            response = self._begin(slot, response, Priority.NORMAL)
         if isinstance(response, AWAITED):
             self._slots.append(slot)
             self._in_flight_kinds |= KINDS[slot.header.api_key]
@@ -126,8 +135,27 @@ class ResponseWriter(RequestReader):
         elif self._slots:
             self._slots.append(slot)
             self.complete(slot, response)
+        elif type(segments := self._encode(slot, response)) is CoroutineType:
+            self._respond(slot, segments)
         else:
-            self._write(slot, self._encode(slot, response))
+            self._write(slot, segments)
+
+    def _begin(self, slot: RequestSlot, steps: Steps[Any], priority: Priority) -> Any:
+        """Run the first slice of a request's steps. Return their result, or a coroutine that runs the other slices."""
+        first = run_slice(steps)
+        self._share_left -= first.cost // COST_PER_REQUEST
+        if first.is_done:
+            return first.result
+        self._sliced += 1
+        self._in_flight_kinds |= SLICED
+        return self._continue(steps, Priority.URGENT if slot.header.api_key in self._shared.limits.urgent else priority)
+
+    async def _continue(self, steps: Steps[Any], priority: Priority) -> Any:
+        # After an error the connection closes, and later requests must not start before that.
+        result = await run_sliced(steps, priority, has_begun=True)
+        self._sliced -= 1
+        asyncio.get_running_loop().call_soon(self._resume)
+        return await resolved(result)
 
     def _is_over_quota(self) -> bool:
         """Whether the Produce requests in flight exceed what is left of the client's quota.
@@ -142,11 +170,15 @@ class ResponseWriter(RequestReader):
     def complete(self, slot: RequestSlot, response: Any) -> None:
         """Queue the response to `slot` (None sends nothing), and send all finished responses from the oldest request on."""
         try:
-            slot.segments = segments = self._encode(slot, response)
+            segments = self._encode(slot, response)
         except BaseException:
             self.close("failed")
             slot.release()
             raise
+        if type(segments) is CoroutineType:
+            slot.follow(segments)
+            return
+        slot.segments = segments
         slots = self._slots
         if slots[0] is not slot:
             slot.responded_at = self._shared.monotonic()
@@ -173,23 +205,38 @@ class ResponseWriter(RequestReader):
         if self._block or self._is_paused or self._exclusive is not None:
             self._resume()
 
-    def _encode(self, slot: RequestSlot, response: Any) -> Sequence[Buffer]:
-        """Return the encoded response; no segments for acks=0."""
-        segments = _encoded(slot, response)
-        return self._charged(slot, response, segments) if self._shared.quotas.is_on else segments
+    def _encode(self, slot: RequestSlot, response: Any) -> Any:
+        """Return a response's segments (none for acks=0), and charge the quotas.
 
-    def _charged(self, slot: RequestSlot, response: Any, segments: Sequence[Buffer]) -> Sequence[Buffer]:
-        """Charge the quotas, and return the response with its throttle time set. A client with acks=0 is throttled too."""
+        For a large response, return a coroutine instead. Its result is a list of segments, which passes through here.
+        """
+        if type(response) is list:
+            return response
+        segments = _encoded(slot, response)
+        if type(segments) is GeneratorType:
+            return self._begin(slot, self._encode_in_steps(slot, response, segments), Priority.FINISHING)
+        if self._shared.quotas.is_on and self._charge(slot, response, segments):
+            return _encoded(slot, response)
+        return segments
+
+    def _encode_in_steps(self, slot: RequestSlot, response: Any, encoding: Steps[list[Buffer]]) -> Steps[list[Buffer]]:
+        segments = yield from encoding
+        if self._shared.quotas.is_on and self._charge(slot, response, segments):
+            segments = yield from _encoded(slot, response)
+        return segments
+
+    def _charge(self, slot: RequestSlot, response: Any, segments: Sequence[Buffer]) -> bool:
+        """Charge the quotas, and return whether that set the response's throttle time. acks=0 is throttled too."""
         wait_s = self._shared.quotas.wait_s(slot.header, self.view, slot.size, sum(map(len, segments)))
         wait_ms = round(wait_s * 1000)
         if wait_ms <= 0:
-            return segments
+            return False
         self._throttle(wait_s)
         self._sends_unacked |= response is None
         if not hasattr(response, "throttle_time_ms"):
-            return segments
+            return False
         response.throttle_time_ms = max(response.throttle_time_ms, wait_ms)
-        return _encoded(slot, response)
+        return True
 
     def _throttle(self, wait_s: float) -> None:
         """Start no further request for `wait_s` seconds.
@@ -350,18 +397,19 @@ class ResponseWriter(RequestReader):
 
     def _must_wait(self, api_key: int) -> bool:
         """Whether a request must wait for an earlier request in flight; see `network.connection.request_ordering`."""
-        self._in_flight_kinds = 0
+        self._in_flight_kinds = SLICED if self._sliced else 0
         for slot in self._slots:
             if slot.segments is None:
                 self._in_flight_kinds |= KINDS[slot.header.api_key]
         return bool(self._in_flight_kinds & WAITS_FOR[api_key])
 
 
-def _encoded(slot: RequestSlot, response: Any) -> Sequence[Buffer]:
+def _encoded(slot: RequestSlot, response: Any) -> Any:
+    """Return a response's segments, or the steps that encode them."""
     if response is None:
         return ()
     if slot.header is BARE_TOKEN:
         return (len(response.auth_bytes).to_bytes(4, "big"), response.auth_bytes)
     if slot.header.api_key == API_VERSIONS:
         return (slot.shared.versions.frame(slot.header, response),)
-    return encode_response(slot.header, response)
+    return encode_response(slot.header, response, in_steps=True)

@@ -25,6 +25,7 @@ log = logging.getLogger("automq.front")
 
 Serve = Callable[[RequestHeader, Any, ConnectionContext], Any | Awaitable[Any]]
 """The request handler. It returns the response, an awaitable of it, or None if no response is sent (acks=0).
+A handler whose work grows with the request or the cluster returns `Steps` with one of these as their result.
 
 It is called synchronously, in each connection's arrival order. Views in the request stay valid for as long as they are
 held. It raises CloseConnection to close the connection; any other error is a bug and also closes it.

@@ -13,6 +13,9 @@ from typing import Final
 REQUESTS_PER_ITERATION: Final = 128
 """The requests per loop iteration: a few milliseconds of small requests, yet enough to be worth a WAL write."""
 
+COST_PER_REQUEST: Final = 20
+"""A request counts as one more for each this much work that its steps report; see `kernel.steps`."""
+
 USUAL_IN_FLIGHT: Final = 5
 """The number of requests that Kafka clients pipeline. A connection with no backlog may always start this many."""
 

@@ -6,7 +6,6 @@ quotas, nothing is counted.
 """
 
 import math
-import types
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
@@ -98,7 +97,7 @@ class ClientQuotas:
         began = self._now()
         response = serve(header, request, view)
         worked(self._now() - began)
-        return timed(response, worked, self._now) if isinstance(response, types.CoroutineType) else response
+        return timed(response, worked, self._now)
 
     def wait_s(self, header: RequestHeader, view: QuotaClient, bytes_in: int, bytes_out: int) -> float:
         """Charge a response that is ready to be sent, and return the client's throttle time in seconds."""

@@ -1,7 +1,10 @@
-"""Measures the event loop time that a request's coroutine uses, for the request quota."""
+"""Measures the event loop time that a request's coroutine or steps use, for the request quota."""
 
 from collections.abc import Callable, Coroutine, Generator
+from types import CoroutineType, GeneratorType
 from typing import Any
+
+from automq_broker.kernel.steps import Steps
 
 
 class TimedCoroutine:
@@ -34,6 +37,31 @@ class TimedCoroutine:
                 given, step = error, self._work.throw
 
 
-async def timed(work: Coroutine[Any, Any, Any], report: Callable[[float], None], now: Callable[[], float]) -> Any:
-    """Run a coroutine, report the duration of each step to `report`, and return the coroutine's result."""
+def timed(work: Any, report: Callable[[float], None], now: Callable[[], float]) -> Any:
+    """Wrap a coroutine or steps so that they report their time to `report`. Any other value is returned as it is."""
+    if isinstance(work, CoroutineType):
+        return _timed_coroutine(work, report, now)
+    return _timed_steps(work, report, now) if isinstance(work, GeneratorType) else work
+
+
+async def _timed_coroutine(
+    work: Coroutine[Any, Any, Any], report: Callable[[float], None], now: Callable[[], float]
+) -> Any:
     return await TimedCoroutine(work, report, now)
+
+
+def _timed_steps(work: Steps[Any], report: Callable[[float], None], now: Callable[[], float]) -> Steps[Any]:
+    seconds = 0.0
+    try:
+        while True:
+            began = now()
+            try:
+                cost = next(work)
+            finally:
+                seconds += now() - began
+            yield cost
+    except StopIteration as end:
+        return timed(end.value, report, now)
+    finally:
+        work.close()
+        report(seconds)

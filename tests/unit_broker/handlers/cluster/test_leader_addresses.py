@@ -10,6 +10,7 @@ from automq_broker.metadata.commands import UnfenceNode
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataRequestTopic
 from automq_broker.wire.codes import ErrorCode
+from fakes.engine.handler_context import received
 from fakes.engine.moves_world import Cluster, in_cluster
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.cluster.silent_broker_support import client_of, fence
@@ -42,7 +43,7 @@ def test_metadata_lists_every_leader_while_a_broker_goes_and_comes(names: list[s
         request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names])
         client, stumbling, asked = client_of(first), asyncio.create_task(stumble()), []
         for _ in range(100):  # one per loop iteration
-            asked.append(asyncio.create_task(metadata.handle(request, client)))
+            asked.append(asyncio.create_task(received(metadata.handle, request, client)))
             await asyncio.sleep(0)
         await stumbling
         told = {(each.topics[0].partitions[0].leader_id, len(each.brokers)) for each in await asyncio.gather(*asked)}

@@ -17,7 +17,7 @@ from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataReques
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreateTopicsRequest
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received, received_now
 from fakes.engine.moves_world import in_cluster
 from fakes.virtual_time import run_virtual
 
@@ -35,7 +35,7 @@ async def created(context: RequestContext, replicas: int) -> int:
 async def told(context: RequestContext) -> set[tuple[tuple[int, ...], tuple[int, ...]]]:
     """(replicas, those in sync) of the topic's partitions, from both APIs that describe it."""
     asked = MetadataRequest(topics=[MetadataRequestTopic(name="t")])
-    (known,) = (await metadata.handle(asked, context)).topics
+    (known,) = (await received(metadata.handle, asked, context)).topics
     (described,) = describe_topic_partitions.handle(
         k75.DescribeTopicPartitionsRequest(topics=[k75.TopicRequest(name="t")]), context
     ).topics
@@ -78,7 +78,9 @@ def test_the_number_is_no_config_that_clients_see_change_or_lose() -> None:
             context = context_of(life)
             await created(context, 3)
             resource = DescribeConfigsResource(resource_type=TOPIC, resource_name="t", configuration_keys=None)
-            (shown,) = describe_configs.handle(DescribeConfigsRequest(resources=[resource]), context).results
+            (shown,) = received_now(
+                describe_configs.handle, DescribeConfigsRequest(resources=[resource]), context
+            ).results
             assert REPLICATION_CONFIG not in {row.name for row in shown.configs}
             legacy = k33.AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[])
             await alter_configs.handle(k33.AlterConfigsRequest(resources=[legacy]), context)
@@ -134,7 +136,9 @@ def test_admin_tools_see_distinct_live_replicas_and_clients_only_the_leader() ->
         context = context_of(one)
         assert await reassigned(context, [[1, 3, 2]]) == [0]
         assert described_lists(context) == [[1, 3, 2]]
-        (known,) = (await metadata.handle(MetadataRequest(topics=[MetadataRequestTopic(name="t")]), context)).topics
+        (known,) = (
+            await received(metadata.handle, MetadataRequest(topics=[MetadataRequestTopic(name="t")]), context)
+        ).topics
         assert known.partitions[0].replica_nodes == [1, 1, 1]
         await cluster.assign(streams, 3)  # as the balancer does
         await three.serves(streams)

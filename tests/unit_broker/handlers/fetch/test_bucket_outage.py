@@ -24,7 +24,7 @@ from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
 from automq_broker.wire.apis.k37_create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received
 from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import run_virtual
 
@@ -53,7 +53,7 @@ def test_a_blocked_topic_creation_delays_no_other_response_and_happens_once() ->
             async def asked() -> tuple[float, dict[str, int]]:
                 wanted = [MetadataRequestTopic(name=name) for name in ("orders", "missing")]
                 seconds, answer = await took(
-                    metadata.handle(MetadataRequest(topics=wanted, allow_auto_topic_creation=True), context)
+                    received(metadata.handle, MetadataRequest(topics=wanted, allow_auto_topic_creation=True), context)
                 )
                 return seconds, {row.name: row.error_code for row in answer.topics}
 

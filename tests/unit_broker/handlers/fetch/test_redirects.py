@@ -14,7 +14,7 @@ from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis.k01_fetch import FetchTopic
 from automq_broker.wire.apis.k03_metadata import MetadataRequest
 from automq_broker.wire.codes import ErrorCode
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received
 from fakes.engine.moves_world import Cluster, in_cluster, one_batch
 from fakes.engine.transactions import marker, transactional
 from fakes.storage.memory_bucket import Faults
@@ -85,7 +85,7 @@ def in_racks(scenario: Callable[[Racks], Awaitable[None]]) -> None:
 
 def test_a_consumer_far_behind_is_sent_to_a_replica_of_the_metadata_once_a_minute() -> None:
     async def scenario(racks: Racks) -> None:
-        (topic,) = (await metadata.handle(MetadataRequest(topics=None), racks.context(LEADER))).topics
+        (topic,) = (await received(metadata.handle, MetadataRequest(topics=None), racks.context(LEADER))).topics
         assert topic.partitions[0].replica_nodes == [LEADER, LEADER, REPLICA]
         for _ in range(2):
             assert [await racks.fetch(LEADER, offset) for offset in (1, 0, 0)] == [[SERVED], [TO_REPLICA], [SERVED]]

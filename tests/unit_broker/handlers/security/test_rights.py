@@ -4,7 +4,6 @@ A denial must not reveal that topic `secret` exists, as its partition count or i
 """
 
 import asyncio
-import inspect
 from collections.abc import Iterator
 from importlib import import_module
 from types import SimpleNamespace
@@ -22,7 +21,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.index import APIS, request_class
 from automq_broker.wire.schema import Message
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.security.rights_support import (
     _ID,
@@ -75,10 +74,8 @@ async def answered(life: Life, row: Row) -> tuple[Any, Strict]:
     transactions: Any = SimpleNamespace(coordinators=coordinators)
     context.services.transactions = transactions
     asked = request_class(key)
-    answer = find(key).load()(built(import_module(asked.__module__), asked.__name__, fields), context)
-    while inspect.isawaitable(answer):
-        answer = await answer
-    return answer, strict
+    request = built(import_module(asked.__module__), asked.__name__, fields)
+    return await received(find(key).load(), request, context), strict
 
 
 def test_every_api_asks_for_its_right_and_refuses_as_kafka_does() -> None:

@@ -23,6 +23,7 @@ from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableT
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine import handler_context
 from fakes.engine.engine_world import Life, World
+from fakes.engine.handler_context import received
 from fakes.virtual_time import run_virtual
 
 BATCH = records.encode_batch([records.Record(key=b"k", value=b"garbage")])
@@ -36,7 +37,7 @@ def context_of(life: Life, client_id: str = "rdkafka") -> RequestContext:
 
 async def made_by_metadata(context: RequestContext) -> None:
     asked = MetadataRequest(topics=[MetadataRequestTopic(name=GROUPS_TOPIC)], allow_auto_topic_creation=True)
-    (row,) = (await metadata.handle(asked, context)).topics
+    (row,) = (await received(metadata.handle, asked, context)).topics
     assert (row.is_internal, len(row.partitions)) == (True, PARTITIONS)
 
 
@@ -163,7 +164,7 @@ def test_internal_topics_are_marked_before_they_exist() -> None:
             await life.start()
             wanted = [MetadataRequestTopic(name=name) for name in ("__transaction_state", "orders")]
             asked = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
-            rows = (await metadata.handle(asked, context_of(life))).topics
+            rows = (await received(metadata.handle, asked, context_of(life))).topics
             told = [(row.error_code, row.is_internal) for row in rows]
             assert told == [(E.UNKNOWN_TOPIC_OR_PARTITION, True), (E.UNKNOWN_TOPIC_OR_PARTITION, False)]
 
@@ -176,7 +177,9 @@ def test_the_quorums_log_is_no_topic() -> None:
             await life.start()
             context = context_of(life)
             asked = MetadataRequest(topics=[MetadataRequestTopic(name="__cluster_metadata")])
-            assert (await metadata.handle(asked, context)).topics[0].error_code == E.UNKNOWN_TOPIC_OR_PARTITION
+            assert (await received(metadata.handle, asked, context)).topics[
+                0
+            ].error_code == E.UNKNOWN_TOPIC_OR_PARTITION
             topic = CreatableTopic(name="__cluster_metadata", num_partitions=1, replication_factor=1)
             (row,) = (await create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=99), context)).topics
             assert (row.error_code, row.error_message) == (

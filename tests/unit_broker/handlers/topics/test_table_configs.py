@@ -11,7 +11,7 @@ from automq_broker.wire.apis import k32_describe_configs as k32
 from automq_broker.wire.apis import k44_incremental_alter_configs as k44
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received_now
 from fakes.virtual_time import run_virtual
 
 PREFIX = "automq.table.topic."
@@ -24,7 +24,9 @@ def beyond_kafkas(rows):
 def described(context):
     resource = k32.DescribeConfigsResource(resource_type=ResourceType.TOPIC, resource_name="t", configuration_keys=None)
     return beyond_kafkas(
-        describe_configs.handle(k32.DescribeConfigsRequest(resources=[resource]), context).results[0].configs
+        received_now(describe_configs.handle, k32.DescribeConfigsRequest(resources=[resource]), context)
+        .results[0]
+        .configs
     )
 
 
