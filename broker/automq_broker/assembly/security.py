@@ -32,11 +32,17 @@ def build_authorizer(settings: Settings, metadata: Metadata) -> Authorizer:
     access = settings.access
     if not access.is_enforced:
         return EverythingAllowed()
-    return AclAuthorizer(
-        lambda: metadata.state.configs(ResourceType.BROKER, acls.STORED_AS),
+    # COST: every decision reads the stored ACLs, and `State.configs` would build this key each time.
+    key, no_acls = (int(ResourceType.BROKER), acls.STORED_AS), dict[str, str]()
+    authorizer = AclAuthorizer(
+        lambda: metadata.state.config_rows.get(key, no_acls),
         access.super_principals,
         allows_by_default=access.allow_everyone,
     )
+    # Without this, the first request after an idle period would parse the changes of many commits at once.
+    metadata.subscribe(lambda _: authorizer.refresh(), lambda _: authorizer.refresh())
+    authorizer.refresh()
+    return authorizer
 
 
 def follow_quotas(metadata: Metadata, quotas: ClientQuotas) -> None:

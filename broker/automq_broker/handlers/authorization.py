@@ -11,7 +11,7 @@ from uuid import UUID
 
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.security.acls import Kind, Operation, Resource
+from automq_broker.security.acls import AclIndex, Kind, Operation, Resource
 from automq_broker.wire.codes import ErrorCode
 
 THE_CLUSTER: Final = Resource(Kind.CLUSTER, "kafka-cluster")
@@ -42,6 +42,10 @@ class EverythingAllowed:
     def allows_any(self, _principal: str, _host: str, _operation: Operation, _kind: Kind) -> bool:
         """See Authorizer."""
         return True
+
+    def acls(self) -> AclIndex:
+        """See Authorizer."""
+        return AclIndex()
 
 
 _O = Operation

@@ -27,7 +27,7 @@ from automq_broker.metadata.commands import CATCH_UP, Command
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.ports import Clock, Metadata, Workers
 from automq_broker.relay.routes import RelayRoutes
-from automq_broker.security.acls import Kind, Operation, Resource
+from automq_broker.security.acls import AclIndex, Kind, Operation, Resource
 from automq_broker.telemetry.receiver import ClientMetricsReceiver
 from automq_broker.wire.codes import ErrorCode
 
@@ -63,6 +63,9 @@ class Authorizer(Protocol):
 
     def allows_any(self, principal: str, host: str, operation: Operation, kind: Kind) -> bool:
         """Whether the principal may perform the operation on at least one possible resource of this kind."""
+
+    def acls(self) -> AclIndex:
+        """Return the current ACLs. Raises ValueError if one of them is unreadable."""
 
 
 class BrokerConfigs(Protocol):

@@ -13,12 +13,15 @@ resource, because every release preserves those configs.
 """
 
 import json
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
+from functools import lru_cache
+from itertools import chain
 from typing import Final, NamedTuple
 
 from automq_broker.security.addresses import peer_address
+from automq_broker.security.stored_changes import removed_and_added
 
 STORED_AS: Final = "acls"
 """The name of the reserved broker resource whose configs hold the ACLs."""
@@ -119,17 +122,19 @@ def _name(names: type[IntEnum], number: int) -> str:
 
 
 _TYPES: Final = [int, str, int, str, str, int, int]
+_JSON: Final = json.JSONDecoder()
 
 
 def stored_acls(stored: Mapping[str, str]) -> list[Acl]:
     """Parse the ACLs in the metadata. Raises ValueError for an unreadable ACL, because skipping it could drop a DENY."""
-    found = []
-    for text in stored:
-        fields = json.loads(text)
-        if not isinstance(fields, list) or [type(each) for each in fields] != _TYPES:
-            raise ValueError("an ACL has an unknown format")
-        found.append(Acl(*fields))
-    return sorted(found)
+    return sorted(map(_parsed, stored))
+
+
+def _parsed(text: str) -> Acl:
+    fields, end = _JSON.raw_decode(text)  # COST: half the time of json.loads
+    if end != len(text) or not isinstance(fields, list) or list(map(type, fields)) != _TYPES:
+        raise ValueError("an ACL has an unknown format")
+    return Acl(*fields)
 
 
 _IMPLIED_BY: Final = {
@@ -139,57 +144,111 @@ _IMPLIED_BY: Final = {
 """For each operation, the operations whose ALLOW also allows it. A DENY has no such implications."""
 
 
+_PatternKey = tuple[int, str, bool]
+"""A resource pattern: the resource type, the name, and whether the name is a prefix."""
+
+_ByPrincipal = dict[str, list[Acl]]
+
+
 class AclIndex:
-    """An immutable set of ACLs, indexed by the resources that they cover."""
+    """A collection of ACLs, indexed by resource pattern and by principal. Queries return new, unsorted lists."""
 
-    def __init__(self, acls: Iterable[Acl]) -> None:
-        self._literal: dict[tuple[int, str], list[Acl]] = defaultdict(list)
-        self._prefixed: dict[tuple[int, str], list[Acl]] = defaultdict(list)
-        self._lengths: dict[int, set[int]] = defaultdict(set)
-        for acl in map(_with_peer_address, acls):
-            if acl.pattern == Pattern.LITERAL:
-                self._literal[acl.kind, acl.name].append(acl)
-            else:
-                self._prefixed[acl.kind, acl.name].append(acl)
-                self._lengths[acl.kind].add(len(acl.name))
+    def __init__(self, acls: Iterable[Acl] = ()) -> None:
+        # Both tables share their lists, and neither keeps an empty entry.
+        self._by_pattern: dict[_PatternKey, _ByPrincipal] = {}
+        self._by_principal: dict[str, dict[_PatternKey, list[Acl]]] = {}
+        # This has an entry for every resource type, even for one without prefixes.
+        self._prefix_lengths: dict[int, Counter[int]] = defaultdict(Counter)
+        for acl in acls:
+            self.add(acl)
 
-    def covering(self, resource: Resource) -> list[Acl]:
-        """Return the ACLs of all principals that cover a resource. COST: one lookup for each distinct prefix length."""
+    def add(self, acl: Acl) -> None:
+        """Add an ACL."""
+        lengths, is_prefix = self._prefix_lengths[acl.kind], acl.pattern != Pattern.LITERAL
+        key = acl.kind, acl.name, is_prefix
+        acls = self._by_pattern.setdefault(key, {}).setdefault(acl.principal, [])
+        self._by_principal.setdefault(acl.principal, {})[key] = acls
+        acls.append(acl)
+        if is_prefix:
+            lengths[len(acl.name)] += 1
+
+    def remove(self, acl: Acl) -> None:
+        """Remove an ACL that was added before."""
+        lengths, is_prefix = self._prefix_lengths[acl.kind], acl.pattern != Pattern.LITERAL
+        key = acl.kind, acl.name, is_prefix
+        principals, patterns = self._by_pattern[key], self._by_principal[acl.principal]
+        patterns[key].remove(acl)
+        if not patterns[key]:
+            del principals[acl.principal], patterns[key]
+        if not principals:
+            del self._by_pattern[key]
+        if not patterns:
+            del self._by_principal[acl.principal]
+        if is_prefix:
+            lengths[len(acl.name)] -= 1
+            if not lengths[len(acl.name)]:
+                del lengths[len(acl.name)]
+
+    def covering(self, resource: tuple[int, str]) -> list[_ByPrincipal]:
+        """Return the ACLs of each pattern that covers a resource, by principal. They are valid until the next change.
+
+        COST: one lookup for each distinct prefix length.
+        """
         kind, name = resource
-        found = [*self._literal.get((kind, name), ()), *self._literal.get((kind, EVERY), ())]
-        for length in self._lengths.get(kind, ()):
-            if length <= len(name):
-                found += self._prefixed.get((kind, name[:length]), ())
-        return found
+        keys = [(kind, name[:length], True) for length in self._prefix_lengths.get(kind, ()) if length <= len(name)]
+        keys += {(kind, name, False), (kind, EVERY, False)}
+        return list(filter(None, map(self._by_pattern.get, keys)))
 
-    def of_kind(self, kind: Kind) -> list[Acl]:
-        """Return all ACLs for one resource type."""
-        tables = (self._literal, self._prefixed)
-        return [acl for table in tables for (of, _), acls in table.items() if of == kind for acl in acls]
+    def of_principal(self, principal: str) -> list[Acl]:
+        """Return the ACLs that name exactly this principal."""
+        return list(chain.from_iterable(self._by_principal.get(principal, {}).values()))
+
+    def find(self, name: str | None, principal: str | None, *, includes_covering: bool = False) -> list[Acl]:
+        """Return the ACLs with this resource name and principal, where None matches any.
+
+        `includes_covering` adds the wildcards and prefixes that cover the name.
+        """
+        patterns: Iterable[_ByPrincipal]
+        if name is None:
+            if principal is not None:
+                return self.of_principal(principal)
+            patterns = self._by_pattern.values()
+        elif includes_covering:
+            patterns = [each for kind in self._prefix_lengths for each in self.covering((kind, name))]
+        else:
+            keys = [(kind, name, is_prefix) for kind in self._prefix_lengths for is_prefix in (False, True)]
+            patterns = filter(None, map(self._by_pattern.get, keys))
+        if principal is None:
+            return list(chain.from_iterable(chain.from_iterable(map(dict.values, patterns))))
+        return [acl for each in patterns for acl in each.get(principal, ())]
 
 
 class AclAuthorizer:
-    """Authorizes operations against the currently stored ACLs. Decisions are cached until the ACLs change."""
+    """Authorizes operations against the currently stored ACLs. Decisions are cached until the ACLs change.
+
+    SAFETY: every call checks whether the stored ACLs have changed, so no decision depends on a notification.
+    """
 
     def __init__(
         self, stored: Callable[[], Mapping[str, str]], super_users: frozenset[str], *, allows_by_default: bool
     ) -> None:
-        """`stored` must return a different mapping object whenever the ACLs have changed.
+        """`stored` must return a new mapping whenever the ACLs have changed, and leave the old one unchanged.
 
         `allows_by_default` applies to resources that no ACL covers.
         """
         self._stored = stored
         self._super_users = super_users
         self._allows_by_default = allows_by_default
-        self._seen: Mapping[str, str] | None = None
-        self._rules = AclIndex(())
-        self._has_unreadable_acl = False
+        self._seen: Mapping[str, str] = {}
+        self._index = AclIndex()
+        self._unreadable: set[str] = set()
+        self._decisions_by_kind: dict[tuple[str, str, int, Kind], bool] = {}
         self._decisions: dict[tuple[str, str, int, Resource], bool] = {}
 
     def allows(self, principal: str, host: str, operation: Operation, resource: Resource) -> bool:
         """Whether the principal, connecting from `host`, may perform the operation on the resource."""
         if self._stored() is not self._seen:
-            self._read()
+            self.refresh()
         asked = (principal, host, operation, resource)
         decision = self._decisions.get(asked)
         if decision is None:
@@ -208,47 +267,73 @@ class AclAuthorizer:
         # Kafka's placeholder name for any resource
         if self.allows(principal, host, operation, Resource(kind, "hardcode")):
             return True
-        own = [
-            acl
-            for acl in self._rules.of_kind(kind)
-            if _is_for(acl, principal, host) and acl.operation in (ALL, operation)
-        ]
+        asked = (principal, host, operation, kind)
+        if asked not in self._decisions_by_kind:
+            if len(self._decisions_by_kind) >= _DECISIONS_MAX:
+                self._decisions_by_kind.clear()
+            self._decisions_by_kind[asked] = not self._unreadable and self._decide_any(*asked)
+        return self._decisions_by_kind[asked]
+
+    def acls(self) -> AclIndex:
+        """Return the current ACLs. Raises ValueError if one of them is unreadable."""
+        self.refresh()
+        if self._unreadable:
+            raise ValueError("an ACL has an unknown format")
+        return self._index
+
+    def refresh(self) -> None:
+        """Apply the ACLs that were added or removed since the last call. This is atomic, like their commit."""
+        stored = self._stored()
+        if stored is self._seen:
+            return
+        removed, added = removed_and_added(self._seen, stored)
+        for text in removed:
+            if text in self._unreadable:
+                self._unreadable.remove(text)
+            else:
+                self._index.remove(_parsed(text))
+        for text in added:
+            try:
+                self._index.add(_parsed(text))
+            except ValueError:
+                self._unreadable.add(text)
+        self._decisions.clear()
+        self._decisions_by_kind.clear()
+        self._seen = stored
+
+    def _decide_any(self, principal: str, host: str, operation: Operation, kind: Kind) -> bool:
+        named = self._index.of_principal(principal) + self._index.of_principal(ANYBODY)
+        own = [acl for acl in named if acl.kind == kind and acl.operation in (ALL, operation) and _is_from(acl, host)]
         denied = {(acl.pattern, acl.name) for acl in own if acl.permission == Permission.DENY}
         if (Pattern.LITERAL, EVERY) in denied:
             return False
         return any(not _is_covered(acl, denied) for acl in own if acl.permission == Permission.ALLOW)
 
-    def _read(self) -> None:
-        stored = self._stored()
-        try:
-            self._rules, self._has_unreadable_acl = AclIndex(stored_acls(stored)), False
-        except ValueError:
-            self._rules, self._has_unreadable_acl = AclIndex(()), True
-        self._decisions.clear()
-        self._seen = stored
-
     def _decide(self, principal: str, host: str, operation: Operation, resource: Resource) -> bool:
         if principal in self._super_users:
             return True
-        if self._has_unreadable_acl:  # an unreadable ACL of a later release may be a DENY
+        if self._unreadable:  # an unreadable ACL of a later release may be a DENY
             return False
-        covering = self._rules.covering(resource)
+        covering = self._index.covering(resource)
         if not covering:
             return self._allows_by_default
-        own = [acl for acl in covering if _is_for(acl, principal, host)]
-        if any(acl.permission == Permission.DENY and acl.operation in (ALL, operation) for acl in own):
-            return False
-        enough = _IMPLIED_BY.get(operation, {ALL, operation})
-        return any(acl.permission == Permission.ALLOW and acl.operation in enough for acl in own)
+        is_allowed, enough = False, _IMPLIED_BY.get(operation, (ALL, operation))
+        for pattern in covering:
+            for acl in (*pattern.get(principal, ()), *pattern.get(ANYBODY, ())):
+                if acl.operation in enough and _is_from(acl, host):
+                    if acl.permission == Permission.ALLOW:
+                        is_allowed = True
+                    elif acl.permission == Permission.DENY and acl.operation in (ALL, operation):
+                        return False
+        return is_allowed
 
 
-def _with_peer_address(acl: Acl) -> Acl:
-    """Normalise an ACL's IPv6 host. Kafka writes such addresses in full, and as text they would never match a client."""
-    return acl._replace(host=peer_address(acl.host) or acl.host) if ":" in acl.host else acl
+_cached_peer_address: Final = lru_cache(maxsize=4096)(peer_address)
 
 
-def _is_for(acl: Acl, principal: str, host: str) -> bool:
-    return acl.principal in (principal, ANYBODY) and acl.host in (host, ANYWHERE)
+def _is_from(acl: Acl, host: str) -> bool:
+    """Whether an ACL applies to a client's host. Kafka writes IPv6 addresses in full, so they are normalised."""
+    return acl.host in (host, ANYWHERE) or (":" in acl.host and _cached_peer_address(acl.host) == host)
 
 
 def _is_covered(acl: Acl, denied: set[tuple[int, str]]) -> bool:

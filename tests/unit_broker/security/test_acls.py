@@ -2,9 +2,11 @@
 
 import random
 from collections.abc import Iterator, Mapping
+from itertools import product
 from pathlib import Path
 
 import pytest
+from automq_broker.security import acls as acl_module
 from automq_broker.security.acls import Acl, AclAuthorizer, Kind, Operation, Resource
 
 LINES = (Path(__file__).resolve().parents[2] / "vectors" / "acls.txt").read_text().splitlines()
@@ -107,3 +109,53 @@ def test_names_that_clients_make_up_take_no_memory() -> None:
     for length in (3, 30_000):
         assert ours.allows(ANN, HOST, Operation.READ, Resource(Kind.TOPIC, "t" * length))
     assert [len(asked[3].name) for asked in ours._decisions] == [3]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_index_that_follows_changes_equals_a_fresh_one(seed: int) -> None:
+    rng, is_open = random.Random(seed), bool(seed % 2)
+    kinds, names, principals = (Kind.TOPIC, Kind.GROUP), ("*", "a", "ab", "abc", "b"), (ANN, "User:bob", "User:*")
+    fields = (kinds, names, (3, 4), principals, ("*", HOST, "0:0:0:0:0:0:0:1"), (2, 3, 8), (2, 3, 3))
+    stored: Mapping[str, str] = {}
+    changing = AclAuthorizer(lambda: stored, frozenset(), allows_by_default=is_open)
+    kept: list[Acl] = []
+    for _ in range(60):
+        added = [Acl(*map(rng.choice, fields)) for _ in range(rng.randrange(12))]
+        share = rng.choice((0, 0.7, 0.9, 1, 1))
+        kept = sorted({*added, *(acl for acl in kept if rng.random() < share)})
+        stored = {acl.text(): rng.choice(("", "owner")) for acl in kept}
+        if rng.random() < 0.1:
+            stored = {**stored, "unreadable": ""}
+            assert not changing.allows_any(ANN, HOST, Operation.READ, Kind.TOPIC)
+            with pytest.raises(ValueError, match="unknown format"):
+                changing.acls()
+            continue
+        fresh = authorizer(*kept, is_open=is_open)
+        for *asked, kind in product(principals[:2], (HOST, "::1"), (Operation.READ, Operation.DESCRIBE), kinds):
+            assert changing.allows_any(*asked, kind) is fresh.allows_any(*asked, kind)
+            for name in names:
+                assert changing.allows(*asked, Resource(kind, name)) is fresh.allows(*asked, Resource(kind, name))
+        for name, principal, includes_covering in product((None, *names), (None, *principals), (False, True)):
+            assert sorted(changing.acls().find(name, principal, includes_covering=includes_covering)) == [
+                acl
+                for acl in kept
+                if principal in (None, acl.principal)
+                if name in (None, acl.name)
+                or (includes_covering and (acl.name == "*" if acl.pattern == 3 else name.startswith(acl.name)))
+            ]
+    stored = {}
+    index = changing.acls()
+    assert not any((index._by_pattern, index._by_principal, *index._prefix_lengths.values()))
+
+
+def test_a_change_and_a_decision_do_not_read_other_principals_acls(monkeypatch: pytest.MonkeyPatch) -> None:
+    stored = {Acl(2, "t", 3, f"User:{number}", "*", 3, 3).text(): "" for number in range(100)}
+    changing = AclAuthorizer(lambda: stored, frozenset(), allows_by_default=False)
+    changing.refresh()
+    own, parsed, checked = Acl(2, "t", 3, ANN, "*", 3, 3), [], []
+    monkeypatch.setattr(acl_module, "_parsed", lambda text: parsed.append(text) or own)
+    monkeypatch.setattr(acl_module, "_is_from", lambda acl, _host: checked.append(acl) or True)
+    stored = {**stored, own.text(): ""}
+    assert changing.allows(ANN, HOST, Operation.READ, Resource(Kind.TOPIC, "t"))
+    assert changing.allows_any(ANN, HOST, Operation.READ, Kind.TOPIC)
+    assert (parsed, checked) == ([own.text()], [own, own])
