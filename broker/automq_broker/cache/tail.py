@@ -286,6 +286,17 @@ class TailCache:
         """Return the uncommitted bytes of all streams that have at least `size_bytes` uncommitted."""
         return sum(size for stream in self._streams.values() if (size := stream.uncommitted_bytes) >= size_bytes)
 
+    def uncommitted_stream_ids(self) -> list[StreamId]:
+        """The ids of `uncommitted_streams`, in no particular order, at a fraction of the cost."""
+        return [stream_id for stream_id, stream in self._streams.items() if stream.uncommitted_bytes]
+
+    def first_uncommitted_lsn(self, default: Lsn) -> Lsn:
+        """The LSN of the oldest batch that is not in the bucket yet, or `default` if there is none."""
+        lsns = [
+            each.lsn[each.position(each.committed_end)] for each in self._streams.values() if each.uncommitted_bytes
+        ]
+        return Lsn(min(lsns, default=default))
+
     def uncommitted_streams(self) -> list[Backlog]:
         """The streams that have batches which are not in the bucket yet, the one with the oldest batch first."""
         found = []

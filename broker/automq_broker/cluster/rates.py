@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from automq_broker.cluster.sessions import Load
+from automq_broker.kernel.steps import Steps
 
 WINDOW_S: Final = 15.0
 """Long enough that a burst in one heartbeat moves nothing, and short enough that a new broker gets load within 30 s."""
@@ -38,6 +39,8 @@ class _Reports:
 
     broker_epoch: int
     reports: deque[tuple[float, Load]] = field(default_factory=deque)
+    named: deque[tuple[int, int]] = field(default_factory=deque)
+    """For each report, the bytes in and out of the partitions that it lists. COST: the balancer reads them every second."""
 
 
 class Rates:
@@ -58,8 +61,11 @@ class Rates:
         if heard is None or heard.broker_epoch != broker_epoch:
             self._nodes[node_id] = heard = _Reports(broker_epoch)
         heard.reports.append((now, load))
+        traffic = load.streams.values()
+        heard.named.append((sum(each[0] for each in traffic), sum(each[1] for each in traffic)))
         while heard.reports[0][0] <= now - self._window_s - load.interval_ms / 2000:
             heard.reports.popleft()
+            heard.named.popleft()
 
     def node(self, node_id: int) -> NodeRates | None:
         """Return a broker's rates, or None if it has not reported yet."""
@@ -67,7 +73,7 @@ class Rates:
         if heard is None:
             return None
         seconds = _seconds(heard)
-        named_in, named_out = _named(heard)
+        named_in, named_out = map(sum, zip(*heard.named, strict=True))
         total_in = sum(load.bytes_in for _, load in heard.reports)
         total_out = sum(load.bytes_out for _, load in heard.reports)
         return NodeRates(
@@ -82,30 +88,33 @@ class Rates:
             last=heard.reports[-1][1],
         )
 
-    def streams(self) -> dict[int, tuple[float, float]]:
+    def streams(self) -> Steps[dict[int, tuple[float, float]]]:
         """Return (bytes in, bytes out) per second for every reported partition, summed over the brokers that served it."""
         rates: defaultdict[int, tuple[float, float]] = defaultdict(lambda: (0.0, 0.0))
-        for heard in self._nodes.values():
-            seconds = _seconds(heard)
-            if not seconds:
-                continue
-            for _, load in heard.reports:
-                for stream_id, (bytes_in, bytes_out) in load.streams.items():
-                    sum_in, sum_out = rates[stream_id]
-                    rates[stream_id] = (sum_in + bytes_in / seconds, sum_out + bytes_out / seconds)
+        for load, seconds in self._loads():
+            for stream_id, (bytes_in, bytes_out) in load.streams.items():
+                sum_in, sum_out = rates[stream_id]
+                rates[stream_id] = (sum_in + bytes_in / seconds, sum_out + bytes_out / seconds)
+            yield len(load.streams)
         return dict(rates)
 
-    def stream_batches(self) -> dict[int, float]:
+    def stream_batches(self) -> Steps[dict[int, float]]:
         """Return produced batches per second for every reported partition, summed over the brokers that served it."""
         rates: defaultdict[int, float] = defaultdict(float)
-        for heard in self._nodes.values():
-            seconds = _seconds(heard)
-            if not seconds:
-                continue
-            for _, load in heard.reports:
-                for stream_id, batches in load.stream_batches.items():
-                    rates[stream_id] += batches / seconds
+        for load, seconds in self._loads():
+            for stream_id, batches in load.stream_batches.items():
+                rates[stream_id] += batches / seconds
+            yield len(load.stream_batches)
         return dict(rates)
+
+    def _loads(self) -> list[tuple[Load, float]]:
+        """Return every report, with the seconds that all reports of its broker cover."""
+        return [
+            (load, seconds)
+            for heard in self._nodes.values()
+            if (seconds := _seconds(heard))
+            for _, load in heard.reports
+        ]
 
     def forget(self, node_ids: set[int]) -> None:
         """Discard the reports of all brokers except these."""
@@ -114,11 +123,6 @@ class Rates:
 
 def _seconds(heard: _Reports) -> float:
     return sum(load.interval_ms for _, load in heard.reports) / 1000
-
-
-def _named(heard: _Reports) -> tuple[int, int]:
-    named = [moved for _, load in heard.reports for moved in load.streams.values()]
-    return sum(bytes_in for bytes_in, _ in named), sum(bytes_out for _, bytes_out in named)
 
 
 def _unnamed_batches(heard: _Reports) -> float | None:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch, StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.objects.metadata_views import RangeView
 from automq_broker.objects.object_types import ObjectKind
 
@@ -203,7 +204,7 @@ def object_of(slices: Sequence[PlannedSlice]) -> PlannedObject:
 
 def renewed(
     output: PlannedObject, live_from: Callable[[StreamId, Offset], Offset], lost: Collection[ObjectId]
-) -> PlannedObject | None:
+) -> Steps[PlannedObject | None]:
     """Return the part of an output that must still be written: the output itself if nothing changed, or None if nothing is
     left.
 
@@ -213,6 +214,7 @@ def renewed(
     slices: list[PlannedSlice] = []
     is_same = True
     for one in output.slices:
+        yield 8
         start = live_from(one.stream_id, one.start)
         left: Sequence[RangeView] = one.pieces
         if lost or start > one.start:

@@ -49,6 +49,9 @@ from automq_broker.objects.object_types import (
     is_later_span,
 )
 
+_ROW_SEGMENTS = 3
+"""The work for one row of the index, as a number of segments."""
+
 
 def encode_object(
     header: ObjectHeader, slices: Sequence[StreamSlice], *, block_bytes: int = DATA_BLOCK_BYTES
@@ -73,25 +76,28 @@ def encode_object(
 def encode_in_steps(
     header: ObjectHeader, slices: Sequence[StreamSlice], *, block_bytes: int
 ) -> Generator[tuple[int, int], None, EncodedObject]:
-    """Encode like `encode_object`, one block at a time. Yields each block's number of segments and its size."""
+    """Encode like `encode_object`, one block at a time. Yields each step's work, as a number of segments and bytes."""
     writer = _Writer(block_bytes=block_bytes)
-    _check_order(header, slices)
-    blocks_of: list[list[IndexEntry]] = [[] for _ in slices]
-    for piece, blocks in zip(slices, blocks_of, strict=True):
+    blocks_of: list[list[IndexEntry]] = []
+    for piece in _in_checked_order(header, slices):
+        blocks_of.append([])
         for block, segments in writer.add_blocks(piece):
-            blocks.append(block)
-            yield segments, block.length
-    checkpoints = [writer.add_checkpoint(piece.checkpoint) for piece in slices]
-    index_position = writer.position
-    tail = _encode_tail(header, slices, blocks_of, checkpoints, index_position)
+            blocks_of[-1].append(block)
+            yield segments + _ROW_SEGMENTS, block.length
+    rows = [INDEX_HEADER.pack(header.node_id, header.broker_epoch, header.created_ms, header.kind, len(slices))]
+    ranges = []
+    for piece, blocks in zip(slices, blocks_of, strict=True):
+        checkpoint = writer.add_checkpoint(piece.checkpoint)
+        rows.extend(_encode_slice(piece, blocks, checkpoint))
+        ranges.append(_range_of(piece, blocks, checkpoint))
+        yield _ROW_SEGMENTS, checkpoint.length
+    index, index_position = b"".join(rows), writer.position
+    tail = index + _encode_trailer(header, index_position, index)
     return EncodedObject(
         segments=[*writer.segments, tail],
         size=index_position + len(tail),
         crc=crc32c(tail),
-        ranges=[
-            _range_of(piece, blocks, checkpoint)
-            for piece, blocks, checkpoint in zip(slices, blocks_of, checkpoints, strict=True)
-        ],
+        ranges=ranges,
         index_position=index_position,
     )
 
@@ -163,7 +169,7 @@ class _Writer:
         return placed
 
 
-def _check_order(header: ObjectHeader, slices: Sequence[StreamSlice]) -> None:
+def _in_checked_order(header: ObjectHeader, slices: Sequence[StreamSlice]) -> Iterator[StreamSlice]:
     if not slices:
         raise Bug(f"object {header.object_id} would hold nothing")
     if header.kind is ObjectKind.STREAM and len({piece.stream_id for piece in slices}) > 1:
@@ -176,6 +182,7 @@ def _check_order(header: ObjectHeader, slices: Sequence[StreamSlice]) -> None:
             raise Bug(f"object {header.object_id}: stream {piece.stream_id} is out of order")
         _check_contiguous(piece)
         previous = (piece.stream_id, piece.batches[-1].last_offset)
+        yield piece
 
 
 def _check_contiguous(piece: StreamSlice) -> None:
@@ -201,20 +208,6 @@ def _range_of(piece: StreamSlice, blocks: Sequence[IndexEntry], checkpoint: _Che
         checkpoint_position=checkpoint.position,
         checkpoint_length=checkpoint.length,
     )
-
-
-def _encode_tail(
-    header: ObjectHeader,
-    slices: Sequence[StreamSlice],
-    blocks_of: Sequence[Sequence[IndexEntry]],
-    checkpoints: Sequence[_Checkpoint],
-    index_position: int,
-) -> bytes:
-    parts = [INDEX_HEADER.pack(header.node_id, header.broker_epoch, header.created_ms, header.kind, len(slices))]
-    for piece, blocks, checkpoint in zip(slices, blocks_of, checkpoints, strict=True):
-        parts.extend(_encode_slice(piece, blocks, checkpoint))
-    index = b"".join(parts)
-    return index + _encode_trailer(header, index_position, index)
 
 
 def _encode_slice(piece: StreamSlice, blocks: Sequence[IndexEntry], checkpoint: _Checkpoint) -> Iterable[bytes]:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from automq_broker.kernel.ids import StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.objects.layout import U32_MAX
 from automq_broker.objects.object_types import ObjectKind
 
@@ -66,22 +67,25 @@ def plan_upload(
     split_bytes: int = SPLIT_BYTES,
     object_bytes_max: int = OBJECT_BYTES_MAX,
     streams_max: int = STREAMS_MAX,
-) -> list[PlannedUpload]:
+) -> Steps[list[PlannedUpload]]:
     """Divide the pending batches into objects of at most `object_bytes_max`, unless a single batch is larger.
 
     Every batch is in exactly one object. A stream's parts are in offset order across the whole list, so commits in list
     order leave no gap. Streams without batches are left out.
     """
-    alone: list[PlannedUpload] = []
+    uploads: list[PlannedUpload] = []
     shared: list[PlannedPart] = []
     compacted: list[PlannedPart] = []
     for stream in sorted(waiting, key=lambda one: one.stream_id):
         parts = _cut(stream, object_bytes_max)
         if sum(part.size_bytes for part in parts) >= split_bytes:
-            alone.extend(_object([part]) for part in parts)
+            uploads.extend(_object([part]) for part in parts)
         else:
             (compacted if stream.is_compacted else shared).extend(parts)
-    return alone + _pack(shared, object_bytes_max, streams_max) + _pack(compacted, object_bytes_max, streams_max)
+        yield 4
+    for parts in (shared, compacted):
+        uploads += yield from _pack(parts, object_bytes_max, streams_max)
+    return uploads
 
 
 def block_ends(sizes: Sequence[int], records: Sequence[int], block_bytes: int) -> Iterator[int]:
@@ -119,7 +123,7 @@ def _cut(stream: WaitingStream, object_bytes_max: int) -> list[PlannedPart]:
     return parts
 
 
-def _pack(parts: Iterable[PlannedPart], object_bytes_max: int, streams_max: int) -> list[PlannedUpload]:
+def _pack(parts: Iterable[PlannedPart], object_bytes_max: int, streams_max: int) -> Steps[list[PlannedUpload]]:
     groups: list[list[PlannedPart]] = []
     size = 0
     for part in parts:
@@ -129,6 +133,7 @@ def _pack(parts: Iterable[PlannedPart], object_bytes_max: int, streams_max: int)
         else:
             groups.append([part])
             size = part.size_bytes
+        yield 1
     return [_object(group) for group in groups]
 
 

@@ -3,6 +3,7 @@
 from automq_broker.cluster.balancer_schedule import BalancerIntervals, BalancerSchedule, MoveCooldown
 from automq_broker.cluster.rates import WINDOW_S, Rates
 from automq_broker.cluster.sessions import Load
+from automq_broker.kernel.steps import finish
 
 PACING = BalancerIntervals()
 EVERYBODY = {1, 2, 3}
@@ -62,7 +63,7 @@ def test_rates_are_bytes_per_second_of_the_window_and_a_burst_is_spread_over_it(
     for beat in range(1, 20):
         rates.heard(1, 5, report(2, s7=(2000, 400)), beat * 2.0)
     rates.heard(1, 5, report(2, s7=(100_000, 400)), 40.0)
-    (seen,) = rates.streams().values()
+    (seen,) = finish(rates.streams()).values()
     assert 7000 < seen[0] < 8000
     assert seen[1] == 200
     node = rates.node(1)
@@ -77,7 +78,7 @@ def test_a_partition_that_changed_its_broker_is_seen_once():
         now = beat * 2.0
         rates.heard(1, 5, report(2, s7=(2000, 0)) if beat <= 4 else report(2), now)
         rates.heard(2, 5, report(2) if beat <= 4 else report(2, s7=(2000, 0)), now)
-    assert 900 < rates.streams()[7][0] < 1100
+    assert 900 < finish(rates.streams())[7][0] < 1100
 
 
 def test_a_new_broker_epoch_resets_its_window_and_unknown_brokers_are_dropped():
@@ -87,6 +88,6 @@ def test_a_new_broker_epoch_resets_its_window_and_unknown_brokers_are_dropped():
     node = rates.node(1)
     assert node is not None
     assert node.window_s == 2
-    assert rates.streams()[7] == (0, 0)
+    assert finish(rates.streams())[7] == (0, 0)
     rates.forget({2})
     assert rates.node(1) is None

@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from random import Random
 
 import pytest
+from automq_broker.kernel.steps import finish
 from automq_broker.objects.encoder import ObjectKind
 from automq_broker.objects.object_compaction import (
     CompactionConfig,
@@ -73,7 +74,9 @@ class World:
         return object_id
 
     def upload(self, sizes, epoch=0, **limits):
-        for planned in plan_upload([WaitingStream(stream_id=s, sizes=(n,)) for s, n in sizes.items()], **limits):
+        for planned in finish(
+            plan_upload([WaitingStream(stream_id=s, sizes=(n,)) for s, n in sizes.items()], **limits)
+        ):
             parts = []
             for part in planned.parts:
                 start = self.end_of(part.stream_id)
@@ -454,7 +457,7 @@ def test_joins_of_crowds_lose_nothing_and_come_to_an_end(seed):
 
 def left_of(output, *, starts=None, lost=()):
     """Return the remaining (stream, start, end) when streams begin at `starts` and the `lost` objects are unreadable."""
-    now = renewed(output, lambda stream, offset: max(offset, (starts or {}).get(stream, 0)), lost)
+    now = finish(renewed(output, lambda stream, offset: max(offset, (starts or {}).get(stream, 0)), lost))
     if now is not None:
         check_output(now)
     return now, [(part.stream_id, part.start, part.end) for part in now.slices] if now else []

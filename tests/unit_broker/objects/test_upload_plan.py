@@ -3,6 +3,7 @@
 from itertools import pairwise
 
 import pytest
+from automq_broker.kernel.steps import finish
 from automq_broker.objects.encoder import ObjectKind
 from automq_broker.objects.upload_plan import WaitingStream, block_ends, plan_upload
 from hypothesis import given, settings
@@ -15,11 +16,13 @@ streams = st.dictionaries(st.integers(0, 50), st.lists(st.integers(1, 60), max_s
 @settings(max_examples=150, deadline=None)
 @given(streams, st.integers(1, 120), st.integers(1, 150), st.integers(1, 4))
 def test_every_batch_is_in_one_object_and_a_stream_comes_in_order(waiting, split, limit, streams_max):
-    planned = plan_upload(
-        [WaitingStream(stream_id=stream, sizes=tuple(sizes)) for stream, sizes in waiting.items()],
-        split_bytes=split,
-        object_bytes_max=limit,
-        streams_max=streams_max,
+    planned = finish(
+        plan_upload(
+            [WaitingStream(stream_id=stream, sizes=tuple(sizes)) for stream, sizes in waiting.items()],
+            split_bytes=split,
+            object_bytes_max=limit,
+            streams_max=streams_max,
+        )
     )
     next_place = dict.fromkeys(waiting, 0)
     for one in planned:
@@ -37,14 +40,16 @@ def test_every_batch_is_in_one_object_and_a_stream_comes_in_order(waiting, split
 
 
 def test_a_large_stream_stands_alone_and_small_ones_share():
-    planned = plan_upload(
-        [
-            WaitingStream(stream_id=3, sizes=(5, 5)),
-            WaitingStream(stream_id=1, sizes=(3,)),
-            WaitingStream(stream_id=2, sizes=(4,)),
-            WaitingStream(stream_id=4, sizes=()),
-        ],
-        split_bytes=10,
+    planned = finish(
+        plan_upload(
+            [
+                WaitingStream(stream_id=3, sizes=(5, 5)),
+                WaitingStream(stream_id=1, sizes=(3,)),
+                WaitingStream(stream_id=2, sizes=(4,)),
+                WaitingStream(stream_id=4, sizes=()),
+            ],
+            split_bytes=10,
+        )
     )
     assert [(one.kind, [part.stream_id for part in one.parts]) for one in planned] == [
         (ObjectKind.STREAM, [3]),
@@ -54,16 +59,16 @@ def test_a_large_stream_stands_alone_and_small_ones_share():
 
 def test_streams_that_are_compacted_by_key_share_no_object_with_others():
     waiting = [WaitingStream(stream_id=stream, sizes=(1,), is_compacted=stream % 2 == 0) for stream in range(6)]
-    assert [[part.stream_id for part in one.parts] for one in plan_upload(waiting)] == [[1, 3, 5], [0, 2, 4]]
+    assert [[part.stream_id for part in one.parts] for one in finish(plan_upload(waiting))] == [[1, 3, 5], [0, 2, 4]]
 
 
 def test_one_stream_alone_makes_a_stream_object_however_small():
-    (planned,) = plan_upload([WaitingStream(stream_id=1, sizes=(3,))])
+    (planned,) = finish(plan_upload([WaitingStream(stream_id=1, sizes=(3,))]))
     assert planned.kind is ObjectKind.STREAM
 
 
 def test_empty_backlog_plans_no_object():
-    assert plan_upload([]) == []
+    assert finish(plan_upload([])) == []
 
 
 @settings(max_examples=150, deadline=None)

@@ -11,7 +11,10 @@ from automq_broker.adapters.process.buffer_pool import SlabPool
 
 _INTERVAL_S: Final = 10.0
 _INTERVAL_PER_PAUSE: Final = 2000
-"""A collection blocks the loop, for longer with more partitions and groups. It may use at most 1/2000 of the time."""
+"""A full collection blocks the loop, for longer with more partitions and groups. It may use at most 1/2000 of the time.
+
+In between, only the young generations are collected.
+"""
 
 
 async def trim_memory_periodically(slabs: SlabPool, interval_s: float = _INTERVAL_S) -> None:
@@ -28,6 +31,8 @@ async def trim_memory_periodically(slabs: SlabPool, interval_s: float = _INTERVA
             began_s = time.thread_time()
             gc.collect()
             collect_at = time.monotonic() + _INTERVAL_PER_PAUSE * (time.thread_time() - began_s)
+        else:
+            gc.collect(1)
         await asyncio.to_thread(_release, slabs.remove_idle(), is_enough=False)
 
 

@@ -15,7 +15,7 @@ from typing import Final
 from automq_broker.cluster.balance import Goal, Move, Node, Partition, Plan, Refusal, Rules, plan
 from automq_broker.cluster.balancer_schedule import BalancerIntervals, BalancerSchedule, MoveCooldown
 from automq_broker.cluster.rates import WINDOW_S, NodeRates
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.node import MetadataNode
 from automq_broker.kernel.errors import AutomqError, ClientFault, NotMine, Retry
@@ -30,7 +30,7 @@ from automq_broker.ports import Clock, Workers
 _POLL_S: Final = 1.0
 """Seconds between checks whether a balancing round is due."""
 
-_STREAMS_PER_BREATH: Final = 2_000
+_STREAMS_PER_SLICE: Final = 250
 _FRESH_S: Final = 0.8 * WINDOW_S
 _SLOW_FILL: Final = 0.75
 _KIND: Final = "balance"
@@ -195,10 +195,11 @@ class Balancer:
 
     async def _partitions(self, config: BalancerConfig) -> list[Partition]:
         """Return all partitions, yielding to the event loop. A concurrent change only makes the plan slightly stale."""
-        state, rates, now = self._metadata.state, self._metadata.service.rates.streams(), self._clock.monotonic()
-        batches = self._metadata.service.rates.stream_batches()
+        rates = await run_sliced(self._metadata.service.rates.streams())
+        batches = await run_sliced(self._metadata.service.rates.stream_batches())
+        state, now = self._metadata.state, self._clock.monotonic()
         found = []
-        slicer = TimeSlicer(_STREAMS_PER_BREATH)
+        slicer = TimeSlicer(_STREAMS_PER_SLICE)
         for stream_id in list(state.streams):
             await slicer.spend()
             stream = state.streams.get(stream_id)

@@ -12,7 +12,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from automq_broker.concurrency.backoff import Backoff
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.engine.bucket_client import PutRetriesExhausted
 from automq_broker.engine.cleaner.cleaning_pass import CleanerPass
 from automq_broker.engine.cleaner.dirty_range import DirtyRangeFinder
@@ -22,6 +22,7 @@ from automq_broker.engine.object_compaction.input_reader import UnreadableObject
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import Offset, StreamId
+from automq_broker.kernel.steps import mapped
 from automq_broker.objects.log_cleaning import Cleaning
 from automq_broker.objects.log_cleaning_plan import MIB, NOTHING_CLEANABLE, CleanableRange, CleaningConfig
 from automq_broker.ports import Clock, Helper, HelperLost, Helpers, NotFound
@@ -157,7 +158,9 @@ class Cleaner:
         All use the same `now`: a delay that ended midway would always exclude the same ones.
         """
         known = {each.partition: each for each in self.progress.values()}
-        self.progress = {each.stream_id: known.get(each) or CleanerState(each) for each in self._finder.partitions()}
+        partitions = await run_sliced(self._finder.partitions())
+        states = mapped(lambda each: (each.stream_id, known.get(each) or CleanerState(each)), partitions, 2)
+        self.progress = dict(await run_sliced(states))
         self._finder.begin()
         due = []
         slicer = TimeSlicer(_CHECKED_AT_ONCE)

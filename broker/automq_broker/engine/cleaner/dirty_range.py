@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable, Container
+from itertools import compress
 
 from automq_broker.engine.fetch.reader import Reader
 from automq_broker.engine.object_compaction.input_reader import READ_TIMEOUT_S, InputReader, UnreadableObjects
@@ -12,6 +13,7 @@ from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.kernel.errors import Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.log.checkpoint import EMPTY_BYTES, decode_compacted
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import CATCH_UP
@@ -111,9 +113,11 @@ class DirtyRangeFinder:
         self._second_try_at = {each: at for each, at in self._second_try_at.items() if each in live}
         self._ages_s = 0.0
 
-    def partitions(self) -> list[Partition]:
+    def partitions(self) -> Steps[list[Partition]]:
         """Return the open partitions that this cleaner is responsible for."""
-        return [each for each in self._open_partitions.by_stream.values() if each.is_open and self._takes(each)]
+        held = list(self._open_partitions.by_stream.values())
+        are_taken = yield from mapped(self._takes, held, 1)
+        return [each for each in compress(held, are_taken) if each.is_open]
 
     def policy(self, partition: Partition) -> CleaningPolicy:
         """Return the partition's current cleaning policy."""

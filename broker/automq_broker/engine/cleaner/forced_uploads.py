@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 from collections.abc import Iterable
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.engine.cleaner.dirty_range import DirtyRangeFinder
 from automq_broker.engine.retention.delete_records import RecordDeleter
 from automq_broker.engine.upload.uploader import Uploader
@@ -57,7 +57,7 @@ class CleanerUploads:
     async def _short_lags_s(self) -> dict[StreamId, float]:
         found = {}
         slicer = TimeSlicer(_CHECKED_AT_ONCE)
-        for partition in self._finder.partitions():
+        for partition in await run_sliced(self._finder.partitions()):
             if self._uploader.waiting_bytes_of(partition.stream_id):
                 with contextlib.suppress(ClientFault, NotMine):  # deleted or moved meanwhile
                     lag_s = self._finder.policy(partition).max_compaction_lag_ms / 1000

@@ -4,6 +4,7 @@ import uuid
 from collections.abc import Callable, Iterable
 
 from automq_broker.kernel.ids import StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.ports import Metadata
 
@@ -21,22 +22,23 @@ class CompactedTopics:
         self._metadata = metadata
         self._config_of = config_of
 
-    def among(self, streams: Iterable[StreamId]) -> set[StreamId]:
+    def among(self, streams: Iterable[StreamId]) -> Steps[set[StreamId]]:
         """Return the streams of compacted topics.
 
         Internal topics are excluded: most are too quiet for objects of their own.
         """
         return self._among(streams, self._is_compacted)
 
-    def cleaned_among(self, streams: Iterable[StreamId]) -> set[StreamId]:
+    def cleaned_among(self, streams: Iterable[StreamId]) -> Steps[set[StreamId]]:
         """Return the streams whose objects a log cleaner may replace: those of compacted and of internal topics."""
         return self._among(streams, lambda topic: topic.is_internal or self._is_compacted(topic))
 
-    def _among(self, streams: Iterable[StreamId], is_wanted: Callable[[TopicRow], bool]) -> set[StreamId]:
-        state = self._metadata.state
+    def _among(self, streams: Iterable[StreamId], is_wanted: Callable[[TopicRow], bool]) -> Steps[set[StreamId]]:
         known: dict[uuid.UUID, bool] = {}
         found = set()
         for stream_id in streams:
+            yield 5
+            state = self._metadata.state
             head = state.stream_head(stream_id)
             if head is None:
                 continue

@@ -11,7 +11,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 from typing import NamedTuple
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.engine.bucket_client import PutRetriesExhausted
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.compacted_topics import CompactedTopics
@@ -23,6 +23,7 @@ from automq_broker.engine.object_compaction.quarantine import Quarantine
 from automq_broker.engine.upload.id_allocator import ObjectIds
 from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import NodeId, ObjectId, StreamId
+from automq_broker.kernel.steps import mapped
 from automq_broker.metadata.rows import NodeStatus, ObjectRow, StreamRow
 from automq_broker.objects.object_compaction import CompactionPlan
 from automq_broker.objects.object_types import ObjectKind
@@ -30,7 +31,7 @@ from automq_broker.ports import Clock, Metadata, Workers
 
 log = logging.getLogger("automq.compact")
 
-_STREAMS_PER_SLICE = 1000
+_STREAMS_PER_SLICE = 500
 """Streams checked per loop iteration."""
 
 _BRIEF_S = 3600.0
@@ -244,8 +245,13 @@ class Compactor:
         state = self._metadata.state
         left_alone = self._quarantine.now(state.objects) | self._busy_objects()
         own = {key: row for key, row in state.objects.items() if self._is_own(row) and key not in left_alone}
-        streams = [stream for each in written_to if (stream := state.stream(each)) is not None and stream.ranges]
-        return own, streams
+        # ORDER: the streams are read after the objects, so they have every live range of those objects.
+        streams = await run_sliced(mapped(self._stream_with_ranges, written_to, 8))
+        return own, [stream for stream in streams if stream is not None]
+
+    def _stream_with_ranges(self, stream_id: StreamId) -> StreamRow | None:
+        stream = self._metadata.state.stream(stream_id)
+        return stream if stream is not None and stream.ranges else None
 
     async def _streams_in_own_objects(self) -> list[StreamId]:
         """Return the streams with data in this node's objects, also those that have moved: an object is replaced as a

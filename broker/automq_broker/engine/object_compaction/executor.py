@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 
 from automq_broker.concurrency.gather import gather_or_cancel
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.bucket_client import DataStore, PutRetriesExhausted
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.compacted_topics import CompactedTopics
@@ -31,6 +32,7 @@ from automq_broker.engine.upload.id_allocator import ObjectIds
 from automq_broker.engine.upload.object_writer import object_row
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import ReplaceObjects
 from automq_broker.metadata.rows import OFFSET_MAX, ObjectRow, RangeRow
 from automq_broker.objects import encoder, keys
@@ -133,8 +135,10 @@ class PlanExecutor:
         refusal: str | None = None  # COST: keeping the error itself would keep the buffers in its frames
         for _ in range(_PASSES_MAX):
             count_before = len(outputs)
-            outputs = job.outputs = self._renewed(outputs, lost)
-            self._check_not_replaced(plan.inputs, outputs)
+            # ORDER: an input that expires while the outputs are renewed must not count as replaced.
+            gone = {each for each in plan.inputs if each not in self._metadata.state.objects}
+            outputs = job.outputs = await run_sliced(self._renewed(outputs, lost))
+            self._check_not_replaced(gone, outputs)
             if has_transactions(self._metadata.state):
                 outputs = job.outputs = await self._split_at_txn_boundaries(job)
             missing = [output for output in outputs if output.row is None]
@@ -154,11 +158,11 @@ class PlanExecutor:
                 refusal = str(late)
         raise NotMine(refusal or "the plan's inputs expire faster than they are rewritten")
 
-    def _renewed(self, outputs: Sequence[_Output], lost: Collection[ObjectId]) -> list[_Output]:
+    def _renewed(self, outputs: Sequence[_Output], lost: Collection[ObjectId]) -> Steps[list[_Output]]:
         """Return the outputs without the ranges that have expired and the inputs that are unreadable."""
         now: list[_Output] = []
         for output in outputs:
-            planned = renewed(output.planned, self._live_from, lost)
+            planned = yield from renewed(output.planned, self._live_from, lost)
             if planned is not None:
                 now.append(output if planned is output.planned else _Output(planned))
         return now
@@ -180,10 +184,9 @@ class PlanExecutor:
         job.lost.update(row.object_id for row in rows if row is not None and row.kind == encoder.ObjectKind.STREAM)
         return [output for output in outputs if job.lost.isdisjoint(_sources(output.planned))]
 
-    def _check_not_replaced(self, inputs: Iterable[ObjectId], outputs: Iterable[_Output]) -> None:
+    def _check_not_replaced(self, gone: Collection[ObjectId], outputs: Iterable[_Output]) -> None:
         """Raise NotMine if an input with live ranges was replaced. Each further pass would queue up only to fail again."""
-        live = self._metadata.state.objects
-        if gone := {each for each in inputs if each not in live}:
+        if gone:
             for piece in (piece for output in outputs for one in output.planned.slices for piece in one.pieces):
                 if piece.object_id in gone:
                     raise NotMine(f"object {piece.object_id} was replaced")
@@ -230,7 +233,9 @@ class PlanExecutor:
 
         async def watch(limit: asyncio.Timeout) -> None:
             await asyncio.sleep(_RECHECK_S)
-            while (left := renewed(planned, self._live_from, ())) is not None and 2 * left.length > planned.length:
+            while (
+                left := await run_sliced(renewed(planned, self._live_from, ()))
+            ) and 2 * left.length > planned.length:
                 await asyncio.sleep(_RECHECK_S)
             limit.reschedule(0)
 
@@ -300,7 +305,7 @@ class PlanExecutor:
     ) -> ObjectRow:
         slices = [await self._slice(one, pieces) for one in planned.slices]
         header = self._header(planned.kind, object_id)
-        encoded = self._encode(header, slices)
+        encoded = await run_sliced(self._encode_in_steps(header, slices), Priority.FINISHING)
         while True:
             try:
                 return await self._put(header, encoded, _TRIES_MAX)
@@ -321,10 +326,22 @@ class PlanExecutor:
     def _encode(self, header: encoder.ObjectHeader, slices: Sequence[encoder.StreamSlice]) -> encoder.EncodedObject:
         return encoder.encode_object(header, slices, block_bytes=self._config.block_size_bytes)
 
+    def _encode_in_steps(
+        self, header: encoder.ObjectHeader, slices: Sequence[encoder.StreamSlice]
+    ) -> Steps[encoder.EncodedObject]:
+        steps = encoder.encode_in_steps(header, slices, block_bytes=self._config.block_size_bytes)
+        try:
+            while True:
+                segments, size_bytes = next(steps)
+                yield 2 * segments + size_bytes // 10_000
+        except StopIteration as end:
+            encoded: encoder.EncodedObject = end.value
+            return encoded
+
     async def _put(self, header: encoder.ObjectHeader, encoded: encoder.EncodedObject, tries_max: int) -> ObjectRow:
         key, is_hedged = keys.data_key(header.object_id), encoded.size < HEDGED_BYTES_MAX
         await self._store.put_new(key, encoded, is_hedged=is_hedged, tries_max=tries_max)
-        return object_row(header, encoded)
+        return await run_sliced(object_row(header, encoded), Priority.FINISHING)
 
     async def _slice(self, planned: PlannedSlice, pieces: InputData) -> encoder.StreamSlice:
         await self._reads.check_boundary_before(planned, self._broker_epoch)

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TypeVar
 
 from automq_broker.concurrency.gather import gather_or_cancel
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.engine.bucket_client import DataStore
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.object_compaction.compacted_topics import CompactedTopics
@@ -153,7 +154,9 @@ class InputReader:
     async def pieces(self, group: OutputGroup) -> InputData:
         """Read all input data of a group. This takes as much memory as the group's outputs are long."""
         streams = {one.stream_id for output in group.outputs for one in output.slices}
-        needs_all_checkpoints = has_transactions(self._metadata.state) or bool(self._compacted.among(streams))
+        needs_all_checkpoints = has_transactions(self._metadata.state) or bool(
+            await run_sliced(self._compacted.among(streams), Priority.FINISHING)
+        )
         reads = await self._workers.run(self._planned, group.outputs, needs_all_checkpoints)
         lost: dict[ObjectId, str] = {}
         bodies: dict[PlannedRead, Buffer] = {}
@@ -188,7 +191,11 @@ class InputReader:
         return found
 
     async def _index_of(self, streams: Iterable[StreamId], row: ObjectRow) -> Index:
-        return {each: await self._cold.entries(row, each) for each in streams}
+        index, slicer = {}, TimeSlicer(priority=Priority.FINISHING)
+        for each in streams:
+            index[each] = await self._cold.entries(row, each)
+            await slicer.spend(5)
+        return index
 
     async def batches(self, piece: RangeView, pieces: InputData) -> list[Batch]:
         """Return the blocks of a piece, with their CRCs verified."""

@@ -6,10 +6,13 @@ COST: all code that walks ranges runs in a worker, on copies of the rows. A roun
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import compress
 from typing import NamedTuple
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.engine.object_compaction.compacted_topics import CompactedTopics
 from automq_broker.kernel.ids import ObjectId, StreamId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.rows import ObjectRow, StreamRow
 from automq_broker.objects.object_compaction import (
     CompactionConfig,
@@ -71,7 +74,7 @@ class Planner:
         self, own: _Objects, streams: Sequence[StreamRow], bytes_max: int
     ) -> AsyncIterator[CompactionPlan]:
         """Yield the plans of `plan_crowded`. Each is created after the previous one was executed."""
-        if sum(len(stream.ranges) for stream in streams) < self._config.ranges_crowded:
+        if sum(await run_sliced(mapped(lambda stream: len(stream.ranges), streams, 1))) < self._config.ranges_crowded:
             return
         survey = await self._survey(own, streams)
         for some, inside in survey.apart:
@@ -86,25 +89,36 @@ class Planner:
         return await self._workers.run(plan, survey.own.values(), streams)
 
     async def _survey(self, own: _Objects, streams: Sequence[StreamRow]) -> _Survey:
-        compacted = self._compacted.among(stream.stream_id for stream in streams)
+        compacted = await run_sliced(self._compacted.among(stream.stream_id for stream in streams))
         find = partial(find_undated, compacted=compacted, now_ms=self._clock.now_ms(), config=self._config)
-        undated = await self._workers.run(find, own, streams, self._spans_ms(streams).__getitem__)
+        spans_ms = await run_sliced(self._spans_ms(streams))
+        undated = await self._workers.run(find, own, streams, spans_ms.__getitem__)
         own = {key: row for key, row in own.items() if key not in undated.settled}
-        apart = [(some, self._inside(set(some), streams)) for some in await self._kept_apart(own, streams) if some]
+        apart = [
+            (some, await run_sliced(self._inside(set(some), streams)))
+            for some in await self._kept_apart(own, streams)
+            if some
+        ]
         return _Survey(own, apart, compacted | undated.streams)
 
-    def _inside(self, object_ids: set[ObjectId], streams: Iterable[StreamRow]) -> list[StreamRow]:
-        state = self._metadata.state
-        return [stream for stream in streams if state.lies_in(stream.stream_id, object_ids)]
+    def _inside(self, object_ids: set[ObjectId], streams: Sequence[StreamRow]) -> Steps[list[StreamRow]]:
+        are_inside = yield from mapped(
+            lambda each: self._metadata.state.lies_in(each.stream_id, object_ids), streams, 3
+        )
+        return list(compress(streams, are_inside))
 
-    def _spans_ms(self, streams: Sequence[StreamRow]) -> dict[StreamId, int]:
+    def _spans_ms(self, streams: Sequence[StreamRow]) -> Steps[dict[StreamId, int]]:
         """Return each stream's block span.
 
         It is looked up here, once per topic, because a worker must not read the metadata.
         """
-        one_of = {stream.topic_id: stream.stream_id for stream in streams}
-        of_topic = {topic_id: self._compacted.block_span_ms(stream_id) for topic_id, stream_id in one_of.items()}
-        return {stream.stream_id: of_topic[stream.topic_id] for stream in streams}
+        of_topic, spans_ms = {}, {}
+        for stream in streams:
+            if stream.topic_id not in of_topic:
+                of_topic[stream.topic_id] = self._compacted.block_span_ms(stream.stream_id)
+            spans_ms[stream.stream_id] = of_topic[stream.topic_id]
+            yield 10
+        return spans_ms
 
     async def _kept_apart(self, own: _Objects, streams: Sequence[StreamRow]) -> tuple[_Objects, _Objects]:
         """Split the objects into those that a log cleaner may replace, and the rest.
@@ -112,7 +126,7 @@ class Planner:
         A long plan over the rest must neither block the cleaner nor be invalidated by it. ORDER: the cleaner's objects
         come first, while they are still unchanged.
         """
-        cleaned = self._compacted.cleaned_among(stream.stream_id for stream in streams)
+        cleaned = await run_sliced(self._compacted.cleaned_among(stream.stream_id for stream in streams))
         held = await self._workers.run(_objects_of, [stream for stream in streams if stream.stream_id in cleaned])
         others = {key: row for key, row in own.items() if key not in held}
         return {key: row for key, row in own.items() if key in held}, others

@@ -35,7 +35,7 @@ _STARTS_AT_ONCE = 1000
 _INDEX_S_MAX = 10.0
 """The timeout for reading an index. A GET may hang forever, and all other partitions wait for the check to end."""
 
-_CHECKED_AT_ONCE = 100
+_CHECKED_AT_ONCE = 30
 """The number of partitions checked per event loop iteration. Each costs time in proportion to its ranges."""
 
 

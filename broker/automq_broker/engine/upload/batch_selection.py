@@ -17,6 +17,7 @@ from automq_broker.cache.tail import TailCache
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.wal.reader import DENSE
 from automq_broker.kernel.ids import Lsn, Offset, StreamId
+from automq_broker.kernel.steps import Steps
 
 _ENDLESS = 1 << 62
 
@@ -67,7 +68,8 @@ def in_whole_objects(size_bytes: int, config: EngineConfig) -> int:
 class BatchSelector:
     """Selects which batches in the WAL go into the next upload to S3.
 
-    It uses the tail cache's index, without touching the batches' bytes.
+    It uses the tail cache's index, without touching the batches' bytes. A stream whose batches leave the index between
+    two steps, because its topic was deleted, is skipped.
     """
 
     def __init__(self, cache: TailCache, config: EngineConfig) -> None:
@@ -75,27 +77,28 @@ class BatchSelector:
         self._config = config
         self._wave_bytes = config.upload_wave_bytes
 
-    def whole(self, waiting: Sequence[PendingRange], batches_max: int) -> Selection:
+    def whole(self, waiting: Sequence[PendingRange], batches_max: int) -> Steps[Selection]:
         """Select the whole backlog, stream by stream, up to `batches_max`."""
         return self._stretch(waiting, _ENDLESS, batches_max)
 
     def next(
         self, waiting: Sequence[PendingRange], batches_max: int, *, size_bytes: int, is_fast: bool, is_early: bool
-    ) -> Selection:
+    ) -> Steps[Selection]:
         """Select an increment if that is better, else the whole backlog of `size_bytes`. With `is_early`, some may stay."""
         if not waiting:
             return Selection({})
         start_lsn = min(each.first_lsn for each in waiting)
         if is_fast:
-            return self._stretch(waiting, self._wave_bytes, batches_max)
+            return (yield from self._stretch(waiting, self._wave_bytes, batches_max))
         evicted_bytes = min(self._cache.held_from, self._cache.end_lsn) - start_lsn
         filled_bytes = in_whole_objects(size_bytes, self._config)
         if is_early and filled_bytes and evicted_bytes <= 0:
-            return self._stretch(waiting, (self._cache.end_lsn - start_lsn) * filled_bytes // size_bytes, batches_max)
-        whole = self.whole(waiting, batches_max)
+            length = (self._cache.end_lsn - start_lsn) * filled_bytes // size_bytes
+            return (yield from self._stretch(waiting, length, batches_max))
+        whole = yield from self.whole(waiting, batches_max)
         if evicted_bytes <= 0 or (not whole.is_full and self._reads_little_again(whole, evicted_bytes)):
             return whole
-        cut = self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)
+        cut = yield from self._from_ring(waiting, self._cache.end_lsn - start_lsn, size_bytes, batches_max)
         return cut._replace(is_catching_up=cut.is_short)
 
     def _reads_little_again(self, whole: Selection, evicted_bytes: int) -> bool:
@@ -112,40 +115,43 @@ class BatchSelector:
 
     def _from_ring(
         self, waiting: Sequence[PendingRange], log_bytes: int, size_bytes: int, batches_max: int
-    ) -> Selection:
+    ) -> Steps[Selection]:
         """Select at most one increment of batches. It spans more of the WAL where small writes left blocks half empty."""
-        length = max(self._wave_bytes, int(self._wave_bytes * DENSE * log_bytes / size_bytes))
+        length = max(self._wave_bytes, int(self._wave_bytes * DENSE * log_bytes / max(1, size_bytes)))
         while True:
-            cut = self._stretch(waiting, length, batches_max)
+            cut = yield from self._stretch(waiting, length, batches_max)
             is_too_large = cut.is_full or sum(run.size_bytes for run in cut.runs.values()) > self._wave_bytes
             if not is_too_large or sum(map(len, cut.runs.values())) <= 1:
                 return cut
             length = length * 3 // 4
 
-    def _stretch(self, waiting: Sequence[PendingRange], length: int, room: int) -> Selection:
+    def _stretch(self, waiting: Sequence[PendingRange], length: int, room: int) -> Steps[Selection]:
         """Select the batches within `length` WAL bytes of the oldest batch, which is always included."""
         start_lsn = min((each.first_lsn for each in waiting), default=0)
         end_lsn = start_lsn + max(1, length)
         runs: dict[StreamId, BatchRun] = {}
+        rest_lsn = _ENDLESS
         for each in waiting:
-            if room <= 0:
-                break
-            if each.first_lsn >= end_lsn:
-                continue
-            run = self._cache.run(each.stream_id, each.start_offset, each.end_offset, end_lsn, room)
-            if run.lsn[-1] + run.size[-1] > end_lsn and run.lsn[-1] != start_lsn:
-                run = run[:-1]
-            if len(run):
-                runs[each.stream_id] = run
-                room -= len(run)
-        left = (
-            each for each in waiting if each.stream_id not in runs or runs[each.stream_id].end_offset < each.end_offset
-        )
-        rest_lsn = min((self._first_left(each, runs.get(each.stream_id)) for each in left), default=_ENDLESS)
+            yield 8
+            if room > 0 and each.first_lsn < end_lsn and self._is_indexed(each):
+                run = self._cache.run(each.stream_id, each.start_offset, each.end_offset, end_lsn, room)
+                if run.lsn[-1] + run.size[-1] > end_lsn and run.lsn[-1] != start_lsn:
+                    run = run[:-1]
+                if len(run):
+                    runs[each.stream_id] = run
+                    room -= len(run)
+            rest_lsn = min(rest_lsn, self._first_left(each, runs.get(each.stream_id)))
         return Selection(runs, rest_lsn=rest_lsn, is_full=room <= 0)
 
+    def _is_indexed(self, waiting: PendingRange) -> bool:
+        start = self._cache.tail_start(waiting.stream_id)
+        return start is not None and start <= waiting.start_offset
+
     def _first_left(self, waiting: PendingRange, taken: BatchRun | None) -> int:
-        """Return the LSN of the stream's first batch that was not selected."""
+        """Return the LSN of the stream's first batch that was not selected, or _ENDLESS if there is none."""
         if taken is None:
             return waiting.first_lsn
-        return next(self._cache.uncommitted(waiting.stream_id, start_offset=taken.end_offset)).lsn
+        if taken.end_offset >= waiting.end_offset:
+            return _ENDLESS
+        left = next(self._cache.uncommitted(waiting.stream_id, start_offset=taken.end_offset), None)
+        return _ENDLESS if left is None else left.lsn

@@ -24,6 +24,9 @@ _SLAB_BYTES = 4 << 20
 _JOINED_FROM = 16
 """COST: this many pieces or more are joined in C before they are copied, which is faster than copying each."""
 
+_BLOCK_BATCHES = 4
+"""COST: even the smallest block counts as this many batches."""
+
 _PIECE_BATCHES = BATCHES_PER_SLICE // 2
 """A data block has thousands of small batches; they are gathered this many at a time."""
 
@@ -124,7 +127,7 @@ class BatchGatherer:
             if copies is not None:
                 views = copies.copy(views if len(views) < _JOINED_FROM else [memoryview(b"".join(views))])
             segments[:0] = views
-            await self._turns.after(end - start, 0 if copies is None else sum(map(len, views)))
+            await self._turns.after(max(end - start, _BLOCK_BATCHES), 0 if copies is None else sum(map(len, views)))
             end = start
         if copies is not None:
             copies.expect_less(sum(block.size[:end]))

@@ -6,6 +6,7 @@ from functools import partial
 
 from automq_broker.cache.batch_run import BatchRun
 from automq_broker.concurrency.byte_semaphore import ByteSemaphore
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.bucket_client import DataStore
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
@@ -13,6 +14,7 @@ from automq_broker.engine.upload.object_buffers import BatchGatherer, IncrementS
 from automq_broker.engine.upload.pacing import UploadPacer
 from automq_broker.engine.wal.reader import DENSE
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.objects import encoder as objects
 from automq_broker.objects import keys
@@ -136,7 +138,7 @@ class ObjectWriter:
         await self._store.put_new(keys.data_key(object_id), encoded)
         self.bytes_total += encoded.size
         self.objects_total += 1
-        return object_row(header, encoded)
+        return await run_sliced(object_row(header, encoded), Priority.URGENT)
 
     async def _slice(self, part: Part, blocks: Sequence[objects.Batch]) -> objects.StreamSlice:
         partition, batches = part.partition, part.batches
@@ -165,8 +167,9 @@ class ObjectWriter:
             await self._turns.after(segments, summed_bytes=size_bytes)
 
 
-def object_row(header: objects.ObjectHeader, encoded: objects.EncodedObject) -> ObjectRow:
+def object_row(header: objects.ObjectHeader, encoded: objects.EncodedObject) -> Steps[ObjectRow]:
     """Return the metadata row for a stored object."""
+    ranges = yield from mapped(_range_row, encoded.ranges, 3)
     return ObjectRow(
         object_id=header.object_id,
         size=encoded.size,
@@ -175,19 +178,20 @@ def object_row(header: objects.ObjectHeader, encoded: objects.EncodedObject) -> 
         kind=header.kind,
         created_ms=header.created_ms,
         index_position=encoded.index_position,
-        ranges=tuple(
-            RangeRow(
-                stream_id=span.stream_id,
-                stream_epoch=span.stream_epoch,
-                start=span.start,
-                end=span.end,
-                position=span.position,
-                length=span.length,
-                records=span.records,
-                max_timestamp=span.max_timestamp,
-                checkpoint_position=span.checkpoint_position,
-                checkpoint_length=span.checkpoint_length,
-            )
-            for span in encoded.ranges
-        ),
+        ranges=tuple(ranges),
+    )
+
+
+def _range_row(span: objects.ObjectRange) -> RangeRow:
+    return RangeRow(
+        stream_id=span.stream_id,
+        stream_epoch=span.stream_epoch,
+        start=span.start,
+        end=span.end,
+        position=span.position,
+        length=span.length,
+        records=span.records,
+        max_timestamp=span.max_timestamp,
+        checkpoint_position=span.checkpoint_position,
+        checkpoint_length=span.checkpoint_length,
     )

@@ -9,12 +9,15 @@ replay, never a gap, because the WAL is trimmed only after a commit is confirmed
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
+from operator import attrgetter
 from typing import NamedTuple
 
 from automq_broker.cache.batch_run import BatchRun
 from automq_broker.cache.tail import TailCache
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.upload.batch_selection import BatchSelector, PendingRange, Selection
@@ -24,6 +27,7 @@ from automq_broker.engine.upload.rate_estimate import AppendRateEstimator
 from automq_broker.engine.upload.trigger import UploadTrigger
 from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
+from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.metadata.commands import CommitObject, CommitRefused
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.objects.upload_plan import PlannedPart, WaitingStream, plan_upload
@@ -188,7 +192,7 @@ class Uploader:
 
     async def _upload(self, only: Collection[StreamId] | None, *, is_early: bool = False) -> None:
         objects = await self._cut(only, is_early=is_early)
-        if not objects and only is not None and self._waiting(only):
+        if not objects and only is not None and await run_sliced(self._waiting(only), Priority.URGENT):
             # These streams cannot be uploaded yet. A caller that repeats this round must not block the others.
             objects = await self._cut(None)
         cancellations = _cancellations()
@@ -213,18 +217,17 @@ class Uploader:
             self.press()
         self._on_committed()
 
-    def _waiting(self, only: Collection[StreamId] | None) -> list[Partition]:
-        """Return the partitions with a backlog, oldest batch first, so that a round that reaches its limit still frees the
-        WAL.
-        """
+    def _waiting(self, only: Collection[StreamId] | None) -> Steps[list[Partition]]:
+        """Return the partitions with a backlog."""
         found = []
-        for backlog in self._cache.uncommitted_streams():
-            if only is None or backlog.stream_id in only:
-                partition = self._partition_of(backlog.stream_id)
+        for stream_id in self._cache.uncommitted_stream_ids():
+            if only is None or stream_id in only:
+                partition = self._partition_of(stream_id)
                 if partition is None:
-                    self._cache.forget(backlog.stream_id)
+                    self._cache.forget(stream_id)
                 else:
                     found.append(partition)
+                yield 1
         return found
 
     async def _cut(self, only: Collection[StreamId] | None, *, is_early: bool = False) -> list[list[Part]]:
@@ -232,49 +235,64 @@ class Uploader:
 
         A partition whose producer state is still loading is left for later.
         """
-        await self._prepare_producers(self._waiting(only))
-        runs = self._next_cut(only, is_early=is_early).runs
-        planned = plan_upload(
-            (self._waiting_stream(stream_id, run) for stream_id, run in runs.items()),
-            split_bytes=self._config.split_size_bytes,
-            object_bytes_max=self._config.object_size_bytes_max,
-        )
-        return [[self._part(part, runs[part.stream_id]) for part in upload.parts] for upload in planned]
+        await self._prepare_producers(await run_sliced(self._waiting(only), Priority.URGENT))
+        return await run_sliced(self._plan(only, is_early=is_early), Priority.URGENT)
 
-    def _next_cut(self, only: Collection[StreamId] | None, *, is_early: bool) -> Selection:
-        waiting = list(self._not_taken(self._waiting(only)))
+    def _plan(self, only: Collection[StreamId] | None, *, is_early: bool) -> Steps[list[list[Part]]]:
+        runs = (yield from self._next_cut(only, is_early=is_early)).runs
+        streams = yield from mapped(lambda each: self._waiting_stream(*each), runs.items(), 2)
+        planned = yield from plan_upload(
+            streams, split_bytes=self._config.split_size_bytes, object_bytes_max=self._config.object_size_bytes_max
+        )
+        objects = yield from collected(self._parts(upload.parts, runs) for upload in planned)
+        return [parts for parts in objects if parts]
+
+    def _next_cut(self, only: Collection[StreamId] | None, *, is_early: bool) -> Steps[Selection]:
+        end_lsn = self._cache.end_lsn  # batches that arrive between two steps may not be selected
+        partitions = yield from self._waiting(only)
+        waiting = yield from self._not_taken(partitions)
         room = self._config.upload_batches_max - self._taken_batches
         if only is None:
             size_bytes = self.waiting_bytes - self._taken_bytes
-            cut = self._cutter.next(
+            cut = yield from self._cutter.next(
                 waiting, room, size_bytes=size_bytes, is_fast=self._pace.is_fast(), is_early=is_early
             )
             self._is_cut_short, self._is_catching_up = cut.is_short, cut.is_catching_up
-            self.trigger.cut_lsn = min(cut.rest_lsn, self._cache.end_lsn)
+            self.trigger.cut_lsn = min(cut.rest_lsn, end_lsn)
         else:
-            cut = self._cutter.whole(waiting, room)
+            cut = yield from self._cutter.whole(waiting, room)
         if cut.is_full:
             self.press()
         return cut
 
-    def _not_taken(self, partitions: Iterable[Partition]) -> Iterator[PendingRange]:
-        """Yield each partition's durable batches that are not being uploaded yet, if it has any."""
+    def _not_taken(self, partitions: Iterable[Partition]) -> Steps[list[PendingRange]]:
+        """Return each partition's durable batches that are not being uploaded yet, if it has any.
+
+        The oldest come first, so that a round that reaches its limit still frees the WAL.
+        """
+        found = []
         for partition in partitions:
+            yield 4
             if partition.log.producers.is_complete:
                 stream_id, end_offset = partition.stream_id, partition.log.high_watermark
                 batches = self._cache.uncommitted(stream_id, end_offset, self._taken.get(stream_id, 0))
                 if (first := next(batches, None)) is not None:
-                    yield PendingRange(stream_id, first.base_offset, end_offset, first.lsn)
+                    found.append(PendingRange(stream_id, first.base_offset, end_offset, first.lsn))
+        return sorted(found, key=attrgetter("first_lsn"))
 
     def _waiting_stream(self, stream_id: StreamId, run: BatchRun) -> WaitingStream:
         partition = self._partition_of(stream_id)
         is_compacted = partition is not None and (partition.log.settings.is_compacted or partition.is_internal)
         return WaitingStream(stream_id=stream_id, sizes=run.size, is_compacted=is_compacted)
 
-    def _part(self, planned: PlannedPart, run: BatchRun) -> Part:
-        partition = self._partition_of(planned.stream_id)
-        assert partition is not None  # no await since it was looked up
-        return Part(partition, run[planned.first : planned.end], planned.size_bytes)
+    def _parts(self, planned: Iterable[PlannedPart], runs: Mapping[StreamId, BatchRun]) -> Steps[list[Part]]:
+        """Return the parts of one object, without the partitions that were deleted since their selection."""
+        parts = []
+        for each in planned:
+            if (partition := self._partition_of(each.stream_id)) is not None:
+                parts.append(Part(partition, runs[each.stream_id][each.first : each.end], each.size_bytes))
+            yield 4
+        return parts
 
     async def _store_and_commit(
         self, tasks: asyncio.TaskGroup, objects: list[list[Part]], *, is_going_on: bool
@@ -327,17 +345,19 @@ class Uploader:
             return
         cut_at = self._clock.monotonic()
         object_ids = await self._ids.take(len(objects))
+        await run_sliced(mapped(self._take, chain.from_iterable(objects), 1), Priority.URGENT)
         wave = self.writer.wave(objects)
         for object_id, parts in zip(object_ids, objects, strict=True):
             stored = tasks.create_task(self.writer.store(object_id, parts, wave), name=f"put {object_id}")
             if wave is not None:
                 stored.add_done_callback(wave.stored)
             in_flight.append(_InFlightObject(stored, parts, cut_at, self.trigger.cut_lsn))
-            for part in parts:
-                self._taken[part.partition.stream_id] = part.batches.end_offset
-                self._taken_bytes += part.size_bytes
-                self._taken_batches += len(part.batches)
         self.rounds_total += 1
+
+    def _take(self, part: Part) -> None:
+        self._taken[part.partition.stream_id] = part.batches.end_offset
+        self._taken_bytes += part.size_bytes
+        self._taken_batches += len(part.batches)
 
     async def _commit_all(self, stored: Sequence[_InFlightObject]) -> None:
         """Commit the objects in one metadata write. The controller decides in request order, which keeps ranges contiguous.
@@ -398,6 +418,11 @@ class Uploader:
             if not rest or len(rest) == len(row.ranges):
                 return refused
             return await self._commit(replace(row, ranges=rest), parts)
+        await run_sliced(self._mark_committed(row, parts), Priority.URGENT)
+        self._on_committed()
+        return None
+
+    def _mark_committed(self, row: ObjectRow, parts: list[Part]) -> Steps[None]:
         left = {each.stream_id for each in row.ranges}
         for part in parts:
             if part.partition.stream_id in left:
@@ -405,8 +430,7 @@ class Uploader:
                 part.partition.log.producers.transactions.stored_to(part.batches.end_offset)
             self._taken_bytes -= part.size_bytes
             self._taken_batches -= len(part.batches)
-        self._on_committed()
-        return None
+            yield 6
 
     async def _restart_after_refusal(self, refusals: Sequence[CommitRefused]) -> None:
         """Apply the real committed ends from the refusals. The next round starts from them, with new object ids."""

@@ -50,8 +50,7 @@ class WalTrimmer:
 
     def committed(self) -> None:
         """Advance the trim point after commits, and schedule a superblock to record it."""
-        backlogs = self._cache.uncommitted_streams()
-        self._writer.trim(backlogs[0].first_lsn if backlogs else self._appender.durable_lsn)
+        self._writer.trim(self.trim_lsn)
         waiting = self._writer.untrimmed_bytes
         if not waiting or self._is_stopped:
             return
@@ -132,5 +131,4 @@ class WalTrimmer:
     @property
     def trim_lsn(self) -> Lsn:
         """The LSN at which a recovery would start if the superblock were up to date."""
-        backlogs = self._cache.uncommitted_streams()
-        return backlogs[0].first_lsn if backlogs else self._appender.durable_lsn
+        return self._cache.first_uncommitted_lsn(self._appender.durable_lsn)
