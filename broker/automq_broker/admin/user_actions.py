@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Final
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.contract import admin
 from automq_broker.handlers.authorization import THE_CLUSTER
 from automq_broker.kernel.errors import ClientFault, Refused
@@ -25,6 +26,8 @@ from automq_broker.security.scram import MECHANISMS, Mechanism, Verifier
 log = logging.getLogger("automq.audit")
 
 _ALL: Final = "all"
+_USER_COST: Final = 50
+_RULE_COST: Final = 10
 
 
 async def apply(request: admin.UsersRequest, metadata: Metadata) -> admin.UsersChanged:
@@ -32,13 +35,22 @@ async def apply(request: admin.UsersRequest, metadata: Metadata) -> admin.UsersC
 
     Raises ClientFault, Retry or NotMine if not everything was done; the request may then be repeated.
     """
+    # A request is small. Behind other long work, it could take effect after its caller has sent a newer one.
+    slicer = TimeSlicer(priority=Priority.URGENT)
+    desired: list[managed_users.DesiredUser | str] = []
+    for user in request.wanted:
+        try:
+            desired.append(_wanted(user))
+        except (ClientFault, Refused) as refused:
+            desired.append(str(refused))
+        await slicer.spend(_USER_COST + _RULE_COST * len(user.rules))
     if request.gone:
         await metadata.submit(CATCH_UP)  # SAFETY: a deletion is requested only once, so it must see current metadata
     now = _tables(metadata)
-    plan = managed_users.UserPlan(now)
+    plan = managed_users.UserPlan(now, {*request.gone, *(each.owner for each in request.wanted)})
     for owner in request.gone:
         plan.remove(owner)
-    results = tuple(_result(each, plan) for each in request.wanted)
+    results = tuple(_result(*each, plan) for each in zip(request.wanted, desired, strict=True))
     if credentials.DECOY_SECRET not in now.credentials and any(plan.credentials.values()):
         plan.credentials[credentials.DECOY_SECRET] = secrets.token_hex(32)
     ended = {name for name, owner in plan.owners.items() if owner is None and now.owners[name] in request.gone}
@@ -82,12 +94,12 @@ async def _change(name: str, texts: Mapping[str, str | None], metadata: Metadata
     )
 
 
-def _result(user: admin.WantedUser, plan: managed_users.UserPlan) -> admin.UserResult:
-    before = plan.size
-    try:
-        conflict = (plan.want_rights if user.is_rights_only else plan.want)(_wanted(user))
-    except (ClientFault, Refused) as refused:
-        conflict = str(refused)
+def _result(
+    user: admin.WantedUser, desired: managed_users.DesiredUser | str, plan: managed_users.UserPlan
+) -> admin.UserResult:
+    """Plan one user. For an invalid user, `desired` is the reason."""
+    before, want = plan.size, plan.want_rights if user.is_rights_only else plan.want
+    conflict = desired if isinstance(desired, str) else want(desired)
     return admin.UserResult(owner=user.owner, name=user.name, conflict=conflict, is_changed=plan.size != before)
 
 

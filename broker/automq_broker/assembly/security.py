@@ -107,8 +107,8 @@ def _issuer(settings: Settings, clock: Clock) -> "IssuerKeys | None":
 
 
 def _warn_if_no_users(logins: SaslLogins, metadata: Metadata) -> None:
-    stored = metadata.state.configs(ResourceType.BROKER, credentials.STORED_AS)
-    if Credentials(stored, b"").all():
+    stored = Credentials(metadata.state.configs(ResourceType.BROKER, credentials.STORED_AS), b"")
+    if any(map(stored.of_user, stored.names())):
         return
     locked = sorted(
         name for name, offer in logins.offers.items() if not (offer.plain_users or OAUTHBEARER in offer.mechanisms)

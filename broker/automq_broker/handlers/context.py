@@ -28,6 +28,7 @@ from automq_broker.metadata.rows import TopicRow
 from automq_broker.ports import Clock, Metadata, Workers
 from automq_broker.relay.routes import RelayRoutes
 from automq_broker.security.acls import AclIndex, Kind, Operation, Resource
+from automq_broker.security.quotas import QuotaTable
 from automq_broker.telemetry.receiver import ClientMetricsReceiver
 from automq_broker.wire.codes import ErrorCode
 
@@ -88,7 +89,9 @@ class BrokerConfigs(Protocol):
 
 
 class Quotas(Protocol):
-    """The interface for charging created and deleted partitions to a client's controller mutation quota (KIP-599)."""
+    """The interface for reading the client quotas and charging the controller mutation quota (KIP-599)."""
+
+    table: QuotaTable
 
     def try_charge_mutations(self, principal: str, client_id: str, partitions: int, *, is_strict: bool) -> bool:
         """Charge partitions that are to be created or deleted to the client's quota.

@@ -9,11 +9,12 @@ import base64
 import binascii
 import hmac
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, finish
 from automq_broker.security.scram import (
     ITERATIONS_MAX,
     ITERATIONS_MIN,
@@ -36,6 +37,7 @@ Like a real salt, a fake salt is then the same on every broker and in every atte
 
 _DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 _SALT_BITS: Final = 130
+_ALTERATION_COST: Final = 20
 
 
 class CredentialSummary(NamedTuple):
@@ -71,14 +73,19 @@ class Credentials:
 
     def all(self) -> list[CredentialSummary]:
         """Return all credentials, sorted by user. Unreadable entries are omitted."""
-        found = []
-        for key, text in self._stored.items():
-            name, _, user = key.partition(":")
-            mechanism = next((each for each in MECHANISMS if each.name == name), None)
-            verifier = _parsed(text)
-            if mechanism is not None and verifier is not None:
-                found.append(CredentialSummary(user, mechanism, verifier.iterations))
-        return sorted(found, key=lambda each: (each.user, each.mechanism.number))
+        return [each for user in sorted(set(self.names())) for each in self.of_user(user)]
+
+    def names(self) -> Iterator[str]:
+        """Yield the user name of each stored credential, without parsing it."""
+        return (key.partition(":")[2] for key in self._stored if key != DECOY_SECRET)
+
+    def of_user(self, user: str) -> list[CredentialSummary]:
+        """Return a user's credentials, sorted by mechanism. Unreadable entries are omitted."""
+        return [
+            CredentialSummary(user, mechanism, verifier.iterations)
+            for mechanism in MECHANISMS
+            if (text := self._stored.get(key_of(mechanism, user))) and (verifier := _parsed(text))
+        ]
 
     def _fits(self, mechanism: Mechanism, user: str, password: str) -> bool:
         kept = self.verifier(mechanism, user)
@@ -149,10 +156,18 @@ def plan_alterations(
 
     `new_secret` is stored as the decoy secret together with the first user.
     """
+    return finish(plan_in_steps(stored, alterations, new_secret))
+
+
+def plan_in_steps(
+    stored: Mapping[str, str], alterations: Sequence[Upsertion | Deletion], new_secret: bytes
+) -> Steps[Change]:
+    """See `plan_alterations`."""
     refused: dict[str, ClientFault] = {}
     upserts, deletes = {}, []
     counts = Counter(alteration.user for alteration in alterations)
     for alteration in alterations:
+        yield _ALTERATION_COST
         try:
             if counts[alteration.user] > 1:
                 text = "A user credential cannot be altered twice in the same request"

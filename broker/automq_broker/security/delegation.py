@@ -9,11 +9,12 @@ import base64
 import hashlib
 import hmac
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Final
 
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps
 from automq_broker.security.credentials import Credentials, key_of, salt_of, text_of
 from automq_broker.security.scram import ITERATIONS_MIN, MECHANISMS, Account, Mechanism, salted, verifier_of
 from automq_broker.wire.codes import ErrorCode
@@ -29,6 +30,7 @@ _EXPIRY: Final = "expiry:"
 _KEPT_MS: Final = 3_600_000
 """An expired token is reported as expired for this long, not as unknown."""
 _TIMESTAMP_MAX: Final = 2**63 - 1
+_ENTRY_COST: Final = 15
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,10 +80,14 @@ class Tokens:
         self.now_ms = now_ms
         self._stored = stored
 
-    def all(self) -> Iterator[Token]:
-        """Yield every token that was issued under the current secret key."""
-        found = ((key, self._read(key)) for key in self._stored)
-        return (token for key, token in found if token is not None and self._key(token.token_id) == key)
+    def all(self) -> Steps[list[Token]]:
+        """Return every token that was issued under the current secret key."""
+        found = []
+        for key in self._stored:
+            if (token := self._read(key)) is not None and self._key(token.token_id) == key:
+                found.append(token)
+            yield _ENTRY_COST
+        return found
 
     def account(self, mechanism: Mechanism, token_id: str) -> Account:
         """Return the account to check a login against.

@@ -7,8 +7,9 @@ owner. ACLs and quotas that administrators created have no owner, and a plan doe
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from itertools import compress
 from typing import Final, NamedTuple
 
 from automq_broker.security.credentials import key_of
@@ -48,15 +49,18 @@ class DesiredUser(NamedTuple):
 class UserPlan:
     """Collects, user by user, the changes that bring stored credentials, ACLs and quotas to their declared state."""
 
-    def __init__(self, now: UserTables) -> None:
+    def __init__(self, now: UserTables, owners: Set[str]) -> None:
+        """Only the users of `owners` can be planned, because the entries of other owners are not indexed."""
         self.owners: dict[str, str | None] = {}
         self.credentials: dict[str, str | None] = {}
         self.acls: dict[str, str | None] = {}
         self.quotas: dict[str, str | None] = {}
         self._now = now
-        self._names = {owner: name for name, owner in now.owners.items()}
-        self._acls_of = _by_owner((text, owner) for text, owner in now.acls.items())
-        self._quotas_of = _by_owner((text, owner_of(value or "")) for text, value in now.quotas.items())
+        self._names = {owner: name for name, owner in _owned(now.owners, owners)}
+        self._acls_of = _by_owner(_owned(now.acls, owners))
+        # A quota's owner follows its value and a comma. A quota that an administrator set has neither.
+        quota_owners = {text: (value or "").partition(",")[2] for text, value in now.quotas.items()}
+        self._quotas_of = _by_owner(_owned(quota_owners, owners))
 
     def remove(self, owner: str) -> None:
         """Delete the owner's user with its credentials, ACLs and quotas."""
@@ -123,9 +127,9 @@ class UserPlan:
             changes[key] = value
 
 
-def owner_of(quota: str) -> str:
-    """Return the owner in a stored quota value, or "" if an administrator set the quota."""
-    return quota.partition(",")[2]
+def _owned(table: Mapping[str, str | None], owners: Set[str]) -> Iterable[tuple[str, str | None]]:
+    """Return the entries whose value is one of the owners."""
+    return compress(table.items(), map(owners.__contains__, table.values()))
 
 
 def _by_owner(pairs: Iterable[tuple[str, str | None]]) -> Mapping[str, Sequence[str]]:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.security.addresses import peer_address
+from automq_broker.security.stored_changes import removed_and_added
 from automq_broker.wire.codes import ErrorCode
 
 STORED_AS: Final = "quotas"
@@ -50,6 +51,7 @@ class Quota(StrEnum):
 _WHOLE: Final = {Quota.PRODUCE: 2**63 - 1, Quota.FETCH: 2**63 - 1, Quota.CONNECTION: 2**31 - 1}
 """The quotas that must be whole numbers, with their maximum values."""
 _OF_ADDRESSES: Final = (Quota.CONNECTION,)
+_JSON: Final = json.JSONDecoder()
 
 
 class EffectiveQuota(NamedTuple):
@@ -65,16 +67,39 @@ class EffectiveQuota(NamedTuple):
 
 
 class QuotaTable:
-    """An immutable set of all configured quotas, which finds the quota for a client or an address."""
+    """An index of all configured quotas, which finds the quota for a client or an address."""
 
     def __init__(self, stored: Mapping[str, str]) -> None:
-        """Parse the stored quotas. Unreadable values come from a later release, and limit no client."""
+        self._stored: Mapping[str, str] = {}
         self._of: dict[str, dict[Entity, float]] = defaultdict(dict)
-        for text, value in stored.items():
+        self._by_part: dict[tuple[str, str | None], set[Entity]] = defaultdict(set)
+        self.update(stored)
+
+    def update(self, stored: Mapping[str, str]) -> bool:
+        """Parse the quotas that have changed, and return whether `stored` is another mapping than the last one.
+
+        Unreadable values come from a later release, and limit no client.
+        """
+        if stored is self._stored:
+            return False
+        removed, added = removed_and_added(self._stored.items(), stored.items())
+        for text, _ in removed:
+            self._remove(*_parsed(text))
+        for text, value in added:
             quota, entity = _parsed(text)
-            limit = _number(value)
-            if limit is not None:
+            if (limit := _number(value)) is not None:
                 self._of[quota][entity] = limit
+                for part in entity:
+                    self._by_part[part].add(entity)
+        self._stored = stored
+        return True
+
+    def _remove(self, quota: str, entity: Entity) -> None:
+        if self._of[quota].pop(entity, None) is not None and not self.of_entity(entity):
+            for part in entity:
+                self._by_part[part].discard(entity)
+                if not self._by_part[part]:
+                    del self._by_part[part]
 
     def of_client(self, quota: Quota, user: str, client_id: str) -> EffectiveQuota | None:
         """Return the most specific quota for a client, in Kafka's order of precedence, or None."""
@@ -102,13 +127,15 @@ class QuotaTable:
         limits = self._of.get(Quota.CONNECTION, {})
         return limits.get(((IP, host),), limits.get(((IP, None),)))
 
-    def all(self) -> dict[Entity, dict[str, float]]:
-        """Return all quotas by entity."""
-        found: dict[Entity, dict[str, float]] = defaultdict(dict)
-        for quota, limits in self._of.items():
-            for entity, limit in limits.items():
-                found[entity][quota] = limit
-        return dict(sorted(found.items(), key=lambda item: [(kind, name or "") for kind, name in item[0]]))
+    def of_entity(self, entity: Entity) -> dict[str, float]:
+        """Return the quotas that are set for exactly this entity."""
+        return {quota: limits[entity] for quota, limits in self._of.items() if entity in limits}
+
+    def entities(self, parts: Sequence[tuple[str, str | None]]) -> set[Entity]:
+        """Return a new set of the entities that have a quota and contain all these (type, name) pairs."""
+        if not parts:
+            return set().union(*self._of.values())
+        return set.intersection(*(self._by_part.get(part, set()) for part in parts))
 
 
 class QuotaAlteration(NamedTuple):
@@ -178,8 +205,8 @@ def _refused(text: str) -> ClientFault:
 
 
 def _parsed(text: str) -> tuple[str, Entity]:
-    quota, *entity = json.loads(text)
-    return quota, tuple((kind, name) for kind, name in entity)
+    quota, *entity = _JSON.raw_decode(text)[0]  # COST: half the time of json.loads
+    return quota, tuple(map(tuple, entity))
 
 
 def _number(text: str) -> float | None:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import finish
 from automq_broker.security.credentials import Credentials, key_of, text_of
 from automq_broker.security.delegation import TOKENS_MAX, Tokens
 from automq_broker.security.scram import SCRAM_SHA_256, ScramLogin, salted, verifier_of
@@ -44,7 +45,7 @@ def test_a_token_logs_in_as_its_owner_until_it_expires() -> None:
 
 def test_another_secret_key_ends_all_tokens() -> None:
     tokens = Tokens(STORED, replace(POLICY, secret=b"other"), 0)
-    assert (by_token(tokens), list(tokens.all())) == (None, [])
+    assert (by_token(tokens), finish(tokens.all())) == (None, [])
 
 
 @pytest.mark.parametrize(
@@ -56,7 +57,7 @@ def test_a_renewal_stays_within_the_period_and_the_lifetime(now_ms: int, period_
 
 def test_a_renewal_that_is_committed_after_the_removal_brings_nothing_back() -> None:
     tokens = Tokens(NONE.expiry_entry(NONE.renewed(TOKEN, -1)), POLICY, 0)
-    assert (by_token(tokens), list(tokens.all())) == (None, [])
+    assert (by_token(tokens), finish(tokens.all())) == (None, [])
 
 
 def test_the_number_of_tokens_is_limited_and_those_long_expired_make_room() -> None:

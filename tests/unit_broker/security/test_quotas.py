@@ -52,7 +52,7 @@ def test_quotas_are_kept_apart_and_what_a_later_release_wrote_is_passed_over() -
     more = {**texts, '["new_rate",["tenant","x"]]': "5.0", '["producer_byte_rate",["user","a"]]': "form 2"}
     owned = {text: value + ",owner=x" for text, value in more.items()}
     for each in (more, owned):
-        assert QuotaTable(each).all()[(C, 'a",\\"é'), (U, None)] == {Quota.PRODUCE: 1024, Quota.REQUEST: 12.5}
+        assert QuotaTable(each).of_entity(((C, 'a",\\"é'), (U, None))) == {Quota.PRODUCE: 1024, Quota.REQUEST: 12.5}
         assert QuotaTable(each).of_client(Quota.PRODUCE, "a", "") is None
 
 
@@ -96,3 +96,25 @@ def test_debts_are_remembered_and_the_rest_is_bounded() -> None:
         buckets.take(number, 1000, 1, number / 1000)
     assert buckets.take("ann", 1, 0, 50.0) == pytest.approx(940)
     assert len(buckets._paid_at) <= 20_000
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_table_that_follows_changes_equals_a_fresh_one(seed: int) -> None:
+    rng, names = random.Random(seed), ("a", "b", None)
+    entities = [((kind, name),) for kind in (C, U) for name in names]
+    entities += [((C, client), (U, user)) for client in names for user in names]
+    keys = list(stored(*((each, {Quota.PRODUCE: 1, Quota.FETCH: 1}) for each in entities)))
+    texts: dict[str, str] = {}
+    changing = QuotaTable(texts)
+    for _ in range(100):
+        texts = {key: value for key, value in texts.items() if rng.random() < 0.9}
+        texts |= {key: rng.choice(("1.0", "2.0,owner", "unreadable")) for key in rng.sample(keys, rng.randrange(4))}
+        changing.update(texts)
+        fresh = QuotaTable(texts)
+        for parts in ((), *entities):
+            assert changing.of_entity(parts) == fresh.of_entity(parts)
+            assert changing.entities(parts) == {
+                each for each in entities if fresh.of_entity(each) and {*parts} <= {*each}
+            }
+    changing.update({})
+    assert not changing._by_part

@@ -8,14 +8,17 @@ Without an authorizer, every filter and every ACL gets SECURITY_DISABLED, as in 
 as "this cluster has no ACLs" and continue.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import compress, groupby
 from typing import Final
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.handlers.authorization import THE_CLUSTER, EverythingAllowed, Operation
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.security.sorting import in_order
 from automq_broker.kernel.errors import ClientFault, CloseConnection
+from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.security.acls import (
@@ -28,7 +31,6 @@ from automq_broker.security.acls import (
     Kind,
     Pattern,
     Permission,
-    stored_acls,
 )
 from automq_broker.wire.apis.k29_describe_acls import (
     AclDescription,
@@ -56,44 +58,42 @@ _ANY: Final = 1
 _MATCHING: Final = 2
 """Kafka's pattern type MATCH: the filter matches every pattern that covers its resource name."""
 
+_MATCH_COST: Final = 1
+_ROW_COST: Final = 3
+_CHANGE_COST: Final = 10
+_FILTER_COST: Final = 20
 
-def describe(request: DescribeAclsRequest, context: RequestContext) -> DescribeAclsResponse:
+
+def describe(request: DescribeAclsRequest, context: RequestContext) -> Steps[DescribeAclsResponse]:
     """Return the ACLs that match a filter, grouped by resource."""
     try:
         _check(Operation.DESCRIBE, context)
-        found = _found(_filter(request), context)
+        found = yield from _found(_filter(request), context)
     except ClientFault as fault:
         return DescribeAclsResponse(error_code=fault.code, error_message=fault.message)
-    return DescribeAclsResponse(
-        resources=[
-            DescribeAclsResource(
-                resource_type=kind,
-                resource_name=name,
-                pattern_type=pattern,
-                acls=[
-                    AclDescription(
-                        principal=acl.principal, host=acl.host, operation=acl.operation, permission_type=acl.permission
-                    )
-                    for acl in acls
-                ],
-            )
-            for (kind, name, pattern), acls in groupby(found, key=lambda acl: acl[:3])
-        ],
-    )
+    resources = []
+    for (kind, name, pattern), acls in groupby(found, key=lambda acl: acl[:3]):
+        rows = yield from mapped(_described, acls, _ROW_COST)
+        resources.append(DescribeAclsResource(resource_type=kind, resource_name=name, pattern_type=pattern, acls=rows))
+    return DescribeAclsResponse(resources=resources)
 
 
 async def create(request: CreateAclsRequest, context: RequestContext) -> CreateAclsResponse:
     """Add ACLs. An ACL that already exists is not an error."""
-    results, wanted = [], {}
-    for creation in request.creations:
+    wanted: dict[str, Acl] = {}
+
+    def validate(creation: AclCreation) -> AclCreationResult:
         try:
             _check(Operation.ALTER, context)
-            wanted[_rule(creation).text()] = ""
-            results.append(AclCreationResult())
+            acl = _rule(creation)
         except ClientFault as fault:
-            results.append(AclCreationResult(error_code=fault.code, error_message=fault.message))
+            return AclCreationResult(error_code=fault.code, error_message=fault.message)
+        wanted[acl.text()] = acl
+        return AclCreationResult()
+
+    results = await run_sliced(mapped(validate, request.creations, 2 * _CHANGE_COST))
     try:
-        await _change(wanted, (), context)
+        await _change(wanted, {}, context)
     except ClientFault as fault:
         failed = AclCreationResult(error_code=fault.code, error_message=fault.message)
         results = [failed if not result.error_code else result for result in results]
@@ -108,21 +108,25 @@ async def delete(request: DeleteAclsRequest, context: RequestContext) -> DeleteA
     except ClientFault as fault:
         failed = DeleteAclsFilterResult(error_code=fault.code, error_message=fault.message)
         return DeleteAclsResponse(filter_results=[failed] * len(request.filters))
-    results: list[DeleteAclsFilterResult] = []
-    gone: dict[str, None] = {}
-    for given in request.filters:
-        try:
-            found = _found(_filter(given), context)
-            gone.update(dict.fromkeys(acl.text() for acl in found))
-            results.append(DeleteAclsFilterResult(error_message=None, matching_acls=[_deleted(acl) for acl in found]))
-        except ClientFault as fault:
-            results.append(DeleteAclsFilterResult(error_code=fault.code, error_message=fault.message))
+    gone: dict[str, Acl] = {}
+    results = await run_sliced(collected(_select(given, gone, context) for given in request.filters))
     try:
-        await _change({}, tuple(gone), context)
+        await _change({}, gone, context)
     except ClientFault as fault:
         failed = DeleteAclsFilterResult(error_code=fault.code, error_message=fault.message)
         results = [failed if result.matching_acls else result for result in results]
     return DeleteAclsResponse(filter_results=results)
+
+
+def _select(given: DeleteAclsFilter, gone: dict[str, Acl], context: RequestContext) -> Steps[DeleteAclsFilterResult]:
+    """Add the ACLs that match a filter to `gone`, by their stored keys, and return the filter's result."""
+    yield _FILTER_COST
+    try:
+        found = yield from _found(_filter(given), context)
+    except ClientFault as fault:
+        return DeleteAclsFilterResult(error_code=fault.code, error_message=fault.message)
+    gone.update(zip((yield from mapped(Acl.text, found, _CHANGE_COST)), found, strict=True))
+    return DeleteAclsFilterResult(error_message=None, matching_acls=(yield from mapped(_deleted, found, _ROW_COST)))
 
 
 def _check(operation: Operation, context: RequestContext) -> None:
@@ -133,35 +137,41 @@ def _check(operation: Operation, context: RequestContext) -> None:
         raise ClientFault(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{operation.name} on the cluster is not allowed")
 
 
-def _found(wanted: "_Filter", context: RequestContext) -> list[Acl]:
+def _found(wanted: "_Filter", context: RequestContext) -> Steps[list[Acl]]:
     """Return the matching ACLs, sorted. Raises ClientFault UNKNOWN_SERVER_ERROR if a stored ACL cannot be parsed."""
     try:
-        rules = stored_acls(_stored(context))
+        index = context.services.authorizer.acls()
     except ValueError:
         text = "an ACL was written by a later release; only super users have access until that release runs again"
         raise ClientFault(ErrorCode.UNKNOWN_SERVER_ERROR, text) from None
-    return [acl for acl in rules if wanted.fits(acl)]
+    candidates = index.find(wanted.name, wanted.principal, includes_covering=wanted.pattern == _MATCHING)
+    fits = yield from mapped(wanted.fits, candidates, _MATCH_COST)
+    return (yield from in_order(list(compress(candidates, fits))))
 
 
-async def _change(upserts: Mapping[str, str], deletes: tuple[str, ...], context: RequestContext) -> None:
+async def _change(wanted: Mapping[str, Acl], gone: Mapping[str, Acl], context: RequestContext) -> None:
+    added, deleted = await run_sliced(collected(map(_in_words, (wanted, gone))))
     # An existing ACL keeps its stored value, which names its owner.
-    if any(text in _stored(context) for text in upserts):
+    if not _stored(context).keys().isdisjoint(wanted):
         await context.services.catch_up()
-    upserts = {text: value for text, value in upserts.items() if text not in _stored(context)}
+    stored = _stored(context)
+    upserts, deletes = {text: "" for text in added if text not in stored}, tuple(deleted)
     if not upserts and not deletes:
         return
     await context.services.submit(
         SetConfigs(resource_type=ResourceType.BROKER, resource_name=STORED_AS, upserts=upserts, deletes=deletes)
     )
-    context.log_change("access rules changed", added=_in_words(upserts), deleted=_in_words(deletes))
+    context.log_change("access rules changed", added=list(map(added.get, upserts)), deleted=list(deleted.values()))
 
 
 def _stored(context: RequestContext) -> Mapping[str, str]:
     return context.services.metadata.state.configs(ResourceType.BROKER, STORED_AS)
 
 
-def _in_words(texts: Iterable[str]) -> list[str]:
-    return [acl.words() for acl in stored_acls(dict.fromkeys(texts, ""))]
+def _in_words(acls: Mapping[str, Acl]) -> Steps[dict[str, str]]:
+    """Return the audit log's description of each ACL by its stored key, in the order of the ACLs."""
+    texts = yield from in_order(list(acls), acls.__getitem__)
+    return dict((yield from mapped(lambda text: (text, acls[text].words()), texts, _CHANGE_COST)))
 
 
 def _rule(creation: AclCreation) -> Acl:
@@ -257,6 +267,12 @@ def _filter(given: DescribeAclsRequest | DeleteAclsFilter) -> _Filter:
     )
     _check_not_unknown(wanted.kind, wanted.pattern, wanted.operation, wanted.permission)
     return wanted
+
+
+def _described(acl: Acl) -> AclDescription:
+    return AclDescription(
+        principal=acl.principal, host=acl.host, operation=acl.operation, permission_type=acl.permission
+    )
 
 
 def _deleted(acl: Acl) -> DeleteAclsMatchingAcl:

@@ -7,10 +7,14 @@ Differences from Kafka: an `ip` entity must be an IP address. Host names, which 
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import compress
 
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.security.sorting import in_order
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.security.addresses import peer_address
@@ -36,8 +40,11 @@ _ANY_NAME = 2
 _MATCHES = {0: ("MATCH_TYPE_EXACT", True), 1: ("MATCH_TYPE_DEFAULT", False), _ANY_NAME: ("MATCH_TYPE_SPECIFIED", False)}
 """The name of each match type, and whether it requires a match string."""
 
+_ROW_COST = 6
+_CHANGE_COST = 40
 
-def describe(request: DescribeClientQuotasRequest, context: RequestContext) -> DescribeClientQuotasResponse:
+
+def describe(request: DescribeClientQuotasRequest, context: RequestContext) -> Steps[DescribeClientQuotasResponse]:
     """Return the quotas that match the filter."""
     if not context.allows(Operation.DESCRIBE_CONFIGS, THE_CLUSTER):
         return DescribeClientQuotasResponse(
@@ -47,26 +54,30 @@ def describe(request: DescribeClientQuotasRequest, context: RequestContext) -> D
         _check(request.components)
     except ClientFault as fault:
         return DescribeClientQuotasResponse(error_code=fault.code, error_message=fault.message, entries=None)
-    return DescribeClientQuotasResponse(
-        entries=[
-            EntryData(
-                entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in entity],
-                values=[ValueData(key=key, value=value) for key, value in values.items()],
-            )
-            for entity, values in QuotaTable(_stored(context)).all().items()
-            if _fits(entity, request)
-        ]
+    table = context.services.quotas.table
+    named = [(each.entity_type, _stored_name(each)) for each in request.components if each.match_type != _ANY_NAME]
+    candidates = table.entities(named)
+    fits = yield from mapped(lambda entity: _has_types(entity, request), candidates, _ROW_COST)
+    found = yield from in_order(
+        list(compress(candidates, fits)), lambda entity: [(kind, name or "") for kind, name in entity]
+    )
+    entries = yield from mapped(lambda entity: _entry(entity, table), found, _ROW_COST)
+    # An entity may have lost its last quota between two steps.
+    return DescribeClientQuotasResponse(entries=[each for each in entries if each.values])
+
+
+def _entry(entity: Entity, table: QuotaTable) -> EntryData:
+    return EntryData(
+        entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in entity],
+        values=[ValueData(key=key, value=value) for key, value in table.of_entity(entity).items()],
     )
 
 
-def _fits(entity: Entity, request: DescribeClientQuotasRequest) -> bool:
+def _has_types(entity: Entity, request: DescribeClientQuotasRequest) -> bool:
     names = dict(entity)
     if request.strict and len(names) != len(request.components):
         return False
-    return all(
-        each.entity_type in names and (each.match_type == _ANY_NAME or names[each.entity_type] == _stored_name(each))
-        for each in request.components
-    )
+    return all(each.entity_type in names for each in request.components)
 
 
 def _stored_name(component: ComponentData) -> str | None:
@@ -79,7 +90,9 @@ async def alter(request: AlterClientQuotasRequest, context: RequestContext) -> A
     wanted: dict[str, str | None] = {}
     faults: list[ClientFault | None] = []
     seen: set[frozenset[tuple[str, str | None]]] = set()
+    slicer = TimeSlicer()
     for entry in request.entries:
+        await slicer.spend(_CHANGE_COST)
         try:
             wanted.update(_validate(entry, seen, context))
             faults.append(None)
@@ -90,7 +103,8 @@ async def alter(request: AlterClientQuotasRequest, context: RequestContext) -> A
             await _commit(wanted, context)
     except ClientFault as late:
         faults = [fault or late for fault in faults]
-    return AlterClientQuotasResponse(entries=list(map(_result, request.entries, faults)))
+    results = mapped(lambda pair: _result(*pair), zip(request.entries, faults, strict=True), _ROW_COST)
+    return AlterClientQuotasResponse(entries=await run_sliced(results))
 
 
 def _validate(
@@ -118,7 +132,8 @@ def _result(entry: AlterClientQuotasRequestEntryData, fault: ClientFault | None)
 
 
 async def _commit(wanted: Mapping[str, str | None], context: RequestContext) -> None:
-    if any(_stored(context).get(text) == value for text, value in wanted.items()):
+    stored = _stored(context)
+    if any(stored.get(text) == value for text, value in wanted.items()):
         await context.services.catch_up()
     stored = _stored(context)
     upserts = {text: value for text, value in wanted.items() if value is not None and stored.get(text) != value}

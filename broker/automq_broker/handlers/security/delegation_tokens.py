@@ -18,6 +18,7 @@ from typing import Final
 from automq_broker.handlers.authorization import Kind, Operation, Resource
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.security.acls import ANONYMOUS
@@ -42,6 +43,7 @@ from automq_broker.wire.codes import ErrorCode
 _USER: Final = "User"
 _NO_TIME: Final = -1
 _REQUESTER_SINCE: Final = 3
+_TOKEN_COST: Final = 20
 
 
 async def create(request: CreateDelegationTokenRequest, context: RequestContext) -> CreateDelegationTokenResponse:
@@ -108,19 +110,21 @@ async def expire(request: ExpireDelegationTokenRequest, context: RequestContext)
     return ExpireDelegationTokenResponse(expiry_timestamp_ms=tokens.now_ms if is_removed else token.expiry_ms)
 
 
-async def describe(request: DescribeDelegationTokenRequest, context: RequestContext) -> DescribeDelegationTokenResponse:
+def describe(
+    request: DescribeDelegationTokenRequest, context: RequestContext
+) -> Steps[DescribeDelegationTokenResponse]:
     """Return the tokens of the named principals, or all tokens, that the client may see."""
     try:
         tokens = _tokens(context)
     except ClientFault as refused:
         return DescribeDelegationTokenResponse(error_code=refused.code)
-    found = await context.services.logins.run_in_worker(lambda: list(tokens.all()))
-    if request.owners is not None:
-        named = {f"{each.principal_type}:{each.principal_name}" for each in request.owners}
-        found = [each for each in found if not named.isdisjoint(each.managers)]
-    return DescribeDelegationTokenResponse(
-        tokens=[_described(each, tokens, context) for each in found if _is_visible(each, context)]
-    )
+    named = {f"{each.principal_type}:{each.principal_name}" for each in request.owners or ()}
+    rows = []
+    for token in (yield from tokens.all()):
+        if (request.owners is None or not named.isdisjoint(token.managers)) and _is_visible(token, context):
+            rows.append(_described(token, tokens, context))
+        yield _TOKEN_COST
+    return DescribeDelegationTokenResponse(tokens=rows)
 
 
 def _is_visible(token: Token, context: RequestContext) -> bool:

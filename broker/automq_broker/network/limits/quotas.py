@@ -76,15 +76,14 @@ class ClientQuotas:
         """For each quota, the number of throttles and their total seconds."""
 
         self._now = clock.monotonic
-        self._stored: Mapping[str, str] = {}
-        self._limits = QuotaTable({})
+        self.table = QuotaTable({})
         self._shares: dict[tuple[Quota, str, str], EffectiveQuota | None] = {}
         self._buckets = {quota: TokenBuckets(burst_s, _MEMORY_S[quota]) for quota, burst_s in _BURST_S.items()}
 
     def hold(self, stored: Mapping[str, str]) -> None:
         """Apply the stored quotas from now on. The recorded usage is kept."""
-        if stored is not self._stored:
-            self._stored, self._limits, self.is_on = stored, QuotaTable(stored), bool(stored)
+        if self.table.update(stored):
+            self.is_on = bool(stored)
             self._shares.clear()
             self.changes += 1
 
@@ -135,7 +134,7 @@ class ClientQuotas:
 
     def connection_wait_s(self, host: str) -> float:
         """Charge a new connection and return 0, or return the seconds to wait. A rejected connection is not charged."""
-        limit = self._limits.of_address(host)
+        limit = self.table.of_address(host)
         if limit is None:
             return 0.0
         bucket, now = self._buckets[Quota.CONNECTION], self._now()
@@ -163,7 +162,7 @@ class ClientQuotas:
         if asked not in self._shares:
             if len(self._shares) >= _SHARES_MAX:
                 self._shares.clear()
-            self._shares[asked] = self._limits.of_client(quota, principal.partition(":")[2], client_id)
+            self._shares[asked] = self.table.of_client(quota, principal.partition(":")[2], client_id)
         return self._shares[asked]
 
     def _note(self, quota: Quota, wait_s: float) -> None:

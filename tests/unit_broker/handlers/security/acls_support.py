@@ -13,11 +13,12 @@ ANY, MATCH, LITERAL, PREFIXED, TOPIC, GROUP, CLUSTER, READ, DENY, ALLOW = 1, 2, 
 KAFKAS = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
 
-def guarded(life: Life) -> RequestContext:
+def guarded(life: Life, metadata: Any = None) -> RequestContext:
     """Return the context of a principal that may do everything, at a broker with an authorizer."""
     context = context_of(life)
     settings = load_settings(flags=from_assignments([KAFKAS, "super.users=User:ops;User:ANONYMOUS"]))
-    context.services.authorizer = build_authorizer(settings, life.control)
+    context.services.metadata = metadata or life.control
+    context.services.authorizer = build_authorizer(settings, context.services.metadata)
     return context
 
 

@@ -5,6 +5,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from automq_broker.handlers.authorization import Kind, Operation, Resource
+from automq_broker.security.acls import AclIndex
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
 from automq_broker.wire.schema import Message
@@ -149,6 +150,10 @@ class Strict:
         if (operation, kind) in self.refused:
             self.asked.append((operation, kind))
         return (operation, kind) not in self.refused
+
+    def acls(self) -> AclIndex:
+        """See Authorizer."""
+        return AclIndex()
 
 
 def built(module: Any, name: str, fields: dict[str, Any]) -> Any:

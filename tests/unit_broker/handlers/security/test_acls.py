@@ -9,6 +9,7 @@ from automq_broker.handlers.authorization import EverythingAllowed, Operation, g
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.security.acls import create, delete, describe
 from automq_broker.kernel.errors import CloseConnection, Refused
+from automq_broker.kernel.steps import finish
 from automq_broker.settings import from_assignments, load_settings
 from automq_broker.wire.apis.k29_describe_acls import DescribeAclsRequest
 from automq_broker.wire.apis.k30_create_acls import CreateAclsRequest
@@ -45,7 +46,7 @@ def shown(context: RequestContext, name: str | None = None, pattern: int = ANY, 
         operation=ANY,
         permission_type=ANY,
     )
-    answer = describe(request, context)
+    answer = finish(describe(request, context))
     assert answer.error_code == 0, answer
     return [(each.resource_name, each.pattern_type, len(each.acls)) for each in answer.resources]
 
@@ -94,8 +95,8 @@ def test_acls_are_created_found_deleted_and_enforced_at_once() -> None:
             assert shown(context) == [("orders-eu", LITERAL, 1), ("*", LITERAL, 1)]
             context.principal = "User:ann"
             assert (
-                describe(
-                    DescribeAclsRequest(resource_type_filter=ANY, operation=ANY, permission_type=ANY), context
+                finish(
+                    describe(DescribeAclsRequest(resource_type_filter=ANY, operation=ANY, permission_type=ANY), context)
                 ).error_code
                 == 31
             )
@@ -169,7 +170,7 @@ def test_acl_requests_without_an_authorizer_get_an_error() -> None:
             context = context_of(life)
             assert isinstance(context.services.authorizer, EverythingAllowed)
             assert (await create(CreateAclsRequest(creations=[rule()]), context)).results[0].error_code == 54
-            assert describe(DescribeAclsRequest(), context).error_code == 54
+            assert finish(describe(DescribeAclsRequest(), context)).error_code == 54
             answer = await delete(DeleteAclsRequest(filters=[DeleteAclsFilter()]), context)
             assert answer.filter_results[0].error_code == 54
 

@@ -9,13 +9,14 @@ from automq_broker.assembly.security import follow_quotas
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.security.client_quotas import describe
 from automq_broker.handlers.topics import create_partitions, create_topics, delete_topics
+from automq_broker.kernel.steps import finish
 from automq_broker.security.quotas import Quota
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreateTopicsRequest
 from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest, DeleteTopicState
 from automq_broker.wire.apis.k37_create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from automq_broker.wire.apis.k48_describe_client_quotas import ComponentData, DescribeClientQuotasRequest
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.security.client_quotas_support import ANN, ANNS_APP, ANYBODY, changed, entry
 
@@ -26,7 +27,7 @@ THROTTLED = 89
 def shown(context: RequestContext, *filters: tuple[str, int, str | None], is_strict: bool = False) -> Any:
     """What fits, as plain values."""
     components = [ComponentData(entity_type=kind, match_type=how, match=name) for kind, how, name in filters]
-    answer = describe(DescribeClientQuotasRequest(components=components, strict=is_strict), context)
+    answer = finish(describe(DescribeClientQuotasRequest(components=components, strict=is_strict), context))
     assert answer.error_code == 0
     return {
         tuple(sorted((each.entity_type, each.entity_name or "") for each in row.entity)): {
@@ -73,6 +74,7 @@ def test_the_quota_of_an_address_is_found_by_the_text_that_set_it() -> None:
         async with World().life() as life:
             await life.start()
             context, written = context_of(life), "0:0:0:0:0:0:0:1"
+            follow_quotas(life.control, context.services.quotas)  # type: ignore[arg-type]
             assert await changed(context, entry((("ip", written),), connection_creation_rate=5.0)) == [0]
             assert list(shown(context, ("ip", NAMED, written)).values()) == [{Quota.CONNECTION: 5.0}]
             assert shown(context, ("ip", NAMED, "no address")) == {}
@@ -92,19 +94,21 @@ def test_partitions_are_made_and_deleted_within_the_quota(caplog: pytest.LogCapt
 
             async def create(name: str, partitions: int) -> int:
                 topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1)
-                answer = await create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)
+                answer = await response_of(
+                    create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)
+                )
                 return int(answer.topics[0].error_code)
 
             async def grow(total: int) -> int:
                 topic = CreatePartitionsTopic(name="a", count=total, assignments=None)
-                answer = await create_partitions.handle(
-                    CreatePartitionsRequest(topics=[topic], timeout_ms=5000), context
+                answer = await response_of(
+                    create_partitions.handle(CreatePartitionsRequest(topics=[topic], timeout_ms=5000), context)
                 )
                 return int(answer.results[0].error_code)
 
             async def delete() -> int:
                 request = DeleteTopicsRequest(topics=[DeleteTopicState(name="a")], timeout_ms=5000)
-                return int((await delete_topics.handle(request, context)).responses[0].error_code)
+                return int((await response_of(delete_topics.handle(request, context))).responses[0].error_code)
 
             assert await create("a", 20) == 0, "eleven seconds' worth are there, and one request may owe the rest"
             assert [await create("b", 1), await grow(21), await delete()] == [THROTTLED] * 3
@@ -127,3 +131,18 @@ def test_partitions_are_made_and_deleted_within_the_quota(caplog: pytest.LogCapt
         "topic deleted",
     ]
     assert told == [(event, "User:ANONYMOUS") for event in expected]
+
+
+def test_an_entity_that_is_removed_between_two_steps_is_not_described() -> None:
+    async def work() -> None:
+        async with World().life() as life:
+            await life.start()
+            context = context_of(life)
+            follow_quotas(life.control, context.services.quotas)  # type: ignore[arg-type]
+            await changed(context, entry(ANN, producer_byte_rate=1.0), entry(ANYBODY, producer_byte_rate=2.0))
+            steps = describe(DescribeClientQuotasRequest(), context)
+            next(steps)
+            await changed(context, entry(ANN, producer_byte_rate=None))
+            assert [[each.value for each in row.values] for row in finish(steps).entries] == [[2.0]]
+
+    run_virtual(work())

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 
 import pytest
 from automq_broker.handlers.context import RequestContext
@@ -54,9 +53,7 @@ def test_the_last_change_wins(table: str, is_added: bool) -> None:
             await life.start()
             world = ClusterWorld()
             first, second = await world.cluster(2)
-            ahead, behind = guarded(life), guarded(life)
-            ahead.services = replace(ahead.services, metadata=first.node)
-            behind.services = replace(behind.services, metadata=second.node)
+            ahead, behind = guarded(life, first.node), guarded(life, second.node)
             if is_added:
                 await add(behind)
             world.network.isolate(second.endpoint, [first.endpoint])

@@ -8,6 +8,7 @@ from automq_broker.handlers.configs.describe_configs import rows_of
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.security.scram_credentials import describe
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.security.credentials import STORED_AS, Credentials
 from automq_broker.wire.apis.k50_describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
@@ -19,7 +20,9 @@ from unit_broker.handlers.security.scram_credentials_support import SALTED, chan
 
 def shown(context: RequestContext, *names: str) -> list[tuple[str, int, list[tuple[int, int]]]]:
     """Users, codes, and (mechanism, iterations)."""
-    answer = describe(DescribeUserScramCredentialsRequest(users=[UserName(name=name) for name in names]), context)
+    answer = finish(
+        describe(DescribeUserScramCredentialsRequest(users=[UserName(name=name) for name in names]), context)
+    )
     return [
         (each.user, int(each.error_code), [(info.mechanism, info.iterations) for info in each.credential_infos])
         for each in answer.results
