@@ -8,6 +8,7 @@ import errno
 import itertools
 import logging
 import socket
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -17,17 +18,12 @@ from automq_broker.network.config import Listener
 from automq_broker.network.connection.connection import Connection, Registry
 from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.connection.server_state import ServerState
+from automq_broker.network.limits.login_queue import LOGIN_S, LoginQueue
 from automq_broker.network.sockets import set_options
 from automq_broker.network.tls.handshake import TlsHandshakes
 from automq_broker.network.tls.transport import TlsTransport
 
 log = logging.getLogger("automq.front")
-
-_LOGIN_S = 2.0
-"""Seconds after which an unauthenticated socket may be evicted.
-
-A handshake and a login take far less, even on a busy host.
-"""
 
 _ACCEPTED_AT_ONCE = 16
 """The most sockets to accept in one loop iteration.
@@ -67,6 +63,9 @@ class Acceptor:
         # Connections that opened without a principal, oldest first. Some may have authenticated since.
         self._unauthenticated: dict[int, Connection] = {}
         self._tls = TlsHandshakes(shared.login_scheduler)
+        self._tls_logins: dict[str, LoginQueue] = defaultdict(
+            lambda: LoginQueue(shared.monotonic, self._tls.is_computing)
+        )
         self._failures = RateLimitedLog(log, "handshake failed")
         self._shortages = RateLimitedLog(log, "cannot accept a connection")
 
@@ -91,8 +90,7 @@ class Acceptor:
             for peer, address in itertools.chain([first], _waiting(sock, _ACCEPTED_AT_ONCE - 1)):
                 self.admit(listener, peer, address[0].removeprefix(_IPV4_IN_IPV6), address[1])
             if listener.tls is not None:
-                # Leave a burst of clients in the backlog. If all handshakes began at once, they would all time out
-                # together.
+                # Leave a burst of clients in the backlog, where they take no memory, while the threads are behind.
                 await self._tls.catch_up()
 
     def close(self) -> None:
@@ -157,7 +155,7 @@ class Acceptor:
 
         Silent sockets must not keep other clients out.
         """
-        latest = self._shared.monotonic() - _LOGIN_S
+        latest = self._shared.monotonic() - LOGIN_S
         handshake = next(iter(self._handshakes), None)
         if handshake is not None and self._handshakes[handshake] < latest:
             del self._handshakes[handshake]
@@ -205,10 +203,19 @@ class Acceptor:
             await loop.connect_accepted_socket(connection, peer)
             return
         listener.tls.reload_if_changed()
-        async with asyncio.timeout(limits.handshake_s):
-            session = await self._tls.run(peer, listener.tls())
+        async with asyncio.timeout(limits.handshake_s) as deadline:
+            session = await self._tls.run(peer, listener.tls(), partial(self._wait_to_start, view, deadline))
         await login_scheduler.wait()
         await loop.connect_accepted_socket(lambda: TlsTransport(session, connection()), peer)
+
+    async def _wait_to_start(self, view: ConnectionContext, deadline: asyncio.Timeout) -> None:
+        """Wait in the listener's login queue, and extend the deadline by that time."""
+        started, due = asyncio.Event(), deadline.when()
+        if not self._tls_logins[view.listener].admits(view, started.set):
+            assert due is not None
+            deadline.reschedule(None)
+            await started.wait()
+            deadline.reschedule(due + view.login_wait_s)
 
     def _end_handshake(self, peer: socket.socket, view: ConnectionContext, task: "asyncio.Task[None]") -> None:
         self._handshakes.pop(task, None)
@@ -216,6 +223,7 @@ class Acceptor:
         if error is None:
             return
         peer.close()
+        view.is_closed = True
         self.release(view)
         if (opened := self._connections.get(view.connection_id)) is not None:
             # If a connection is cancelled while it opens, uvloop closes the socket without calling `connection_lost`.

@@ -80,7 +80,7 @@ class Limits:
     ip_overrides: dict[str, int] = field(default_factory=dict)
     idle_s: float = 600.0
     handshake_s: float = 10.0
-    """The timeout for the TLS handshake, and then for authentication."""
+    """The timeout for the TLS handshake and authentication together, without the time in the login queue."""
 
     frame_grace_s: float = 10.0
     receive_rate_min: int = 16 * KIB

@@ -8,7 +8,9 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.kernel.rate_limited_log import RateLimitedLog
+from automq_broker.kernel.steps import Steps, finish, mapped
 from automq_broker.network.acceptor import Acceptor
 from automq_broker.network.config import BoundListener, ConnectionRow, Limits, Listener
 from automq_broker.network.connection.connection import Connection
@@ -25,8 +27,9 @@ from automq_broker.tls_formats.distinguished_name import subject_of
 log = logging.getLogger("automq.front")
 
 _CHECK_INTERVAL_S = 1.0
-_CHECKED_AT_ONCE = 500
-
+_CHECK_COST = 2
+_CLOSE_COST = 100
+_ROW_COST = 8
 
 _ABORT_S = 1.0
 """Seconds to wait for aborted connections to close. That takes one loop iteration, which is slow on an overloaded host."""
@@ -173,8 +176,11 @@ class Server:
 
     def connections(self) -> list[ConnectionRow]:
         """Return the status of every open connection, oldest first."""
-        now = self._clock.monotonic()
-        return [_row(connection, now) for connection in self._connections.values()]
+        return finish(self.connections_in_steps())
+
+    def connections_in_steps(self) -> Steps[list[ConnectionRow]]:
+        """See `connections`. A connection that closes between two steps is still listed."""
+        return mapped(lambda each: _row(each, self._clock.monotonic()), list(self._connections.values()), _ROW_COST)
 
     @property
     def connection_count(self) -> int:
@@ -245,19 +251,21 @@ class Server:
     # --- periodic checks ----------------------------------------------------------------------------------------
 
     async def _check_connections(self) -> None:
-        """Check every connection's timeouts about once per second, in chunks so that the checks do not delay requests."""
+        """Check every connection's timeouts about once per second, in slices so that the checks do not delay requests."""
         while True:
             await asyncio.sleep(_CHECK_INTERVAL_S)
             self._check_certificates()
             self._shared.buffers.served(None)  # otherwise the last buffer, of any size, is held until the next arrives
-            connections = list(self._connections.values())
-            for start in range(0, len(connections), _CHECKED_AT_ONCE):
-                now = self._clock.monotonic()
-                for connection in connections[start : start + _CHECKED_AT_ONCE]:
-                    connection.check(now)
-                    if connection.is_starved(now) and self._acceptor.is_crowded(connection.view.client_host):
-                        connection.abort("made room for others")
-                await asyncio.sleep(0)
+            await run_sliced(self._check_timeouts(), Priority.URGENT)  # throttled producers wait for this check
+
+    def _check_timeouts(self) -> Steps[None]:
+        monotonic = self._clock.monotonic
+        for connection in list(self._connections.values()):
+            now = monotonic()
+            connection.check(now)
+            if connection.is_starved(now) and self._acceptor.is_crowded(connection.view.client_host):
+                connection.abort("made room for others")
+            yield _CLOSE_COST if connection.is_closing else _CHECK_COST
 
     def _check_certificates(self) -> None:
         now = self._clock.monotonic()

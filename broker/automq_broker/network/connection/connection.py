@@ -136,7 +136,7 @@ class Connection(ResponseWriter):
         if self._closing_at is not None:
             if now - self._closing_at > limits.closing_s:
                 self.abort(self._reason)
-        elif self.view.principal is None and now - self.view.opened_at > limits.handshake_s:
+        elif self.view.principal is None and now - self.view.opened_at > limits.handshake_s + self.view.login_wait_s:
             self.abort("not authenticated in time")
         elif self._is_too_slow(now):
             self.abort("request arrives too slowly")
@@ -165,6 +165,11 @@ class Connection(ResponseWriter):
         if unsent:
             return now - self._taken_at > self._shared.limits.idle_s
         return now - self.active_at > self._shared.limits.idle_s and not self._has_work()
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether the connection is closed or about to close."""
+        return self._closing_at is not None
 
     @property
     def in_flight(self) -> int:
@@ -203,7 +208,7 @@ class Connection(ResponseWriter):
                 is_unauthenticated or self.active_at > self.view.expires_at
             ) and key not in shared.limits.before_authentication:
                 raise CloseConnection("not authenticated" if is_unauthenticated else "login expired")
-            if (is_unauthenticated and self._waits_for_login_scheduler(slot, frame)) or (
+            if (is_unauthenticated and self._waits_to_log_in(slot, frame)) or (
                 key == PRODUCE and self._waits_for_intake(slot, frame)
             ):
                 return
@@ -251,14 +256,19 @@ class Connection(ResponseWriter):
         response = self._dispatch(header, request)
         return (yield from response) if type(response) is GeneratorType else response
 
-    def _waits_for_login_scheduler(self, slot: RequestSlot, frame: memoryview) -> bool:
-        """Hold a login request until the login scheduler admits it. Returns whether the request is held."""
+    def _waits_to_log_in(self, slot: RequestSlot, frame: memoryview) -> bool:
+        """Hold a login request until the login queue or scheduler admits it. Returns whether the request is held."""
         is_admitted, self._is_admitted = self._is_admitted, False
-        if is_admitted or not self._shared.login_scheduler.is_busy:
+        if is_admitted:
             return False
+        shared, view = self._shared, self.view
+        has_started = self.requests > 0 or view.is_tls
+        if has_started or shared.plaintext_logins[view.listener].admits(view, self._admit):
+            if not shared.login_scheduler.is_busy:
+                return False
+            shared.login_scheduler.queue(self._admit)
         self._held = (slot, frame)
         self._stop_reading(PauseReason.LOGIN)
-        self._shared.login_scheduler.queue(self._admit)
         return True
 
     def _waits_for_intake(self, slot: RequestSlot, frame: memoryview) -> bool:

@@ -34,6 +34,7 @@ class ConnectionContext:
         "is_tls",
         "listener",
         "login",
+        "login_wait_s",
         "next_fetch_start",
         "on_lost",
         "opened_at",
@@ -65,6 +66,9 @@ class ConnectionContext:
 
         self.login: object = None
         """The SASL exchange in progress, which the SASL handlers maintain."""
+
+        self.login_wait_s = 0.0
+        """The seconds spent in the login queue, which extend the login's deadline; infinite during the wait."""
 
         self.is_delegated = False
         """Whether the client authenticated with a delegation token."""

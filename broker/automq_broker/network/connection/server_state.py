@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Container
 from typing import Any, Protocol
 
@@ -11,6 +11,7 @@ from automq_broker.network.connection.api_versions_cache import ApiVersionsCache
 from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.connection.inflight_request import RequestSlot
 from automq_broker.network.limits.fair_scheduler import FairShareScheduler, ProduceQueue
+from automq_broker.network.limits.login_queue import LoginQueue
 from automq_broker.network.limits.login_scheduler import LoginScheduler
 from automq_broker.network.limits.quotas import ClientQuotas
 from automq_broker.network.limits.receive_buffers import ReceiveBuffers
@@ -71,6 +72,8 @@ class ServerState:
         self.response_memory = ResponseMemory(limits.answer_bytes, clock.monotonic)
         self.versions = ApiVersionsCache()
         self.login_scheduler = LoginScheduler(clock.monotonic)
+        # By listener. The acceptor has the queues of TLS listeners, whose logins start before there is a connection.
+        self.plaintext_logins: dict[str, LoginQueue] = defaultdict(lambda: LoginQueue(clock.monotonic))
         self.fair_share = FairShareScheduler()
         self.intake = ProduceQueue(clock.monotonic)
         self._dirty: list[Writer] = []

@@ -5,6 +5,7 @@ import contextlib
 import socket
 import ssl
 import time
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from automq_broker.network.limits.login_scheduler import LoginScheduler
@@ -49,13 +50,18 @@ class TlsHandshakes:
         self._single, self._concurrent = TlsThread(_NICE_SINGLE), TlsThread(_NICE_CONCURRENT)
         self._steps: set[asyncio.Future[bool]] = set()
 
-    async def run(self, peer: socket.socket, context: ssl.SSLContext) -> TlsSession:
-        """Run one handshake and return the established session. Raises OSError."""
+    async def run(
+        self, peer: socket.socket, context: ssl.SSLContext, wait_to_start: Callable[[], Awaitable[None]] | None = None
+    ) -> TlsSession:
+        """Run one handshake and return the established session. Raises OSError.
+
+        `wait_to_start` is awaited once the client has sent its first bytes.
+        """
         loop = asyncio.get_running_loop()
         await self._login_scheduler.wait()
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         tls = context.wrap_bio(incoming, outgoing, server_side=True)
-        received = await _hello(peer)
+        received = await _hello(peer, wait_to_start)
         while received:
             incoming.write(received)
             try:
@@ -84,6 +90,10 @@ class TlsHandshakes:
             return await step
         finally:
             self._steps.remove(step)
+
+    def is_computing(self) -> bool:
+        """Whether any step is running or queued at a thread."""
+        return bool(self._steps)
 
     async def catch_up(self) -> None:
         """Wait for the steps that are queued now."""
@@ -122,12 +132,14 @@ def _check_resumed(tls: ssl.SSLObject) -> None:
         raise ConnectionRefusedError("the certificate of the resumed session has expired")
 
 
-async def _hello(peer: socket.socket) -> bytes:
-    """Return the client's first bytes, or b"" if the client gave up while it was in the backlog.
+async def _hello(peer: socket.socket, wait_to_start: Callable[[], Awaitable[None]] | None) -> bytes:
+    """Return the client's first bytes, or b"" if the client gave up while it was in the backlog or the login queue.
 
     A handshake for such a client would make the next client late too.
     """
     received = await asyncio.get_running_loop().sock_recv(peer, _READ_BYTES)
+    if received and wait_to_start is not None:
+        await wait_to_start()
     try:
         return received if peer.recv(1, socket.MSG_PEEK) else b""
     except BlockingIOError:
