@@ -1,19 +1,16 @@
-"""A real broker keeps acknowledging records while many clients log in at once with TLS and SCRAM."""
+"""Many clients log in to a real broker at once, with TLS and SCRAM. `make bench` measures the acks meanwhile."""
 
 import asyncio
-import resource
 import ssl
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 import uvloop
 from automq_broker.wire.apis.k17_sasl_handshake import SaslHandshakeRequest
 from automq_broker.wire.apis.k36_sasl_authenticate import SaslAuthenticateRequest
-from confluent_kafka import Producer
 from fakes.processes.broker_process import BrokerProcess
-from fakes.protocol.network_client import PATIENCE_S, Client
+from fakes.protocol.network_client import Client
 from fakes.security.scram_client import ScramClient
 from fakes.security.secured import PASSWORD, secured
 
@@ -49,25 +46,7 @@ async def storm(server):
         return await asyncio.gather(*(log_in() for _ in range(LOGINS)), return_exceptions=True)
 
 
-def ack_s(producer):
-    reports = []
-    producer.produce("probe", b"x", partition=0, on_delivery=lambda *report: reports.append(report))
-    producer.flush(PATIENCE_S)
-    ((error, message),) = reports
-    assert error is None
-    return message.latency()
-
-
 @pytest.mark.thorough
-def test_all_logins_of_a_slow_client_finish_and_acks_stay_fast(tmp_path):
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with secured(BrokerProcess(tmp_path)) as server, ThreadPoolExecutor(1) as pool:
-        producer = Producer({"bootstrap.servers": server.server.bootstrap, "linger.ms": 0})
-        ack_s(producer)  # this creates the topic
-        logins, acks_s = pool.submit(uvloop.run, storm(server)), []
-        while not logins.done():
-            acks_s.append(ack_s(producer))
-            time.sleep(0.01)
-    assert logins.result().count(True) == LOGINS
-    assert max(acks_s) < 0.25
+def test_all_logins_of_a_slow_client_finish(tmp_path):
+    with secured(BrokerProcess(tmp_path)) as server:
+        assert uvloop.run(storm(server)).count(True) == LOGINS

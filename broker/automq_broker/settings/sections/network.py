@@ -131,7 +131,8 @@ class NetworkSettings(Group):
         10_000,
         low=100,
         unit="ms",
-        meaning="Time allowed for the TLS handshake and authentication together, after which the connection is closed.",
+        meaning="Time allowed for the TLS handshake and authentication together, after which the connection is closed. "
+        "Time spent waiting for other clients' logins does not count.",
         why="The default is enough for slow networks, and stops unauthenticated clients from holding sockets.",
     )
     frame_timeout_ms: int = integer(
