@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from itertools import takewhile
 from uuid import UUID
 
 from automq_broker.groups.topic_metadata import Topic
@@ -40,12 +41,13 @@ class TopicMetadataView:
 
     def find(self, name: str) -> Topic | None:
         """See groups.topic_metadata.Topics."""
-        row = self._state().topic(name)
-        return None if row is None else Topic(row.topic_id, len(row.partitions))
+        state = self._state()
+        topic_id = state.topic_ids.get(name)
+        return None if topic_id is None else Topic(topic_id, len(state.topics_by_id[topic_id].streams))
 
     def name_of(self, topic_id: UUID) -> str | None:
         """See groups.topic_metadata.Topics."""
-        row = self._state().topic_by_id(topic_id)
+        row = self._state().topics_by_id.get(topic_id)
         return None if row is None else row.name
 
     def racks(self, name: str) -> Sequence[str]:
@@ -63,4 +65,4 @@ class TopicMetadataView:
         """See groups.topic_metadata.Topics."""
         if version < self._known_since:
             return None
-        return frozenset(name for at, name in self._created if at > version)
+        return frozenset(name for _, name in takewhile(lambda row: row[0] > version, reversed(self._created)))

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
+from automq_broker.coordinators.deleted_topics import DeletedTopicCleaner
 from automq_broker.coordinators.log_reader import PartitionHandle
 from automq_broker.coordinators.machine import CoordinatorSpec
 from automq_broker.coordinators.runtime import CoordinatorRuntime, StartTask
@@ -31,6 +32,7 @@ from automq_broker.groups.messages import (
     LeaveRequest,
     OffsetDeleteAnswer,
     OffsetDeleteRequest,
+    Pause,
     SyncAnswer,
     SyncRequest,
     TransactionalCommitRequest,
@@ -38,6 +40,7 @@ from automq_broker.groups.messages import (
 from automq_broker.groups.modern.base_types import JOINS
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
+from automq_broker.groups.record_values import Record
 from automq_broker.groups.share.state import ShareGroup
 from automq_broker.groups.timeouts import TimedOut
 from automq_broker.groups.topic_metadata import Topics
@@ -48,6 +51,11 @@ from automq_broker.ports import Clock
 Q = TypeVar("Q")
 R = TypeVar("R")
 logger = logging.getLogger("automq_broker.coordinators.groups")
+
+_TOO_LARGE = (
+    f"a group's records are too large to store: raise max.message.bytes of the topic {GROUPS_TOPIC}, "
+    "or give the group fewer members or topics"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,7 +98,8 @@ class GroupCoordinators:
         """Set while a link covers groups; see `admit`."""
         self._clock = clock
         self._timeouts = RateLimitedLog(logger, "group member timed out")
-        self._is_topic = is_topic
+        self._too_large = RateLimitedLog(logger, _TOO_LARGE)
+        self._cleaner = DeletedTopicCleaner(is_topic, start_task)
         self._partition_count = partition_count
         self._created_topics: dict[int, set[str]] = {}
         """The topics created while each partition was loading. Every loaded offset predates them."""
@@ -103,7 +112,8 @@ class GroupCoordinators:
                 encode=records.encode,
                 decode=records.decode,
                 load_pending=Coordinator.load_pending,
-                carry_out=self._log_timeout,
+                carry_out=self._carry_out,
+                too_large=self._log_too_large,
             ),
             clock,
             start_task=start_task,
@@ -132,8 +142,8 @@ class GroupCoordinators:
         for shard in self._runtime.shards():
             if shard.state is not ShardState.ACTIVE:
                 self._created_topics.setdefault(shard.handle.index, set()).update(created)
-            elif is_any_gone:
-                self._forget_topics(shard, created)
+        active = [shard for shard in self._runtime.shards() if shard.state is ShardState.ACTIVE]
+        self._cleaner.topics_changed(active, created, is_any_gone=is_any_gone)
 
     def close(self) -> None:
         """Fail all waiting requests before the process exits."""
@@ -267,24 +277,17 @@ class GroupCoordinators:
         shard.check_ready()
         return isinstance(shard.machine.groups.get(group_id), ShareGroup)
 
-    def listed(self) -> list[DescribedGroup]:
-        """List all groups without members.
-
-        Raises ClientFault while a partition is loading, since the list would be incomplete.
-        """
-        shards = self._runtime.shards()
-        for shard in shards:
-            shard.check_ready()
-        return [
+    def listed(self) -> Iterator[DescribedGroup]:
+        """List all groups without their members; see `CoordinatorRuntime.listed`."""
+        return (
             DescribedGroup(
                 group_id=group.group_id,
                 state=str(group.state),
                 protocol_type=group.protocol_type or "",
                 group_type=group.protocol_type if isinstance(group, ModernGroup) else "classic",
             )
-            for shard in shards
-            for group in shard.machine.listed()
-        ]
+            for group in self._runtime.listed(Coordinator.listed)
+        )
 
     # --- statistics ---
 
@@ -310,17 +313,19 @@ class GroupCoordinators:
     # --- internals ---
 
     def _shard(self, group_id: str) -> Shard[Coordinator]:
-        return self._runtime.shard(self.partition_of(group_id))
+        shard = self._runtime.shard(self.partition_of(group_id))
+        self._cleaner.clean(shard, group_id)
+        return shard
 
-    def _log_timeout(self, _: Shard[Coordinator], effect: TimedOut) -> None:
-        self._timeouts.log(self._clock.monotonic(), logging.INFO, **asdict(effect))
+    def _carry_out(self, shard: Shard[Coordinator], effect: TimedOut | Pause) -> None:
+        if isinstance(effect, Pause):
+            shard.feed_soon(shard.machine.on_resume, effect)
+        else:
+            self._timeouts.log(self._clock.monotonic(), logging.INFO, **asdict(effect))
+
+    def _log_too_large(self, record: Record, size_bytes: int) -> None:
+        self._too_large.log(self._clock.monotonic(), logging.WARNING, group_id=record.group_id, size_bytes=size_bytes)
 
     def _loaded(self, shard: Shard[Coordinator]) -> None:
-        self._forget_topics(shard, frozenset(self._created_topics.pop(shard.handle.index, ())))
-
-    def _forget_topics(self, shard: Shard[Coordinator], created: frozenset[str]) -> None:
-        """Delete the offsets of topics that do not exist, and of the topics in `created`, which belong to an older topic."""
-        named = shard.machine.topic_names()
-        gone = frozenset(topic for topic in named if topic in created or not self._is_topic(topic))
-        if gone:
-            shard.feed(shard.machine.on_topics_deleted, gone)
+        created = frozenset(self._created_topics.pop(shard.handle.index, ()))
+        self._cleaner.topics_changed([shard], created, is_any_gone=True)

@@ -6,7 +6,7 @@ iteration, groups and transactions would be unavailable for minutes after a move
 
 from typing import Final
 
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 
 _RECORDS_PER_SLICE: Final = 500
 """COST: a few milliseconds."""
@@ -19,4 +19,4 @@ class LoadSlicer(TimeSlicer):
     """
 
     def __init__(self) -> None:
-        super().__init__(_RECORDS_PER_SLICE)
+        super().__init__(_RECORDS_PER_SLICE, Priority.URGENT)

@@ -66,6 +66,8 @@ class CoordinatorSpec(Generic[M]):
 
     It must not block, and feeds outcomes to the shard.
     """
+    too_large: Callable[[Any, int], None] = lambda _record, _size_bytes: None
+    """Reports an append that exceeds max.message.bytes, given its first record and the size of its batch."""
     before_loss: Callable[[int], Awaitable[None]] | None = None
     """Persists what must be durable before the given partition skips a lost object. May raise ClientFault."""
     outlives_loss: Callable[[bytes], bool] = lambda _: True

@@ -5,20 +5,24 @@ Each partition has one shard, and all shards share one timer.
 A request runs in the loop iteration in which it arrives, without a task of its own. Each load has one task.
 """
 
-from collections.abc import Callable, Coroutine
-from typing import Any, Generic
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from typing import Any, Final, Generic, TypeVar
 
 from automq_broker.coordinators.load_pacing import LoadSlicer
 from automq_broker.coordinators.load_progress import LoadProgress
 from automq_broker.coordinators.log_reader import PartitionHandle
 from automq_broker.coordinators.machine import CoordinatorSpec, M
-from automq_broker.coordinators.shard import Shard
+from automq_broker.coordinators.shard import Shard, ShardState
 from automq_broker.coordinators.timer import DeadlineTimer
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.ports import Clock
 from automq_broker.wire.codes import ErrorCode
 
 StartTask = Callable[[str, Coroutine[Any, Any, None]], object]
+T = TypeVar("T")
+
+_TICKS_MAX: Final = 4
+"""The most shards that get a tick in one loop iteration. Shards are loaded together, so their scans are due together."""
 
 
 class CoordinatorRuntime(Generic[M]):
@@ -83,6 +87,23 @@ class CoordinatorRuntime(Generic[M]):
             raise ClientFault(ErrorCode.NOT_COORDINATOR)
         return shard
 
+    def listed(self, rows_of: Callable[[M], Iterable[T]]) -> Iterator[T]:
+        """Return the rows of all state machines, as an iterator that stays valid across loop iterations.
+
+        The call and the iterator raise ClientFault if a partition is loading or has moved, since the list would be
+        incomplete.
+        """
+        shards = self.shards()
+        for shard in shards:
+            shard.check_ready()
+
+        def rows() -> Iterator[T]:
+            for shard in shards:
+                yield from list(rows_of(shard.machine))
+                shard.check_ready()
+
+        return rows()
+
     async def accept_loss(self, handle: PartitionHandle) -> None:
         """See Shard.accept_loss. Raises ClientFault INVALID_TOPIC_EXCEPTION for a partition without a shard, too."""
         shard = self._shards.get(handle.index)
@@ -113,5 +134,12 @@ class CoordinatorRuntime(Generic[M]):
             self.opened(broken.handle, broken.load_error)
 
     def _tick(self) -> None:
-        for shard in self.shards():
+        deadlines = {
+            shard: deadline
+            for shard in self._shards.values()
+            if shard.state is ShardState.ACTIVE and (deadline := shard.machine.next_deadline()) is not None
+        }
+        for shard in sorted(deadlines, key=deadlines.__getitem__)[:_TICKS_MAX]:
+            del deadlines[shard]
             shard.tick()
+        self._timer.arm(min(deadlines.values(), default=None))

@@ -77,7 +77,7 @@ class Shard(Generic[M]):
         self._is_given_up = False
         self._loader: Loader[M] | None = None
         self._loading: asyncio.Task[Any] | None = None
-        self._writer = PartitionWriter(handle, kind.encode, clock, self._append_ended)
+        self._writer = PartitionWriter(handle, kind.encode, clock, self._append_ended, kind.too_large)
 
     def check_ready(self) -> None:
         """Raise ClientFault with the state's error code unless the shard is active."""
@@ -122,6 +122,10 @@ class Shard(Generic[M]):
         self._writer.report()
         if self.state is ShardState.ACTIVE:
             self.feed(event, *arguments)
+
+    def feed_soon(self, event: Callable[..., Effects], *arguments: Any) -> None:
+        """Feed an event in the next loop iteration, even if the partition has moved by then."""
+        asyncio.get_running_loop().call_soon(lambda: None if self._is_given_up else self.feed(event, *arguments))
 
     def _answer(self, reply: Reply) -> None:
         token = reply.token

@@ -203,11 +203,8 @@ class TransactionCoordinators:
         return shard.machine.find(transactional_id)
 
     def listed(self) -> Iterator[tuple[str, Transaction]]:
-        """List all ids. Raises ClientFault while a partition is loading, since the list would be incomplete."""
-        shards = self._runtime.shards()
-        for shard in shards:
-            shard.check_ready()
-        return (row for shard in shards for row in shard.machine.listed())
+        """List all ids; see `CoordinatorRuntime.listed`."""
+        return self._runtime.listed(Coordinator.listed)
 
     # --- statistics ---
 

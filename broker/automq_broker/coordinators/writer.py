@@ -1,18 +1,21 @@
 """Appends a coordinator state machine's records to its partition, in batches and in order.
 
 The appends of one loop iteration form one batch. Outcomes, including failures, are reported in request order, because
-the state machine applies them in that order.
+the state machine applies them in that order. Many records are encoded over several iterations, one slice in each.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
+from automq_broker.concurrency.time_slicer import run_slice
 from automq_broker.coordinators.log_reader import PartitionHandle
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Append
+from automq_broker.kernel.steps import Steps
 from automq_broker.ports import Clock
 from automq_broker.wire import records as wire_records
 from automq_broker.wire.codes import ErrorCode
@@ -20,6 +23,12 @@ from automq_broker.wire.primitives import WireError
 
 BATCH_BYTES = 256 * 1024
 """A batch is closed at this size; only a single larger record makes a larger one."""
+
+_BATCH_RECORDS = 500
+"""A batch is also closed at this many records, because it is put together in one step."""
+
+_RECORD_COST = 10
+_BYTES_PER_COST = 10
 
 _APPEND_FAULTS = {
     ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
@@ -36,10 +45,6 @@ _APPEND_FAULTS = {
 
 Row = wire_records.Record
 Encode = Callable[[Any], tuple[bytes, bytes | None]]
-
-
-Producer = tuple[int, int] | None
-"""The (producer id, epoch) of the transaction that records belong to, if any."""
 
 
 @dataclass(slots=True)
@@ -72,18 +77,27 @@ class _InFlightBatch:
 class PartitionWriter:
     """Appends a coordinator's records to its partition of an internal topic, in batches and in order.
 
-    `ended(ticket, fault)` is called once per append, in order.
+    `ended(ticket, fault)` is called once per append, in order. For `too_large`, see `CoordinatorSpec`.
     """
 
     def __init__(
-        self, handle: PartitionHandle, encode: Encode, clock: Clock, ended: Callable[[int, ErrorCode], None]
+        self,
+        handle: PartitionHandle,
+        encode: Encode,
+        clock: Clock,
+        ended: Callable[[int, ErrorCode], None],
+        too_large: Callable[[Any, int], None],
     ) -> None:
         self._handle = handle
         self._encode = encode
         self._clock = clock
         self._ended = ended
+        self._too_large = too_large
         self._loop = asyncio.get_running_loop()
         self._queue: list[Append[Any]] = []
+        self._encoding: list[Append[Any]] = []
+        """The appends that `_steps` has taken from the queue and not written yet."""
+        self._steps: Steps[None] | None = None
         self._flights: deque[_InFlightBatch] = deque()
         self._ahead: dict[tuple[int, int], int] = {}
         """The next sequence number of each producer that has batches in flight."""
@@ -96,7 +110,8 @@ class PartitionWriter:
 
     def refuse_queued(self, fault: ErrorCode) -> None:
         """Fail the queued appends. Appends in flight complete normally."""
-        queue, self._queue = self._queue, []
+        queue = self._encoding + self._queue
+        self._encoding, self._queue, self._steps = [], [], None
         if queue:
             self._flights.append(_InFlightBatch(tuple(append.ticket for append in queue), fault))
             self.report()
@@ -107,12 +122,15 @@ class PartitionWriter:
             for ticket in self._flights.popleft().tickets:
                 self._ended(ticket, outcome)
 
-    def _rows(self, records: tuple[Any, ...]) -> tuple[list[Row], int]:
+    def _rows(self, records: tuple[Any, ...]) -> Steps[tuple[list[Row], int]]:
         """Encode records, and return them with their size. Raises WireError if a field does not fit."""
-        encoded = [self._encode(record) for record in records]
-        now_ms = self._clock.now_ms()
-        rows = [Row(timestamp=now_ms, key=key, value=value) for key, value in encoded]
-        return rows, sum(len(key) + len(value or b"") for key, value in encoded)
+        rows, total, now_ms = [], 0, self._clock.now_ms()
+        for key, value in map(self._encode, records):
+            rows.append(Row(timestamp=now_ms, key=key, value=value))
+            size = len(key) + len(value or b"")
+            total += size
+            yield max(_RECORD_COST, size // _BYTES_PER_COST)
+        return rows, total
 
     def _schedule_flush(self) -> None:
         if not self._is_flush_scheduled:
@@ -121,50 +139,55 @@ class PartitionWriter:
 
     def _flush(self) -> None:
         self._is_flush_scheduled = False
-        queue, self._queue = self._queue, []
-        for tickets, rows, producer in self._batches(queue):
-            result = self._hand_over(rows, producer) if rows else ErrorCode.UNKNOWN_SERVER_ERROR
-            self._flights.append(_InFlightBatch(tickets, result))
+        steps, self._steps = self._steps or self._write_queue(), None
+        if not run_slice(steps).is_done:
+            self._steps = steps
+        if self._steps is not None or self._queue:
+            self._schedule_flush()
         self.report()
 
-    def _batches(self, queue: list[Append[Any]]) -> Iterator[tuple[tuple[int, ...], list[Row], Producer]]:
-        """Group consecutive appends into batches. An append is atomic and never split.
+    def _write_queue(self) -> Steps[None]:
+        """Write consecutive appends in batches. An append is atomic and never split.
 
-        A result without rows is an append that cannot be encoded. Transactional records share a batch only with those
-        of the same producer.
+        Transactional records share a batch only with those of the same producer.
         """
-        tickets: list[int] = []
+        self._encoding, self._queue = self._queue, []
         rows: list[Row] = []
-        size = 0
-        producer: Producer = None
-        for append in queue:
+        count = size = 0
+        for append in list(self._encoding):
             try:
-                more, more_size = self._rows(append.records)
+                more, more_size = yield from self._rows(append.records)
             except WireError:  # newer requests allow longer names than a record can hold
                 more, more_size = [], 0
-            if rows and (not more or size + more_size > BATCH_BYTES or append.producer != producer):
-                yield tuple(tickets), rows, producer
-                tickets, rows, size = [], [], 0
+            is_full = size + more_size > BATCH_BYTES or len(rows) + len(more) > _BATCH_RECORDS
+            if rows and (not more or is_full or append.producer != self._encoding[0].producer):
+                self._write_batch(count, rows, size)
+                count, rows, size = 0, [], 0
             if not more:
-                yield (append.ticket,), [], None
+                self._flights.append(_InFlightBatch((self._encoding.pop(0).ticket,), ErrorCode.UNKNOWN_SERVER_ERROR))
                 continue
-            producer = append.producer
-            tickets.append(append.ticket)
+            count += 1
             rows += more
             size += more_size
         if rows:
-            yield tuple(tickets), rows, producer
+            self._write_batch(count, rows, size)
 
-    def _hand_over(self, rows: list[Row], producer: Producer) -> "asyncio.Future[Any] | ErrorCode":
+    def _write_batch(self, count: int, rows: list[Row], size: int) -> None:
+        """Write the rows of the next `count` appends as one batch."""
+        appends = self._encoding[:count]
+        del self._encoding[:count]
+        tickets, producer = tuple(append.ticket for append in appends), appends[0].producer
         try:
             if producer is None:
                 future = self._handle.append(wire_records.encode_batch(rows))
             else:
                 future = self._append_in_transaction(rows, producer)
         except ClientFault as fault:
-            return _client_error(fault)
-        future.add_done_callback(self._completed)
-        return future
+            self._report_if_too_large(fault, appends, size)
+            self._flights.append(_InFlightBatch(tickets, _client_error(fault)))
+        else:
+            future.add_done_callback(partial(self._completed, appends, size))
+            self._flights.append(_InFlightBatch(tickets, future))
 
     def _append_in_transaction(self, rows: list[Row], producer: tuple[int, int]) -> "asyncio.Future[Any]":
         """Append a transactional batch. Raises ClientFault, also if the transaction has ended.
@@ -189,10 +212,18 @@ class PartitionWriter:
         future.add_done_callback(known)
         return future
 
-    def _completed(self, done: "asyncio.Future[Any]") -> None:
-        if not done.cancelled():
-            done.exception()  # after a batch that failed the WAL, nothing else retrieves this exception
+    def _completed(self, appends: list[Append[Any]], size: int, done: "asyncio.Future[Any]") -> None:
+        if not done.cancelled():  # after a batch that failed the WAL, nothing else retrieves the exception
+            self._report_if_too_large(done.exception(), appends, size)
         self.report()
+
+    def _report_if_too_large(self, error: BaseException | None, appends: list[Append[Any]], size: int) -> None:
+        if isinstance(error, ClientFault) and error.code in (
+            ErrorCode.MESSAGE_TOO_LARGE,
+            ErrorCode.RECORD_LIST_TOO_LARGE,
+        ):
+            for append in appends:
+                self._too_large(append.records[0], size)
 
 
 def _client_error(fault: ClientFault) -> ErrorCode:

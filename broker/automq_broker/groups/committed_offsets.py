@@ -60,6 +60,10 @@ class CommittedOffsets:
         """Whether an open transaction has a pending offset for this partition."""
         return any((topic, partition) in positions for positions in self._pending.values())
 
+    def pending_partitions(self) -> frozenset[_Key]:
+        """Return the partitions for which an open transaction has a pending offset."""
+        return frozenset().union(*self._pending.values())
+
     def pend(self, producer_id: int, record: OffsetRecord) -> None:
         """Add an offset that takes effect when the producer's transaction commits."""
         assert record.value is not None
@@ -89,6 +93,11 @@ class CommittedOffsets:
     def topics(self) -> Iterator[tuple[str, tuple[tuple[int, CommittedOffset], ...]]]:
         """Yield each topic with its offsets, in the order of their first commit."""
         return ((topic, tuple(partitions.items())) for topic, partitions in self._topics.items())
+
+    def snapshot(self, topics: frozenset[str] | None = None) -> dict[str, dict[int, CommittedOffset]]:
+        """Return a copy of the offsets in `topics`, or of all offsets in the order of their first commit."""
+        names = self._topics if topics is None else filter(self._topics.__contains__, topics)
+        return {name: self._topics[name].copy() for name in names}
 
     def topic_names(self) -> set[str]:
         """Topics with a committed or a pending offset."""

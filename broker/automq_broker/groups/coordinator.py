@@ -3,11 +3,13 @@
 It routes events and deadlines to them.
 
 Usage: feed an event with the time, execute the effects in order, and report the outcome of every `Append` through
-`on_appended` in request order. Call `on_tick` no later than `next_deadline()`.
+`on_appended` in request order. Call `on_tick` no later than `next_deadline()`, and `on_resume` for each `Pause`.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import TypeVar
 
 from automq_broker.groups import dispatch, expiration, offset_manager
@@ -33,6 +35,7 @@ from automq_broker.groups.messages import (
     LeaveRequest,
     OffsetDeleteAnswer,
     OffsetDeleteRequest,
+    Pause,
     SyncRequest,
     TransactionalCommitRequest,
 )
@@ -155,7 +158,7 @@ class Coordinator:
         context = self._context(now)
         group = self.groups.get(request.group_id)
         if group is None:
-            context.reply(token, FetchAnswer(ErrorCode.NONE, offset_manager.fetched(None, request.topics)))
+            context.reply(token, FetchAnswer())
         else:
             offset_manager.on_fetch(context, group, request, token)
         return context.effects
@@ -180,11 +183,10 @@ class Coordinator:
             expiration.delete_if_empty(context, group, token)
         return context.effects
 
-    def on_topics_deleted(self, topics: frozenset[str], now: Now) -> list[Effect]:
-        """Delete every group's offsets in the deleted topics."""
+    def on_topics_deleted(self, group_id: str, topics: frozenset[str], now: Now) -> list[Effect]:
+        """Delete a group's offsets in the deleted topics."""
         context = self._context(now)
-        for group in self.groups.values():
-            offset_manager.forget_topics(context, group, topics)
+        offset_manager.forget_topics(context, self.groups[group_id], topics)
         return context.effects
 
     # --- time and durability ------------------------------------------------------------------------------------
@@ -209,6 +211,12 @@ class Coordinator:
         """Handle an append's outcome: NONE means durable; otherwise nothing was written and clients get `fault`."""
         context = self._context(now)
         self._continuations.pop(ticket)(context, fault)
+        return context.effects
+
+    def on_resume(self, pause: Pause, now: Now) -> list[Effect]:
+        """Continue an interrupted computation. This is also needed after `on_unload`, to fail its requests."""
+        context = self._context(now)
+        pause.resume(context)
         return context.effects
 
     # --- loading and unloading ----------------------------------------------------------------------------------
@@ -279,26 +287,26 @@ class Coordinator:
         return (group for group in self.groups.values() if group.state is not GroupState.DEAD)
 
     def committed_offsets(self) -> Iterator[tuple[str, str, int, CommittedOffset]]:
-        """Yield (group, topic, partition, offset) for all committed offsets."""
-        for group in self.groups.values():
-            for topic, partitions in group.offsets.topics():
-                for partition, value in partitions:
+        """Yield (group, topic, partition, offset) for all committed offsets. Events may occur between two items."""
+        for group in list(self.groups.values()):
+            for topic, partitions in group.offsets.snapshot().items():
+                for partition, value in partitions.items():
                     yield group.group_id, topic, partition, value
 
-    def topic_names(self) -> set[str]:
-        """Return the topics in which any group has a committed, pending or in-flight offset."""
-        coming = {each.topic for group in self.groups.values() for each in group.writes.commits()}
-        return coming | {topic for group in self.groups.values() for topic in group.offsets.topic_names()}
+    def topic_names(self, group_id: str) -> set[str]:
+        """Return the topics in which a group has a committed, pending or in-flight offset."""
+        if (group := self.groups.get(group_id)) is None:
+            return set()
+        return group.offsets.topic_names() | {each.topic for each in group.writes.commits()}
 
     def statistics(self) -> dict[str, int]:
         """Return counts for metrics: groups by state, members, offsets, deadlines and appends in flight."""
         counts = {f"groups_{state.name.lower()}": 0 for state in GroupState}
-        members = committed = 0
-        for group in self.groups.values():
-            state = f"groups_{group.state.name.lower()}"
-            counts[state] = counts.get(state, 0) + 1
-            members += group.size
-            committed += len(group.offsets)
+        groups = self.groups.values()
+        for state, count in Counter(map(attrgetter("state"), groups)).items():
+            counts[f"groups_{state.name.lower()}"] = count
+        members = sum(map(attrgetter("size"), groups))
+        committed = sum(len(group.offsets) for group in groups)
         pending = len(self._continuations)
         return {**counts, "members": members, "offsets": committed, "timers": len(self._timers), "appends": pending}
 

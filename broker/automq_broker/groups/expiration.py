@@ -77,8 +77,8 @@ def _delete(context: EventContext, group: Group, token: Token | None) -> None:
 
 def expire(context: EventContext, group: AnyGroup) -> None:
     """Delete expired offsets, and delete an empty group together with its last offsets."""
-    if isinstance(group, ModernGroup) and not keeps_offsets(group):
-        return
+    if isinstance(group, ModernGroup) and (not keeps_offsets(group) or group.inbox.is_busy):
+        return  # a paused batch may not have resolved a new member's pattern yet
     if not group.writes.are_settled:
         return  # ORDER: a tombstone must not follow a commit that it has not seen; the next check retries
     records = tuple(offset_manager.expired(group, context.now.wall_ms, context.config.offsets_retention_ms))

@@ -4,8 +4,9 @@ All values are immutable. Subscriptions and assignments are opaque copies of byt
 """
 
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from typing import Any
 
 from automq_broker.groups.classic.protocol import Protocol
 from automq_broker.groups.modern.base_types import ModernAnswer
@@ -204,20 +205,11 @@ class CommitAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class TopicToFetch:
-    """One topic of an OffsetFetch request. A topic id hides offsets that were committed for an older topic of that name."""
-
-    name: str
-    partitions: tuple[int, ...]
-    topic_id: uuid.UUID = NO_TOPIC_ID
-
-
-@dataclass(frozen=True, slots=True)
 class FetchRequest:
     """An OffsetFetch request for one group. If `topics` is None, it asks for all committed offsets."""
 
     group_id: str
-    topics: tuple[TopicToFetch, ...] | None = None
+    topics: frozenset[str] | None = None
     is_stable_wanted: bool = False
     """Whether to flag offsets that an open transaction may still change."""
     member_id: str | None = None
@@ -226,19 +218,12 @@ class FetchRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class FetchedTopic:
-    """One topic of an OffsetFetch response, in request order. None means that no offset is committed."""
-
-    name: str
-    partitions: tuple[tuple[int, CommittedOffset | None], ...]
-
-
-@dataclass(frozen=True, slots=True)
 class FetchAnswer:
     """An OffsetFetch response for one group."""
 
     error: ErrorCode = ErrorCode.NONE
-    topics: tuple[FetchedTopic, ...] = ()
+    offsets: Mapping[str, Mapping[int, CommittedOffset]] = field(default_factory=dict)
+    """A copy of the offsets in the requested topics, by topic and partition. Topics without offsets are absent."""
     unstable: frozenset[tuple[str, int]] = frozenset()
     """The partitions that an open transaction may still change, if stable offsets were requested."""
 
@@ -278,7 +263,16 @@ Answer = (
     | ModernAnswer
 )
 
-Effect = Reply | Append[Record] | TimedOut
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """The effect that interrupts a long computation. The runtime lets other work run, and then passes it to `on_resume`."""
+
+    resume: Callable[[Any], None]
+    """Called with the new `EventContext`."""
+
+
+Effect = Reply | Append[Record] | TimedOut | Pause
 """An output of handling an event."""
 
 
@@ -319,7 +313,6 @@ __all__ = [
     "Effect",
     "FetchAnswer",
     "FetchRequest",
-    "FetchedTopic",
     "HeartbeatAnswer",
     "HeartbeatRequest",
     "JoinAnswer",
@@ -331,9 +324,9 @@ __all__ = [
     "OffsetDeleteAnswer",
     "OffsetDeleteRequest",
     "OffsetToCommit",
+    "Pause",
     "Protocol",
     "SyncAnswer",
     "SyncRequest",
-    "TopicToFetch",
     "TransactionalCommitRequest",
 ]

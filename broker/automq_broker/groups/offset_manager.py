@@ -9,7 +9,6 @@ from dataclasses import replace
 
 from automq_broker.groups.classic.group import Group
 from automq_broker.groups.classic.states import COMMIT_ANSWERS, DELETE_ANSWERS, GroupState
-from automq_broker.groups.committed_offsets import CommittedOffsets
 from automq_broker.groups.context import AnyGroup, Continuation, EventContext, when_all_ended
 from automq_broker.groups.messages import (
     CONSUMER_PROTOCOL_TYPE,
@@ -17,12 +16,10 @@ from automq_broker.groups.messages import (
     CommitAnswer,
     CommitRequest,
     FetchAnswer,
-    FetchedTopic,
     FetchRequest,
     OffsetDeleteAnswer,
     OffsetDeleteRequest,
     OffsetToCommit,
-    TopicToFetch,
     TransactionalCommitRequest,
 )
 from automq_broker.groups.modern import offset_validation
@@ -148,28 +145,8 @@ def on_fetch(context: EventContext, group: AnyGroup, request: FetchRequest, toke
 
 
 def _fetched_now(group: AnyGroup, request: FetchRequest) -> FetchAnswer:
-    topics = fetched(group, request.topics)
-    if not request.is_stable_wanted or not group.offsets.has_pending:
-        return FetchAnswer(ErrorCode.NONE, topics)
-    asked = ((topic.name, partition) for topic in topics for partition, _ in topic.partitions)
-    return FetchAnswer(ErrorCode.NONE, topics, frozenset(key for key in asked if group.offsets.is_pending(*key)))
-
-
-def fetched(group: AnyGroup | None, topics: tuple[TopicToFetch, ...] | None) -> tuple[FetchedTopic, ...]:
-    """Return the offsets of `topics` in order, or of all topics. A missing group has none."""
-    offsets = CommittedOffsets("") if group is None else group.offsets
-    if topics is None:
-        return tuple(FetchedTopic(name, partitions) for name, partitions in offsets.topics())
-    return tuple(
-        FetchedTopic(
-            topic.name, tuple((p, _of_same_topic(offsets.get(topic.name, p), topic)) for p in topic.partitions)
-        )
-        for topic in topics
-    )
-
-
-def _of_same_topic(value: CommittedOffset | None, topic: TopicToFetch) -> CommittedOffset | None:
-    return value if value is not None and value.is_of(topic.topic_id) else None
+    unstable = group.offsets.pending_partitions() if request.is_stable_wanted else frozenset()
+    return FetchAnswer(ErrorCode.NONE, group.offsets.snapshot(request.topics), unstable)
 
 
 def on_offset_delete(context: EventContext, group: AnyGroup, request: OffsetDeleteRequest, token: Token) -> None:

@@ -9,6 +9,11 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 from uuid import UUID
 
+from automq_broker.kernel.steps import Steps
+
+TOPIC_COST = 5
+"""The cost of looking up or assigning one topic, for `kernel.steps`."""
+
 
 class Topic(NamedTuple):
     """The id and partition count of an existing topic."""
@@ -66,12 +71,13 @@ class NoTopics:
         return frozenset()
 
 
-def fingerprint(names: Iterable[str], topics: Topics, *, with_racks: bool = False) -> int:
+def fingerprint(names: Iterable[str], topics: Topics, *, with_racks: bool = False) -> Steps[int]:
     """Return a hash that changes when a topic is created, deleted, grown or replaced, and `with_racks` when it changes
     racks.
     """
     seen = hashlib.blake2b(digest_size=8)
     for name in sorted(names):
+        yield TOPIC_COST
         topic = topics.find(name)
         if topic is not None:
             seen.update(topic.topic_id.bytes + topic.partitions.to_bytes(4, "big"))
@@ -79,3 +85,22 @@ def fingerprint(names: Iterable[str], topics: Topics, *, with_racks: bool = Fals
                 seen.update("\0".join(topics.racks(name)).encode())
     number: int = struct.unpack(">q", seen.digest())[0]
     return number
+
+
+class CachedFingerprint:
+    """A group's last `fingerprint`. Most members that join or leave do not change the group's set of topics."""
+
+    __slots__ = ("_inputs", "_value")
+
+    def __init__(self) -> None:
+        self._inputs: tuple[int, bool, set[str]] | None = None
+        self._value = 0
+
+    def of(self, names: set[str], topics: Topics, *, with_racks: bool) -> Steps[int]:
+        """See `fingerprint`. The caller must not change `names` afterwards."""
+        inputs = (topics.version, with_racks, names)
+        if inputs != self._inputs:
+            self._value = yield from fingerprint(names, topics, with_racks=with_racks)
+            self._inputs = inputs
+        yield len(names) // 10
+        return self._value

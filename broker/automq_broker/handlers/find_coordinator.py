@@ -16,6 +16,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import Operation, Resource, group_named, transactional_id_named
@@ -24,6 +25,7 @@ from automq_broker.handlers.stale_coordinators import is_librdkafka
 from automq_broker.handlers.topics.auto_create import create_automatically
 from automq_broker.handlers.topics.create_topics import wait_served
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.wire.apis.k10_find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from automq_broker.handlers.context import RequestContext, Services
 
 _MANY_KEYS_FROM = 4
+_KEY_COST = 15
 _GROUP, _TRANSACTION = 0, 1
 _OPEN_WAIT_S = 2.0
 """Seconds that the first request waits for the new topic's partitions to open. After that the client has to retry."""
@@ -57,7 +60,7 @@ class _KeyType(NamedTuple):
 
 def handle(
     request: FindCoordinatorRequest, context: "RequestContext"
-) -> "FindCoordinatorResponse | Awaitable[FindCoordinatorResponse]":
+) -> Steps[FindCoordinatorResponse] | Awaitable[FindCoordinatorResponse]:
     """Return the coordinator of each key. The response waits only while the internal topic is being created."""
     _end_long_poll(context)
     kind = _key_type(request.key_type, context)
@@ -91,18 +94,21 @@ def _key_type(key_type: int, context: "RequestContext") -> _KeyType | None:
 async def _after_creation(
     request: FindCoordinatorRequest, kind: _KeyType, context: "RequestContext"
 ) -> FindCoordinatorResponse:
-    return _answer(request, kind, await create_coordinators_topic(kind.topic, context), context)
+    return await run_sliced(_answer(request, kind, await create_coordinators_topic(kind.topic, context), context))
 
 
 def _answer(
     request: FindCoordinatorRequest, kind: _KeyType | None, topic: TopicRow | None, context: "RequestContext"
-) -> FindCoordinatorResponse:
+) -> Steps[FindCoordinatorResponse]:
     is_batch = context.api_version >= _MANY_KEYS_FROM
     keys = request.coordinator_keys if is_batch else [request.key]
-    rows = [
-        _none(key, *_refused(request.key_type)) if kind is None else _coordinator(key, kind, topic, context)
-        for key in keys
-    ]
+    rows = yield from mapped(
+        lambda key: (
+            _none(key, *_refused(request.key_type)) if kind is None else _coordinator(key, kind, topic, context)
+        ),
+        keys,
+        _KEY_COST,
+    )
     if is_batch:
         return FindCoordinatorResponse(coordinators=rows)
     row = rows[0]

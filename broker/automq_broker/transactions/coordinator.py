@@ -7,6 +7,7 @@ request order, every `TakeId` through `on_id`, and the partitions of `SendMarker
 no later than `next_deadline()`.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from functools import partial
@@ -381,9 +382,8 @@ class Coordinator:
 
     def statistics(self) -> dict[str, int]:
         """Return counts for metrics: ids by state, and appends in flight."""
-        counts = {f"transactions_{state.name.lower()}": 0 for state in State}
-        for _, value in self.listed():
-            counts[f"transactions_{value.state.name.lower()}"] += 1
+        by_state = Counter(value.state for _, value in self.listed())
+        counts = {f"transactions_{state.name.lower()}": by_state[state] for state in State}
         return {**counts, "appends": len(self._written)}
 
     def oldest_ms(self) -> int | None:

@@ -10,7 +10,7 @@ smallest encoding) and against the frame's item budget. Unknown tagged fields ar
 import operator
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cache
+from functools import cache, lru_cache
 from itertools import starmap
 from types import MappingProxyType
 from typing import Any, NamedTuple, TypeVar
@@ -393,7 +393,7 @@ def _array_codec(item: str | type[Message], version: int, is_flexible: bool, is_
         if count < 0:
             return None
         if letter:
-            values = struct.unpack_from(f">{count}{letter}", cursor.view, cursor.position)
+            values = _array_struct(count, letter).unpack_from(cursor.view, cursor.position)
             cursor.position += count * item_size_min
             return list(values)
         return [read_item(cursor) for _ in range(count)]
@@ -410,13 +410,18 @@ def _array_codec(item: str | type[Message], version: int, is_flexible: bool, is_
     return Codec(read, write, 1 if is_flexible else 4, layout=layout)
 
 
+@lru_cache(maxsize=256)
+def _array_struct(count: int, letter: str) -> struct.Struct:
+    return struct.Struct(f">{count}{letter}")
+
+
 def _items_writer(item: Codec, letter: str | None) -> Writer:
     """Return a writer for an array's items. `letter` is their `struct` format character, if they have one."""
     write_item, pack_all = item.write, item.pack_all
 
     def write(sink: Sink, values: list[Any]) -> None:
         if letter:
-            sink.head += struct.pack(f">{len(values)}{letter}", *values)
+            sink.head += _array_struct(len(values), letter).pack(*values)
         elif type(values) is EncodedRows:
             sink.head += b"".join(values)
         elif pack_all is not None:

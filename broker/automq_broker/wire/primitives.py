@@ -111,16 +111,16 @@ def write_uvarint(out: bytearray, value: int) -> None:
 
 def read_int16_length(cursor: Cursor) -> int:
     """Read a string's length in a non-flexible version; negative means null."""
-    (length,) = _INT16.unpack_from(cursor.view, cursor.position)
+    length: int = _INT16.unpack_from(cursor.view, cursor.position)[0]
     cursor.position += 2
-    return int(length)
+    return length
 
 
 def read_int32_length(cursor: Cursor) -> int:
     """Read the length of bytes or an array in a non-flexible version; negative means null."""
-    (length,) = _INT32.unpack_from(cursor.view, cursor.position)
+    length: int = _INT32.unpack_from(cursor.view, cursor.position)[0]
     cursor.position += 4
-    return int(length)
+    return length
 
 
 def read_compact_length(cursor: Cursor) -> int:
@@ -187,7 +187,7 @@ def string_reader(is_flexible: bool, is_nullable: bool) -> Reader:
         if length < 0:
             check_null(is_nullable)
             return None
-        return text(take(cursor, length))
+        return take(cursor, length).tobytes().decode("utf-8", "replace")  # COST: faster than `text`
 
     return read
 
@@ -206,6 +206,18 @@ def string_writer(is_flexible: bool, is_nullable: bool) -> Writer:
         sink.head += data
 
     return write
+
+
+def encoded_string(value: str, is_flexible: bool) -> bytes:
+    """Return a string with its length. Raises WireError if the length does not fit."""
+    data = value.encode()
+    if is_flexible:
+        length = bytearray()
+        write_uvarint(length, len(data) + 1)
+        return bytes(length) + data
+    if len(data) > MAX_STRING_BYTES:
+        raise WireError(f"a string of {len(data)} bytes cannot be encoded")
+    return _INT16.pack(len(data)) + data
 
 
 def bytes_reader(is_flexible: bool, is_nullable: bool) -> Reader:

@@ -69,7 +69,7 @@ class Broker:
 
     async def committed(self, group_id: str) -> dict[tuple[str, int], int]:
         answer = await waited(self.groups.fetch(FetchRequest(group_id), lambda answer: answer))
-        return {(t.name, p): value.offset for t in answer.topics for p, value in t.partitions if value is not None}
+        return {(name, p): value.offset for name, offsets in answer.offsets.items() for p, value in offsets.items()}
 
     async def stable(self, group_id: str = "g") -> str:
         first = await waited(self.groups.join(join_request(group_id=group_id, fresh_id="m"), lambda a: a))

@@ -16,9 +16,9 @@ from automq_broker.groups.messages import (
     LeaveRequest,
     LeavingMember,
     OffsetToCommit,
+    Pause,
     Protocol,
     SyncRequest,
-    TopicToFetch,
 )
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.record_values import GroupRecord, OffsetRecord, Record
@@ -59,6 +59,8 @@ class Bench:
                 self.answers[effect.token] = effect.answer
             elif isinstance(effect, TimedOut):
                 self.timed_out.append(effect)
+            elif isinstance(effect, Pause):
+                effects += self.coordinator.on_resume(effect, self.now)
             else:
                 self.waiting.append(effect)
         if self.checks:
@@ -135,12 +137,14 @@ class Bench:
         asked = OffsetToCommit(topic, partition, offset, metadata=changes.pop("metadata", ""))
         return self.ask("commit", CommitRequest(group_id=group_id, offsets=(asked,), **changes))
 
-    def fetch(self, *, topic: str = "t", partition: int = 0, group_id: str = "g") -> Any:
-        return self.ask("fetch", FetchRequest(group_id, (TopicToFetch(topic, (partition,)),)))
+    def fetch(self, *, topic: str = "t", group_id: str = "g") -> Any:
+        return self.ask("fetch", FetchRequest(group_id, frozenset({topic})))
 
-    def position(self, **where: Any) -> int | None:
+    def position(self, *, topic: str = "t", partition: int = 0, group_id: str = "g") -> int | None:
         """The committed offset, None if there is none."""
-        value = self.fetch(**where).topics[0].partitions[0][1]
+        answer = self.fetch(topic=topic, group_id=group_id)
+        assert answer.error is ErrorCode.NONE
+        value = answer.offsets.get(topic, {}).get(partition)
         return None if value is None else value.offset
 
     def stable(self, *client_ids: str, group_id: str = "g", **changes: Any) -> list[str]:

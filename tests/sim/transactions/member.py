@@ -11,9 +11,10 @@ from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.ids import NodeId
 from automq_broker.ports import PeerUnavailable
+from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest
 from automq_broker.wire.apis.k20006_order_markers import OrderMarkersRequest
 from automq_broker.wire.apis.k20007_join_transactions import JoinTransactionsRequest
-from fakes.engine.handler_context import context_of, response_of
+from fakes.engine.handler_context import context_of, received, response_of
 
 from sim.cluster.member import Member
 
@@ -29,7 +30,10 @@ class TransactionalMember(Member):
 
     async def handle(self, handler: Callable[..., Any], request: Any, version: int) -> Any:
         """Handle a client request. Must run inside the process."""
-        return await response_of(handler(request, replace(self._request_context, api_version=version)))
+        context = replace(self._request_context, api_version=version)
+        if isinstance(request, OffsetFetchRequest):  # its handler returns encoded rows
+            return await received(handler, request, context)
+        return await response_of(handler(request, context))
 
     async def serve(self, request: Any) -> Any:
         """Handle a request from another broker."""

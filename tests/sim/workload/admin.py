@@ -10,7 +10,6 @@ from automq_broker.groups.messages import (
     FetchAnswer,
     FetchRequest,
     OffsetToCommit,
-    TopicToFetch,
 )
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault
@@ -164,11 +163,11 @@ class Committer(Client):
 
     async def look(self) -> bool:
         """Check that the fetched offset was committed by this client and is not below an acknowledged commit."""
-        fetch = FetchRequest(group_id=self.name, topics=(TopicToFetch(GROUPS_TOPIC, (0,)),))
+        fetch = FetchRequest(group_id=self.name, topics=frozenset({GROUPS_TOPIC}))
         is_current, answer = await self._ask(lambda process: process.groups.fetch(fetch, _same))
         if not is_current or not isinstance(answer, FetchAnswer) or answer.error is not ErrorCode.NONE:
             return False
-        committed = answer.topics[0].partitions[0][1]
+        committed = answer.offsets.get(GROUPS_TOPIC, {}).get(0)
         found = -1 if committed is None else committed.offset
         are_lost = self._partition in self.scene.history.with_losses
         if not (are_lost or self._known <= found) or found > self._asked:

@@ -10,6 +10,7 @@ from automq_broker.assembly.config import balancer_config
 from automq_broker.cluster.balance import Goal, Node, Partition, plan
 from automq_broker.cluster.placement import Candidate, place
 from automq_broker.groups.consumer import assignors, racks
+from automq_broker.kernel.steps import finish
 from automq_broker.settings import load_settings
 
 MIB = 1 << 20
@@ -61,8 +62,8 @@ def remote_share(nodes, partitions, topic):
     zones, topic_id = {node.node_id: node.rack for node in nodes}, UUID(int=1)
     leaders = [zones[each.node_id] for each in partitions if each.topic == topic]
     members = [assignors.Candidate(zone, None, frozenset({topic_id}), {}, zone) for zone in "abc"]
-    targets = assignors.assign_uniformly(members, {topic_id: len(leaders)})
-    targets = racks.localize("uniform", targets, members, {topic_id: leaders})
+    targets = finish(assignors.assign_uniformly(members, {topic_id: len(leaders)}))
+    targets = finish(racks.localize("uniform", targets, members, {topic_id: leaders}))
     return sum(leaders[index] != zone for zone in targets for index in targets[zone][topic_id]) / len(leaders)
 
 

@@ -5,6 +5,7 @@ import asyncio
 from automq_broker.coordinators.writer import PartitionWriter
 from automq_broker.groups.messages import OffsetToCommit, TransactionalCommitRequest
 from automq_broker.kernel.state_machine import Append
+from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import read_batch_header
 from fakes.coordinators.group_broker import Broker, story
 from fakes.coordinators.group_partition import GroupPartition, GroupStream
@@ -15,7 +16,7 @@ from fakes.virtual_time import LoopClock
 async def test_no_batch_passes_for_a_retry_of_one_that_still_waits_for_the_log() -> None:
     """The third comes when the first is durable and the second is not. As a retry it would be confirmed, and not written."""
     partition = GroupPartition(GroupStream(), delay_s=3.0)
-    writer = PartitionWriter(partition, lambda value: (b"key", value), LoopClock(), lambda *_: None)
+    writer = PartitionWriter(partition, lambda value: (b"key", value), LoopClock(), lambda *_: None, lambda *_: None)
     for ticket in range(3):
         writer.append(Append(ticket, (b"offset",), producer=(7, 0)))
         await asyncio.sleep(2)
@@ -37,3 +38,18 @@ async def test_offsets_count_whose_marker_became_durable_in_the_same_write() -> 
     assert not await answer
     assert await broker.committed("g") == {("t", 0): 5}
     broker.close()
+
+
+@story
+async def test_appends_end_in_order_even_if_they_are_refused_between_two_slices() -> None:
+    partition, ended = GroupPartition(GroupStream(), delay_s=1.0), []
+    writer = PartitionWriter(
+        partition, lambda value: (b"key", value), LoopClock(), lambda *row: ended.append(row), lambda *_: None
+    )
+    for ticket, count in enumerate((1000, 1, 1000, 1)):
+        writer.append(Append(ticket, (b"offset",) * count))
+        await asyncio.sleep(0.1 if ticket == 1 else 0)
+    writer.refuse_queued(ErrorCode.NOT_COORDINATOR)
+    await asyncio.sleep(5)
+    assert ended == list(enumerate([ErrorCode.NONE] * 2 + [ErrorCode.NOT_COORDINATOR] * 2))
+    assert [read_batch_header(each).records_count for each in partition.appended] == [1000, 1]

@@ -8,6 +8,7 @@ from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.messages import CommitRequest, HeartbeatRequest, OffsetToCommit
 from automq_broker.handlers.groups.admin import list_groups
 from automq_broker.kernel.errors import CloseConnection
+from automq_broker.kernel.steps import finish
 from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_broker import Broker, story, told, waited
@@ -26,7 +27,7 @@ async def test_a_name_that_no_record_can_hold_is_refused_and_its_neighbours_are_
     assert await asyncio.wait_for(broker.committed("before"), 10) == {("t", 0): 5}
     assert await asyncio.wait_for(broker.committed(long_name), 10) == {}
     context = SimpleNamespace(services=broker, would_allow=lambda *_: True)
-    assert {each.group_id for each in list_groups(ListGroupsRequest(), context).groups} == {"before", "after"}
+    assert {each.group_id for each in finish(list_groups(ListGroupsRequest(), context)).groups} == {"before", "after"}
     broker.close()
 
 

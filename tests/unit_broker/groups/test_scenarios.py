@@ -3,7 +3,7 @@
 import pytest
 from automq_broker.groups.classic.consumer_protocol import write_assignment
 from automq_broker.groups.classic.states import GroupState
-from automq_broker.groups.messages import LeavingMember, OffsetDeleteRequest, Protocol
+from automq_broker.groups.messages import FetchAnswer, LeavingMember, OffsetDeleteRequest, Protocol
 from automq_broker.wire import codec
 from automq_broker.wire.apis.data_consumer_protocol import (
     ConsumerProtocolSubscription,
@@ -502,7 +502,7 @@ def test_20_members_that_never_sync_are_dropped_after_the_rebalance_timeout() ->
 def test_21_a_simple_consumer_commits_without_a_group_and_reads_back_offset_and_metadata() -> None:
     bench = Bench()
     assert bench.commit(42, metadata="ünïcode ✓").error is E.NONE
-    ((_, value),) = bench.fetch().topics[0].partitions
+    value = bench.fetch().offsets["t"][0]
     assert (value.offset, value.metadata, value.leader_epoch) == (42, "ünïcode ✓", -1)
     assert bench.position(partition=1) is None
     assert bench.position(group_id="nobody") is None
@@ -551,7 +551,7 @@ def test_25_a_pipelined_offset_fetch_sees_the_preceding_commit() -> None:
     assert asked not in bench.answers
     bench.let_go(1)
     assert bench.answers[committed].error is E.NONE
-    assert bench.answers[asked].topics[0].partitions[0][1].offset == 2
+    assert bench.answers[asked].offsets["t"][0].offset == 2
     assert later not in bench.answers  # a steady stream of commits does not starve a reader
 
 
@@ -658,7 +658,8 @@ def test_35_positions_in_deleted_topics_are_forgotten() -> None:
     bench = Bench()
     bench.commit(1, topic="gone")
     bench.commit(2, topic="kept")
-    bench.run(bench.coordinator.on_topics_deleted(frozenset({"gone", "other"}), bench.now))
+    for group_id in bench.coordinator.names():
+        bench.run(bench.coordinator.on_topics_deleted(group_id, frozenset({"gone", "other"}), bench.now))
     assert (bench.position(topic="gone"), bench.position(topic="kept")) == (None, 2)
     assert durable_view(bench.reloaded()) == durable_view(bench.coordinator)
 
@@ -770,7 +771,7 @@ def test_44_callers_must_retry_while_a_groups_deletion_is_written() -> None:
     asked = bench.fetch()
     bench.let_go()
     assert bench.answers[deleted].error is E.NONE
-    assert bench.answers[asked].topics[0].partitions == ((0, None),)
+    assert bench.answers[asked] == FetchAnswer()
     bench.holds = False
     assert bench.commit(3).error is E.NONE
     assert durable_view(bench.reloaded()) == durable_view(bench.coordinator)

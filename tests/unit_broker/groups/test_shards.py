@@ -41,7 +41,7 @@ async def test_a_group_lives_on_in_the_next_owner_of_its_partition() -> None:
 async def test_groups_of_remote_or_loading_partitions_get_the_right_error_codes() -> None:
     broker = Broker(GroupStream())
     assert told(lambda: broker.commit("g", 1)) == E.NOT_COORDINATOR
-    assert broker.groups.listed() == []
+    assert list(broker.groups.listed()) == []
     broker.groups.opened(broker.handle)
     assert told(lambda: broker.commit("g", 1)) == E.COORDINATOR_LOAD_IN_PROGRESS
     assert told(broker.groups.listed) == E.COORDINATOR_LOAD_IN_PROGRESS

@@ -8,6 +8,7 @@ from automq_broker.groups.share import heartbeats
 from automq_broker.groups.share.assignor import Racks, assign
 from automq_broker.groups.share.messages import ShareHeartbeat
 from automq_broker.groups.topic_metadata import Topic
+from automq_broker.kernel.steps import finish
 from fakes.coordinators.group_log import Bench
 from fakes.coordinators.topic_facts import TopicFacts
 
@@ -18,7 +19,7 @@ def assigned(members, leaders, former=None):
     """`members` and `leaders` have a letter for each zone; `-` is a member without one."""
     zones = {f"m{number}": zone for number, zone in enumerate(members)}
     racks = Racks({name: zone for name, zone in zones.items() if zone != "-"}, {A: leaders})
-    return assign({name: [Topic(A, len(leaders))] for name in zones}, former or {}, racks)
+    return finish(assign({name: [Topic(A, len(leaders))] for name in zones}, former or {}, racks))
 
 
 def zones_read(members, leaders):

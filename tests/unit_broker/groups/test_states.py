@@ -7,7 +7,6 @@ from automq_broker.groups.classic.group import Group
 from automq_broker.groups.classic.member import Member
 from automq_broker.groups.classic.states import GroupState, can_follow
 from automq_broker.groups.messages import LeavingMember, OffsetDeleteRequest
-from automq_broker.groups.record_values import CommittedOffset, OffsetRecord
 from automq_broker.kernel.errors import Bug
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_log import Bench, join_request
@@ -188,17 +187,3 @@ def test_a_member_that_offers_a_protocol_twice_has_one_vote() -> None:
     assert dict(group.votes) == {"range": 1}
     group.remove("m")
     assert dict(group.votes) == {}
-
-
-def test_positions_committed_for_a_deleted_topic_do_not_count_for_its_successor() -> None:
-    import uuid
-
-    from automq_broker.groups.messages import TopicToFetch
-    from automq_broker.groups.offset_manager import fetched
-
-    group = Group("g", 0)
-    old, new = uuid.UUID(int=1), uuid.UUID(int=2)
-    group.offsets.apply(OffsetRecord("g", "t", 0, CommittedOffset(5, topic_id=old)))
-    for topic_id, is_seen in ((old, True), (new, False), (uuid.UUID(int=0), True)):
-        ((_, value),) = fetched(group, (TopicToFetch("t", (0,), topic_id),))[0].partitions
-        assert (value is not None) is is_seen

@@ -63,9 +63,9 @@ class Group:
     @property
     def position(self) -> tuple[int | None, bool]:
         """Return the offset that a consumer gets, and whether it is reported as unstable."""
-        asked = FetchRequest("g", (messages.TopicToFetch("t", (0,)),), is_stable_wanted=True)
+        asked = FetchRequest("g", frozenset({"t"}), is_stable_wanted=True)
         answer = self.ask(self.coordinator.on_fetch, asked)
-        value = answer.topics[0].partitions[0][1]
+        value = answer.offsets.get("t", {}).get(0)
         return (None if value is None else value.offset), bool(answer.unstable)
 
 
@@ -112,7 +112,7 @@ def test_a_deletion_writes_a_tombstone_for_an_offset_that_is_only_pending(delete
     (append,) = {
         "offset": lambda: coordinator.on_offset_delete(messages.OffsetDeleteRequest("g", (("t", 0),)), "token", now),
         "group": lambda: coordinator.on_delete("g", "token", now),
-        "topic": lambda: coordinator.on_topics_deleted(frozenset(coordinator.topic_names()), now),
+        "topic": lambda: coordinator.on_topics_deleted("g", frozenset(coordinator.topic_names("g")), now),
     }[deleted]()
     assert append.records == (OffsetRecord("g", "t", 0, None),)
     coordinator.on_appended(append.ticket, E.NONE, now)

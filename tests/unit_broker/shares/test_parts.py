@@ -9,6 +9,7 @@ from automq_broker.groups.modern.partitions import Partitions, count
 from automq_broker.groups.share.assignor import assign
 from automq_broker.groups.topic_metadata import Topic
 from automq_broker.kernel.state_machine import Append, Now, Reply
+from automq_broker.kernel.steps import finish
 from automq_broker.shares import batches
 from automq_broker.shares.acknowledgements import Acknowledgement, AcknowledgeType
 from automq_broker.shares.acquisition import IN_FLIGHT_MAX, Acquisition
@@ -102,14 +103,14 @@ def test_every_partition_has_a_member_and_every_member_a_partition() -> None:
         topics = [Topic(UUID(int=number), rng.randint(1, 6)) for number in range(rng.randint(1, 3))]
         are_alike, names = rng.random() < 0.5, rng.sample("abcdefghijklmnop", rng.randint(1, 16))
         wanted = {name: topics if are_alike else rng.sample(topics, rng.randint(1, len(topics))) for name in names}
-        targets = assign(wanted, targets)
+        targets = finish(assign(wanted, targets))
         dealt = {(key, index) for target in targets.values() for key, indexes in target.items() for index in indexes}
         assert dealt == {(key, index) for each in wanted.values() for key, size in each for index in range(size)}
         assert all(targets[name] and targets[name].keys() <= dict(wanted[name]).keys() for name in names)
         if are_alike:
             loads = list(map(count, targets.values()))
             assert max(loads) - min(loads) <= 1
-            assert assign(wanted, targets) == targets
+            assert finish(assign(wanted, targets)) == targets
 
 
 def test_a_value_that_this_release_cannot_read_outlives_a_loss() -> None:

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.fetch.pending_reads import READS_S, RUNNING_BYTES_MAX, HeldReads, Position, wait_for_all
 from automq_broker.engine.fetch.reader import ReadResult
@@ -26,6 +27,7 @@ from automq_broker.shares.messages import TopicIdPartition
 from automq_broker.wire.codes import ErrorCode
 
 _READ_BYTES_LEAST, _READ_BYTES_MAX = 16 << 10, 4 << 20
+_PARTITION_COST: Final = 30
 _PROBES_MAX: Final = 64
 """After a late or failed read, a fetch reads one batch of this many other partitions in the background. Each of them may
 have the same problem, and would otherwise delay a fetch of its own."""
@@ -86,8 +88,7 @@ class ShareFetch:
             awaited = min(min_bytes, self.acquisition.bytes_left)  # no more than the response may hold
             is_enough = is_late or awaited <= 1 or self._has_bytes(ready, awaited)
             if is_enough:
-                for leader in ready:
-                    await self._serve(leader)
+                await self._serve_all(ready)
             if self.found or is_late or self._is_bucket_late:
                 return
             if ready and is_enough:
@@ -168,8 +169,16 @@ class ShareFetch:
                 return True
         return False
 
+    async def _serve_all(self, ready: Sequence[ShareLeader]) -> None:
+        slicer = TimeSlicer(priority=Priority.URGENT)
+        for leader in ready:
+            if not self._is_wanted:
+                return
+            await self._serve(leader)
+            await slicer.spend(_PARTITION_COST)
+
     async def _serve(self, leader: ShareLeader) -> None:
-        if not self._is_wanted or (offset := self._next_offset(leader)) is None:
+        if (offset := self._next_offset(leader)) is None:
             return
         read = await self._read(leader, Position(leader.partition, offset, self._isolation))
         if isinstance(read, ReadResult):

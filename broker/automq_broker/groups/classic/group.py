@@ -322,10 +322,4 @@ class Group:
     def _all_subscriptions(self) -> frozenset[str] | None:
         if not self.is_consumer_protocol:
             return None
-        found: set[str] = set()
-        for member in self.members.values():
-            topics = subscribed_topics(member.metadata(self.protocol_name))
-            if topics is None:
-                return None
-            found |= topics
-        return frozenset(found)
+        return subscribed_topics(*(member.metadata(self.protocol_name) for member in self.members.values()))

@@ -1,6 +1,7 @@
 """Bumps a consumer group's epoch after a change, computes its target assignment, and moves a member towards it."""
 
 from collections.abc import Callable, Iterable
+from itertools import compress
 from uuid import UUID
 
 from automq_broker.groups.consumer import patterns
@@ -20,7 +21,8 @@ from automq_broker.groups.modern.base_types import CurrentAssignment, GroupEpoch
 from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.groups.modern.reconciliation import Goal, next_holding
 from automq_broker.groups.timer_context import TimerKind
-from automq_broker.groups.topic_metadata import fingerprint
+from automq_broker.groups.topic_metadata import TOPIC_COST
+from automq_broker.kernel.steps import Steps, finish, mapped
 
 _MATCH_INTERVAL_MS = 10_000
 """The minimum interval between regex resolutions, because topics may be created by the thousand."""
@@ -28,7 +30,7 @@ _MATCH_INTERVAL_MS = 10_000
 _FIRST_EPOCH = 1
 
 
-def match_patterns(batch: ConsumerBatch, may_see: Callable[[str], bool]) -> bool:
+def match_patterns(batch: ConsumerBatch, may_see: Callable[[str], bool]) -> Steps[bool]:
     """Resolve new patterns, and all patterns if topics changed; return whether any result changed."""
     group, topics, now_ms = batch.group, batch.context.topics, batch.context.now.wall_ms
     if abs(now_ms - group.refreshed_ms) >= config_of(batch).regex_refresh_interval_ms:
@@ -39,38 +41,38 @@ def match_patterns(batch: ConsumerBatch, may_see: Callable[[str], bool]) -> bool
     )
     if not wanted:
         return False
-    created = topics.created_since(group.matched_topics)
+    version, created = topics.version, topics.created_since(group.matched_topics)
     has_changed = False
     for pattern in wanted:
         former = group.matches.get(pattern)
         if former is None or created is None:
-            found = patterns.matching(pattern, topics.names(), may_see)
+            found = yield from patterns.matching_in_steps(pattern, topics.names(), may_see)
         else:
-            there = former.topics | patterns.matching(pattern, created, may_see)
-            found = frozenset(name for name in there if topics.find(name) is not None)
+            there = former.topics | (yield from patterns.matching_in_steps(pattern, created, may_see))
+            found = frozenset(compress(there, (yield from mapped(topics.find, there, TOPIC_COST))))
         if former is None or found != former.topics:
-            batch.write(MatchesRecord(group.group_id, pattern, RegexMatches(found, topics.version, now_ms)))
+            batch.write(MatchesRecord(group.group_id, pattern, RegexMatches(found, version, now_ms)))
             has_changed = True
     if is_due or len(wanted) == len(group.pattern_users):
-        group.matched_topics, group.matched_ms = topics.version, now_ms
+        group.matched_topics, group.matched_ms = version, now_ms
     return has_changed
 
 
-def update_epoch(batch: ConsumerBatch, *, is_changed: bool) -> None:
+def update_epoch(batch: ConsumerBatch, *, is_changed: bool) -> Steps[None]:
     """Bump the group epoch if subscriptions or the metadata of subscribed topics changed."""
     group, topics = batch.group, batch.context.topics
     if is_changed or group.epoch_info is None or group.seen_topics != topics.version:
         group.seen_topics = topics.version
-        seen = fingerprint(group.all_topics(), topics, with_racks=group.rack_users > 0)
+        seen = yield from group.fingerprint.of(group.all_topics(), topics, with_racks=group.rack_users > 0)
         if is_changed or group.epoch_info is None or seen != group.epoch_info.metadata_hash:
             epoch = max(group.epoch, _FIRST_EPOCH) + 1 if is_changed or group.epoch_info else _FIRST_EPOCH
             batch.write(EpochRecord(group.group_id, GroupEpoch(epoch, seen)))
 
 
-def assign(batch: ConsumerBatch) -> None:
+def assign(batch: ConsumerBatch) -> Steps[None]:
     """Compute the target assignment for the current epoch, unless the last one is too recent: more members may be joining."""
     if batch.group.epoch > batch.group.target_epoch and not wait_for_targets_ms(batch):
-        _compute_targets(batch)
+        yield from _compute_targets(batch)
 
 
 def wait_for_targets_ms(batch: ConsumerBatch) -> int:
@@ -78,15 +80,22 @@ def wait_for_targets_ms(batch: ConsumerBatch) -> int:
     return batch.group.wait_for_targets_ms(batch.context.now.wall_ms, config_of(batch).assignment_interval_ms)
 
 
-def _compute_targets(batch: ConsumerBatch) -> None:
+def _compute_targets(batch: ConsumerBatch) -> Steps[None]:
     group, topics = batch.group, batch.context.topics
-    known = {name: topic for name in sorted(group.all_topics()) if (topic := topics.find(name)) is not None}
+    known, sizes, racks = {}, {}, {}
+    for name in sorted(group.all_topics()):
+        if (topic := topics.find(name)) is not None:
+            known[name], sizes[topic.topic_id] = topic, topic.partitions
+            racks[topic.topic_id] = topics.racks(name) if group.rack_users else ()
+        yield TOPIC_COST
     ids: dict[frozenset[str], frozenset[UUID]] = {}
     candidates = []
     for member_id, subscriber in group.subscribers.items():
         names = group.topics_of(subscriber)
         if names not in ids:
             ids[names] = frozenset(known[name].topic_id for name in names if name in known)
+            yield len(names)
+        yield TOPIC_COST + len(subscriber.topics) // 10
         former = group.targets.get(member_id, {})
         candidates.append(Candidate(member_id, subscriber.instance_id, ids[names], former, subscriber.rack_id))
     # Among members with equal shares, the last give up a partition. Sort so that those are the next to send a
@@ -94,14 +103,12 @@ def _compute_targets(batch: ConsumerBatch) -> None:
     candidates.sort(
         key=lambda each: -(batch.context.timers.get((group.group_id, TimerKind.SESSION, each.member_id)) or 0)
     )
-    sizes = {topic.topic_id: topic.partitions for topic in known.values()}
     assignor = group.assignor(config_of(batch).assignors)
-    targets = ASSIGNORS[assignor](candidates, sizes)
+    targets = yield from ASSIGNORS[assignor](candidates, sizes)
     if group.rack_users:
-        targets = localize(
-            assignor, targets, candidates, {each.topic_id: topics.racks(name) for name, each in known.items()}
-        )
+        targets = yield from localize(assignor, targets, candidates, racks)
     for member_id, partitions in targets.items():
+        yield TOPIC_COST + len(partitions)
         if partitions != group.targets.get(member_id):
             batch.write(MemberTargetRecord(group.group_id, member_id, partitions))
     batch.write(TargetRecord(group.group_id, TargetEpoch(group.epoch, batch.context.now.wall_ms)))
@@ -109,28 +116,29 @@ def _compute_targets(batch: ConsumerBatch) -> None:
 
 def reconcile(
     batch: ConsumerBatch, member_id: str, owned: Partitions | None, *, is_subscription_new: bool = False
-) -> CurrentAssignment[UUID]:
+) -> Steps[CurrentAssignment[UUID]]:
     """Move a member one step towards its target, and return its new current assignment."""
-    group, context = batch.group, batch.context
+    group, topics = batch.group, batch.context.topics
     now = group.holding(member_id)
     if group.is_at_target(member_id) and not is_subscription_new:
         return now
-    subscriber = group.subscribers[member_id]
-    subscribed = {
-        topic.topic_id for name in group.topics_of(subscriber) if (topic := context.topics.find(name)) is not None
-    }
-    target = group.targets.get(member_id, {})
+    subscribed, wanted = group.topics_of(group.subscribers[member_id]), {}
+    for topic_id, partitions in group.targets.get(member_id, {}).items():
+        if topics.name_of(topic_id) in subscribed:
+            wanted[topic_id] = partitions
+        yield TOPIC_COST
     goal = Goal(
         epoch=group.target_epoch,
-        wanted={topic_id: partitions for topic_id, partitions in target.items() if topic_id in subscribed},
+        wanted=wanted,
         owned=owned,
         is_free=group.is_free_for(member_id),
         is_subscription_new=is_subscription_new,
     )
     found = next_holding(now, goal)
+    yield TOPIC_COST * (len(wanted) + len(now.assigned))
     if found is not now:
         batch.write(CurrentAssignmentRecord(group.group_id, member_id, found))
-        group.time_revocation(context, member_id)
+        group.time_revocation(batch.context, member_id)
     return found
 
 
@@ -140,7 +148,7 @@ def remove(batch: ConsumerBatch, member_ids: Iterable[str]) -> None:
     for member_id in member_ids:
         forget(batch, member_id)
     forget_unused_patterns(batch)
-    update_epoch(batch, is_changed=True)
+    finish(update_epoch(batch, is_changed=True))
     if not group.subscribers:  # starts the retention period of the group's offsets
         batch.write(TargetRecord(group.group_id, TargetEpoch(group.target_epoch, batch.context.now.wall_ms)))
 

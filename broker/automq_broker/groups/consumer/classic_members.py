@@ -35,6 +35,7 @@ from automq_broker.groups.modern.partitions import plain
 from automq_broker.groups.timer_context import TimerKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Token
+from automq_broker.kernel.steps import Steps, finish
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.primitives import WireError
 
@@ -53,7 +54,7 @@ def on_join(context: EventContext, group: ConsumerGroup, request: JoinRequest, t
     submit(context, group, request_event(token, partial(_join, request), refusal))
 
 
-def _join(request: JoinRequest, batch: ConsumerBatch) -> JoinAnswer:
+def _join(request: JoinRequest, batch: ConsumerBatch) -> Steps[JoinAnswer]:
     group = batch.group
     subscription = _subscription(group, request)
     member_id = request.member_id or f"{request.instance_id or request.client_id}-{request.fresh_id}"
@@ -72,10 +73,10 @@ def _join(request: JoinRequest, batch: ConsumerBatch) -> JoinAnswer:
     if subscriber != former:
         batch.write(SubscriberRecord(group.group_id, member_id, subscriber))
         advancing.forget_unused_patterns(batch)
-    advancing.update_epoch(batch, is_changed=is_new)
-    advancing.assign(batch)
+    yield from advancing.update_epoch(batch, is_changed=is_new)
+    yield from advancing.assign(batch)
     owned = by_id(subscription.owned, batch.context.topics)
-    holding = advancing.reconcile(batch, member_id, owned, is_subscription_new=is_new)
+    holding = yield from advancing.reconcile(batch, member_id, owned, is_subscription_new=is_new)
     batch.context.disarm(group, TimerKind.JOIN, member_id)
     batch.context.arm(group, TimerKind.SESSION, request.session_timeout_ms, member_id)
     batch.context.arm(group, TimerKind.SYNC, request.rebalance_timeout_ms, member_id)
@@ -176,7 +177,7 @@ def _heartbeat(request: HeartbeatRequest, batch: ConsumerBatch) -> HeartbeatAnsw
     group, member_id = batch.group, request.member_id
     side = _member_of(group, member_id, request.instance_id, request.generation)
     batch.context.arm(group, TimerKind.SESSION, side.session_timeout_ms, member_id)
-    advancing.update_epoch(batch, is_changed=False)
+    finish(advancing.update_epoch(batch, is_changed=False))
     holding = group.holding(member_id)
     has_to_come = (
         _is_behind(batch, holding)

@@ -10,7 +10,10 @@ from automq_broker.groups.modern.lookup import existing
 from automq_broker.groups.modern.partitions import plain
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Token
+from automq_broker.kernel.steps import Steps, collected
 from automq_broker.wire.codes import ErrorCode
+
+_MEMBER_COST = 10
 
 
 def on_describe(context: EventContext, group: AnyGroup | None, group_id: str, token: Token) -> None:
@@ -27,18 +30,20 @@ def _refusal(fault: ClientFault) -> ConsumerGroupView:
     return ConsumerGroupView(error=ErrorCode(fault.code), message=fault.message or None)
 
 
-def _view(group: ConsumerGroup, batch: ConsumerBatch) -> ConsumerGroupView:
+def _view(group: ConsumerGroup, batch: ConsumerBatch) -> Steps[ConsumerGroupView]:
+    members = yield from collected(_member(group, member_id) for member_id in group.subscribers)
     return ConsumerGroupView(
         state=str(group.state),
         epoch=group.epoch,
         target_epoch=group.target_epoch,
         assignor=group.assignor(config_of(batch).assignors),
-        members=tuple(_member(group, member_id) for member_id in group.subscribers),
+        members=tuple(members),
     )
 
 
-def _member(group: ConsumerGroup, member_id: str) -> ConsumerMemberView:
+def _member(group: ConsumerGroup, member_id: str) -> Steps[ConsumerMemberView]:
     subscriber, holding = group.subscribers[member_id], group.holding(member_id)
+    yield _MEMBER_COST + len(subscriber.topics) + len(holding.assigned)
     return ConsumerMemberView(
         member_id=member_id,
         instance_id=subscriber.instance_id,

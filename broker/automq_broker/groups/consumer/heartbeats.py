@@ -23,6 +23,7 @@ from automq_broker.groups.modern.partitions import Partitions, plain
 from automq_broker.groups.timer_context import TimerKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Token
+from automq_broker.kernel.steps import Steps
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -46,17 +47,17 @@ def check(beat: ConsumerHeartbeat, assignors: tuple[str, ...]) -> None:
         patterns.check(beat.pattern)
 
 
-def _decide(beat: ConsumerHeartbeat, batch: ConsumerBatch) -> ConsumerHeartbeatAnswer:
+def _decide(beat: ConsumerHeartbeat, batch: ConsumerBatch) -> Steps[ConsumerHeartbeatAnswer]:
     if beat.epoch < JOINS:
         return _leave(batch, beat)
     group, member_id = batch.group, beat.member_id
     _identify(batch, beat)
     before = group.holding(member_id)
     is_subscription_new = _subscribe(batch, beat)
-    is_changed = bool(group.pattern_users) and advancing.match_patterns(batch, beat.may_see)
-    advancing.update_epoch(batch, is_changed=is_subscription_new or is_changed)
-    advancing.assign(batch)
-    holding = advancing.reconcile(batch, member_id, beat.owned, is_subscription_new=is_subscription_new)
+    is_changed = bool(group.pattern_users) and (yield from advancing.match_patterns(batch, beat.may_see))
+    yield from advancing.update_epoch(batch, is_changed=is_subscription_new or is_changed)
+    yield from advancing.assign(batch)
+    holding = yield from advancing.reconcile(batch, member_id, beat.owned, is_subscription_new=is_subscription_new)
     config = config_of(batch)
     batch.context.arm(group, TimerKind.SESSION, config.session_timeout_ms, member_id)
     return ConsumerHeartbeatAnswer(

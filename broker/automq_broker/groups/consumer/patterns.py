@@ -9,6 +9,7 @@ from typing import Any
 
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.regex import compiled
+from automq_broker.kernel.steps import Steps
 from automq_broker.wire.codes import ErrorCode
 
 _ABOUT_THE_WHOLE_TEXT = re.compile(r"\\[AzCQ]|\(\?[a-zA-Z]*-")
@@ -16,6 +17,9 @@ _ABOUT_THE_WHOLE_TEXT = re.compile(r"\\[AzCQ]|\(\?[a-zA-Z]*-")
 
 Such patterns are matched name by name.
 """
+
+_NAMES_PER_STEP = 200
+_MATCH_COST = 10
 
 
 def check(pattern: str) -> None:
@@ -33,6 +37,19 @@ def matching(pattern: str, names: Iterable[str], may_see: Callable[[str], bool])
         lines = _compiled(f"(?m)^(?:{pattern})$").finditer("\n".join(names).encode())
         found = [match.group().decode() for match in lines]
     return frozenset(name for name in found if name and may_see(name))
+
+
+def matching_in_steps(pattern: str, names: Iterable[str], may_see: Callable[[str], bool]) -> Steps[frozenset[str]]:
+    """Like `matching`, for any number of names."""
+    check(pattern)
+    listed = list(names)
+    found: set[str] = set()
+    for first in range(0, len(listed), _NAMES_PER_STEP):
+        some = listed[first : first + _NAMES_PER_STEP]
+        matches = matching(pattern, some, lambda _: True)
+        found.update(filter(may_see, matches))
+        yield len(some) + _MATCH_COST * len(matches)
+    return frozenset(found)
 
 
 def _compiled(pattern: str) -> Any:

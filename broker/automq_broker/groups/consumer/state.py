@@ -118,12 +118,14 @@ class ConsumerGroup(ReconcilingGroup[UUID, Subscriber]):
     def _hold(self, member_id: str, holding: CurrentAssignment[UUID] | None) -> CurrentAssignment[UUID] | None:
         former = put(self.holdings, member_id, holding)
         if former is not None:
-            for topic_id, index in all_of(former.assigned, former.revoking):
-                if self._holders[topic_id].get(index) == member_id:
-                    del self._holders[topic_id][index]
+            for topic_id, indexes in (*former.assigned.items(), *former.revoking.items()):
+                holders = self._holders[topic_id]
+                for index in indexes:
+                    if holders.get(index) == member_id:
+                        del holders[index]
         if holding is not None:
-            for topic_id, index in all_of(holding.assigned, holding.revoking):
-                self._holders.setdefault(topic_id, {})[index] = member_id
+            for topic_id, indexes in (*holding.assigned.items(), *holding.revoking.items()):
+                self._holders.setdefault(topic_id, {}).update(dict.fromkeys(indexes, member_id))
         return former
 
     # --- queries ---
@@ -148,7 +150,9 @@ class ConsumerGroup(ReconcilingGroup[UUID, Subscriber]):
     def topics_of(self, subscriber: Subscriber) -> frozenset[str]:
         """Return the topics that a member subscribes to by name or by pattern."""
         matches = self.matches.get(subscriber.pattern) if subscriber.pattern else None
-        return subscriber.topics if matches is None else subscriber.topics | matches.topics
+        if matches is None:
+            return subscriber.topics
+        return subscriber.topics | matches.topics if subscriber.topics else matches.topics
 
     def all_topics(self) -> set[str]:
         """Return the topics that any member subscribes to."""

@@ -3,25 +3,36 @@
 Events that arrive during an append wait in the group's queue, and are then decided in one batch. So no decision depends
 on a write that may still fail, and a thousand simultaneous joins cost only a few appends. Responses are sent when the
 batch's records are durable. If the write fails, the group is rolled back and each request gets the error.
+
+A batch that takes long to decide pauses between steps. New events wait during a pause as they do during an append.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, Generic
 
 from automq_broker.groups.context import EventContext
-from automq_broker.groups.messages import Answer
+from automq_broker.groups.messages import Answer, Pause
 from automq_broker.groups.modern.base_types import ModernRecord
 from automq_broker.groups.modern.event_queue import Event
 from automq_broker.groups.modern.group import G, ModernGroup
 from automq_broker.groups.record_values import Record
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Token
+from automq_broker.kernel.steps import Steps
 from automq_broker.wire.codes import ErrorCode
 
 _WEIGHT_MAX = 200_000
 """The approximate size in bytes at which a batch takes no more events. Its records must fit one record batch."""
 _RECORD_WEIGHT = 60
+
+_COST_PER_PAUSE = 2000
+"""The work after which a batch pauses, in the estimated microseconds of `kernel.steps`.
+
+ORDER: it exceeds the cost of one event, so that no commit arrives between the two events that upgrade a classic group.
+"""
+_EVENT_COST = 100
+_WEIGHT_PER_COST = 20
 
 _REASONS = {
     ErrorCode.UNKNOWN_SERVER_ERROR: "The group's records were refused: they must fit max.message.bytes of __consumer_offsets."
@@ -30,7 +41,9 @@ _REASONS = {
 
 
 def request_event(
-    token: Token, decide: "Callable[[EventBatch[Any]], Answer]", refusal: Callable[[ClientFault], Answer]
+    token: Token,
+    decide: "Callable[[EventBatch[Any]], Answer | Steps[Answer]]",
+    refusal: Callable[[ClientFault], Answer],
 ) -> Event:
     """Return an event that replies to a client's request."""
 
@@ -79,12 +92,18 @@ class EventBatch(Generic[G]):
         """Whether further events must wait for the next batch."""
         return self._weight > _WEIGHT_MAX or self.successor is not None
 
-    def process(self, event: Event) -> None:
-        """Decide one event as part of this batch."""
-        try:
-            self._answers.append((event, event.decide(self), None))
-        except ClientFault as fault:
-            self._answers.append((event, None, fault))
+    def process_queue(self) -> Steps[None]:
+        """Decide the group's queued events, as many as fit this batch."""
+        events = self.group.inbox.events
+        while events and not self.is_over:
+            event, weight = events.popleft(), self._weight
+            self._answers.append((event, None, None))  # the batch may fail during this event's steps
+            try:
+                answer = event.decide(self)
+                self._answers[-1] = (event, (yield from answer) if isinstance(answer, Generator) else answer, None)
+            except ClientFault as fault:
+                self._answers[-1] = (event, None, fault)
+            yield _EVENT_COST + (self._weight - weight) // _WEIGHT_PER_COST
 
     def roll_back(self) -> None:
         """Undo all changes."""
@@ -118,17 +137,37 @@ def close(context: EventContext, group: ModernGroup, error: ErrorCode = ErrorCod
 
 def _work(context: EventContext, group: ModernGroup) -> None:
     inbox = group.inbox
-    while inbox.events and not inbox.is_writing and not inbox.is_closed:
+    while inbox.events and not inbox.is_busy and not inbox.is_closed:
         batch = EventBatch(context, group)
-        while inbox.events and not batch.is_over:
-            batch.process(inbox.events.popleft())
-        inbox.is_writing = True
-        if batch.records:
-            context.append(group, tuple(batch.records.values()), partial(_ended, batch))
-        else:
-            _complete(batch, context, ErrorCode.NONE)
-    if group.is_blank and group.writes.are_settled and not inbox.is_closed and not group.offsets.topic_names():
+        inbox.is_busy = True
+        _advance(batch, batch.process_queue())
+    if inbox.is_busy or inbox.is_closed:
+        return
+    if group.is_blank and group.writes.are_settled and not group.offsets.topic_names():
         context.remove(group)  # a client was refused by a group that did not exist before
+
+
+def _advance(batch: EventBatch[ModernGroup], steps: Steps[None]) -> None:
+    """Run a batch until it pauses, or until it is decided and its records are appended."""
+    spent = 0
+    for cost in steps:
+        spent += cost
+        if spent >= _COST_PER_PAUSE:
+            batch.context.effects.append(Pause(partial(_resume, batch, steps)))
+            return
+    if batch.records:
+        batch.context.append(batch.group, tuple(batch.records.values()), partial(_ended, batch))
+    else:
+        _complete(batch, batch.context, ErrorCode.NONE)
+
+
+def _resume(batch: EventBatch[ModernGroup], steps: Steps[None], context: EventContext) -> None:
+    batch.context = context
+    if batch.group.inbox.is_closed:
+        _complete(batch, context, ErrorCode.NOT_COORDINATOR)
+    else:
+        _advance(batch, steps)
+        _work(context, batch.group)
 
 
 def _ended(batch: EventBatch[ModernGroup], context: EventContext, fault: ErrorCode) -> None:
@@ -139,7 +178,7 @@ def _ended(batch: EventBatch[ModernGroup], context: EventContext, fault: ErrorCo
 def _complete(batch: EventBatch[ModernGroup], context: EventContext, fault: ErrorCode) -> None:
     """Finish the batch in flight, whose append succeeded or failed."""
     group = batch.group
-    group.inbox.is_writing = False
+    group.inbox.is_busy = False
     refusal = None if fault is ErrorCode.NONE else ClientFault(fault, _REASONS.get(fault, ""))
     if refusal is not None:
         batch.roll_back()

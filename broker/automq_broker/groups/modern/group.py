@@ -10,6 +10,7 @@ from automq_broker.groups.modern.base_types import ModernRecord
 from automq_broker.groups.modern.event_queue import EventQueue
 from automq_broker.groups.pending_writes import PendingWrites
 from automq_broker.groups.timer_context import TimerContext
+from automq_broker.groups.topic_metadata import CachedFingerprint
 
 V = TypeVar("V")
 
@@ -22,7 +23,7 @@ class ModernGroup(ABC):
     Offsets and pending writes belong to the group id, so they survive a change of type.
     """
 
-    __slots__ = ("group_id", "inbox", "offsets", "writes")
+    __slots__ = ("fingerprint", "group_id", "inbox", "offsets", "writes")
 
     protocol_type: ClassVar[str]
     """The protocol type, which is also the group type in ListGroups and the prefix of the type's group configs."""
@@ -34,11 +35,12 @@ class ModernGroup(ABC):
         self.offsets = CommittedOffsets(group_id) if offsets is None else offsets
         self.writes = PendingWrites() if writes is None else writes
         self.inbox = EventQueue()
+        self.fingerprint = CachedFingerprint()
 
     @property
     def is_idle(self) -> bool:
         """Whether the group has no members and no events in progress."""
-        return not self.size and not self.inbox.is_writing and not self.inbox.events
+        return not self.size and not self.inbox.is_busy and not self.inbox.events
 
     @property
     @abstractmethod

@@ -15,11 +15,14 @@ from uuid import UUID
 
 from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.groups.topic_metadata import Topic
+from automq_broker.kernel.steps import Steps
 
 NAME: Final = "simple"
 
 _RACK_LOAD_MAX: Final = 2
 """A rack's members take its partitions alone if that is at most this many times the mean number per member."""
+
+_PARTITION_COST: Final = 3
 
 _Place = tuple[UUID, int]
 _Holders = dict[_Place, set[str]]
@@ -37,10 +40,11 @@ _NO_RACKS: Final = Racks({}, {})
 
 def assign(
     subscriptions: Mapping[str, Sequence[Topic]], former: Mapping[str, Partitions], racks: Racks = _NO_RACKS
-) -> dict[str, Partitions]:
+) -> Steps[dict[str, Partitions]]:
     """Return every member's target assignment, given the subscriptions and the previous targets."""
     subscribers: dict[Topic, list[str]] = {}
     for member_id in sorted(subscriptions):
+        yield len(subscriptions[member_id])
         for topic in subscriptions[member_id]:
             subscribers.setdefault(topic, []).append(member_id)
     pools: dict[tuple[str, ...], list[Topic]] = {}
@@ -50,7 +54,9 @@ def assign(
     for members, topics in pools.items():
         places = [(topic.topic_id, index) for topic in topics for index in range(topic.partitions)]
         for its_members, its_places in _by_rack(members, places, racks):
-            for (topic_id, index), holders in _deal(its_members, its_places, former).items():
+            dealt = yield from _deal(its_members, its_places, former)
+            for (topic_id, index), holders in dealt.items():
+                yield len(holders)
                 for member_id in holders:
                     targets[member_id].setdefault(topic_id, set()).add(index)
     return {name: {key: frozenset(indexes) for key, indexes in target.items()} for name, target in targets.items()}
@@ -78,7 +84,7 @@ def _by_rack(
         yield sorted(member_id for rest in members_in.values() for member_id in rest), places
 
 
-def _deal(members: Sequence[str], places: Sequence[_Place], former: Mapping[str, Partitions]) -> _Holders:
+def _deal(members: Sequence[str], places: Sequence[_Place], former: Mapping[str, Partitions]) -> Steps[_Holders]:
     holders: _Holders = {place: set() for place in places}
     topic_ids = dict.fromkeys(topic_id for topic_id, _ in places)
     sharing = -(-len(members) // len(holders))
@@ -92,9 +98,11 @@ def _deal(members: Sequence[str], places: Sequence[_Place], former: Mapping[str,
         for each in kept:
             holders[each].add(member_id)
         loads.append((len(kept), member_id))
+        yield len(topic_ids) + len(had)
     heapq.heapify(loads)
     for present in holders.values():
         _fill(present, sharing, loads)
+        yield _PARTITION_COST * sharing
     return holders
 
 

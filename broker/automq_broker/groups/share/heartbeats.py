@@ -21,9 +21,9 @@ from automq_broker.groups.share.record_values import (
 )
 from automq_broker.groups.share.state import ShareGroup
 from automq_broker.groups.timer_context import TimerKind
-from automq_broker.groups.topic_metadata import fingerprint
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Token
+from automq_broker.kernel.steps import Steps, finish
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -49,7 +49,7 @@ def _refusal(fault: ClientFault) -> ShareHeartbeatAnswer:
     return ShareHeartbeatAnswer(error=ErrorCode(fault.code), message=fault.message or None)
 
 
-def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> ShareHeartbeatAnswer:
+def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> Steps[ShareHeartbeatAnswer]:
     group, context, member_id = batch.group, batch.context, beat.member_id
     config = context.configured(group, context.config.share)
     _identify(group, beat, config)
@@ -58,9 +58,9 @@ def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> ShareHeartbe
         return ShareHeartbeatAnswer(member_id=member_id, epoch=LEAVES)
     before = group.assignment(member_id)
     _update_epoch(batch, is_changed=_subscribe(batch, beat))
-    _compute_targets(batch, config)
+    yield from _compute_targets(batch, config)
     now = _take_target(batch, member_id) if before.epoch != group.target_epoch or beat.topics is not None else before
-    context.arm(group, TimerKind.SESSION, config.session_timeout_ms, member_id)
+    batch.context.arm(group, TimerKind.SESSION, config.session_timeout_ms, member_id)
     # A lost response may have held the only copy of an assignment.
     may_not_know = beat.topics is not None or beat.epoch != before.epoch or now.partitions != before.partitions
     interval_ms = config.heartbeat_interval_ms
@@ -103,26 +103,28 @@ def _update_epoch(batch: EventBatch[ShareGroup], *, is_changed: bool) -> None:
     group, topics = batch.group, batch.context.topics
     if is_changed or group.seen_topics != topics.version:
         group.seen_topics = topics.version
-        seen = fingerprint(group.all_topics(), topics, with_racks=any(each.rack_id for each in group.members.values()))
+        with_racks = any(each.rack_id for each in group.members.values())
+        seen = finish(group.fingerprint.of(group.all_topics(), topics, with_racks=with_racks))
         if is_changed or group.epoch_info is None or seen != group.epoch_info.metadata_hash:
             batch.write(EpochRecord(group.group_id, GroupEpoch(group.epoch + 1, seen)))
 
 
-def _compute_targets(batch: EventBatch[ShareGroup], config: ShareGroupConfig) -> None:
+def _compute_targets(batch: EventBatch[ShareGroup], config: ShareGroupConfig) -> Steps[None]:
     """Compute the target assignment for the current epoch, unless the last one is too recent: more members may be joining."""
     group, context = batch.group, batch.context
     is_young = group.target and group.target.wait_ms(context.now.wall_ms, config.assignment_interval_ms)
     if group.epoch == group.target_epoch or is_young:
         return
     known = {name: topic for name in group.all_topics() if (topic := context.topics.find(name)) is not None}
-    subscriptions = {
-        member_id: [known[name] for name in sorted(member.topics) if name in known]
-        for member_id, member in group.members.items()
-    }
     members = {member_id: member.rack_id for member_id, member in group.members.items() if member.rack_id}
     leaders = {topic.topic_id: context.topics.racks(name) for name, topic in known.items()} if members else {}
     racks = assignor.Racks(members, leaders)
-    for member_id, partitions in assignor.assign(subscriptions, group.targets, racks).items():
+    subscriptions = {}
+    for member_id, member in group.members.items():
+        subscriptions[member_id] = [known[name] for name in sorted(member.topics) if name in known]
+        yield len(member.topics)
+    targets = yield from assignor.assign(subscriptions, group.targets, racks)
+    for member_id, partitions in targets.items():
         if partitions != group.targets.get(member_id):
             batch.write(MemberTargetRecord(group.group_id, member_id, partitions))
     batch.write(TargetRecord(group.group_id, TargetEpoch(group.epoch, context.now.wall_ms)))

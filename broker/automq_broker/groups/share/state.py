@@ -82,7 +82,7 @@ class ShareGroup(ModernGroup):
 
     def all_topics(self) -> set[str]:
         """Return the topics that any member subscribes to."""
-        return {name for member in self.members.values() for name in member.topics}
+        return set[str]().union(*(member.topics for member in self.members.values()))
 
     def is_subscribed(self, topic: str) -> bool:
         """See ModernGroup."""

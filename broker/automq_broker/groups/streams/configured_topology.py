@@ -7,6 +7,7 @@ from automq_broker.groups.streams.messages import Status, StatusCode
 from automq_broker.groups.streams.topology import InternalTopic, Topology
 from automq_broker.groups.topic_metadata import Topics, fingerprint
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import finish
 from automq_broker.wire.codes import ErrorCode
 
 _NAMED_MAX = 3
@@ -55,7 +56,7 @@ def check(topology: Topology) -> None:
 
 def configure(topology: Topology, topics: Topics) -> ConfiguredTopology:
     """Resolve a topology that passed `check`."""
-    seen = fingerprint(topology.topics, topics)
+    seen = finish(fingerprint(topology.topics, topics))
     present = {name: topic.partitions for name in topology.topics if (topic := topics.find(name)) is not None}
     if absent := topology.sources - present.keys():
         text = f"Source topics {listed(absent)} are missing."

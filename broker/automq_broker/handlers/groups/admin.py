@@ -17,8 +17,10 @@ from typing import TYPE_CHECKING
 from automq_broker.groups.messages import DescribedGroup as GroupView
 from automq_broker.groups.share.describe import on_describe as describe_share_group
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, authorized_operations, group_named
+from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
 from automq_broker.handlers.share import offsets as share_offsets
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.wire.apis.k15_describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
@@ -34,15 +36,19 @@ if TYPE_CHECKING:
     from automq_broker.handlers.context import RequestContext
 
 _NOT_FOUND_FROM = 6
+_ROW_COST = 8
+_DELETION_COST = 100
 
 
-def describe_groups(request: DescribeGroupsRequest, context: "RequestContext") -> DescribeGroupsResponse:
+def describe_groups(request: DescribeGroupsRequest, context: "RequestContext") -> Steps[DescribeGroupsResponse]:
     """Return each group's state, members, subscriptions and assignments, in request order."""
-    rows = [_described(group_id, context) for group_id in request.groups]
-    if request.include_authorized_operations:
-        for row in rows:
-            if row.error_code == ErrorCode.NONE:
-                row.authorized_operations = authorized_operations(group_named(row.group_id), context)
+    rows = []
+    for group_id in request.groups:
+        row = _described(group_id, context)
+        if request.include_authorized_operations and row.error_code == ErrorCode.NONE:
+            row.authorized_operations = authorized_operations(group_named(group_id), context)
+        rows.append(row)
+        yield GROUP_COST + _ROW_COST * len(row.members)
     return DescribeGroupsResponse(groups=rows)
 
 
@@ -82,52 +88,53 @@ def _row(view: GroupView) -> DescribedGroup:
     )
 
 
-def list_groups(request: ListGroupsRequest, context: "RequestContext") -> ListGroupsResponse:
+def list_groups(request: ListGroupsRequest, context: "RequestContext") -> Steps[ListGroupsResponse]:
     """List the groups that this broker coordinates, that match the filters and that the client may describe."""
     states = {state.strip().lower() for state in request.states_filter}
     types = {kind.lower() for kind in request.types_filter}
+    sees_all = context.would_allow(Operation.DESCRIBE, THE_CLUSTER)
+
+    def row(view: GroupView) -> ListedGroup | None:
+        if (states and view.state.lower() not in states) or (types and view.group_type not in types):
+            return None
+        # A group whose record was rejected stays in memory until it expires. Its over-long name would make the response
+        # fail for all clients.
+        if not fits_string(view.group_id) or not fits_string(view.protocol_type):
+            return None
+        if not sees_all and not context.would_allow(Operation.DESCRIBE, group_named(view.group_id)):
+            return None
+        return ListedGroup(
+            group_id=view.group_id, protocol_type=view.protocol_type, group_state=view.state, group_type=view.group_type
+        )
+
     try:
-        views = context.services.groups.listed()
+        rows = yield from mapped(row, context.services.groups.listed(), _ROW_COST)
     except ClientFault as fault:
         return ListGroupsResponse(error_code=fault.code)
-    # A group whose record was rejected stays in memory until it expires. Its over-long name would make the response
-    # fail for all clients.
-    views = [view for view in views if fits_string(view.group_id) and fits_string(view.protocol_type)]
-    if not context.would_allow(Operation.DESCRIBE, THE_CLUSTER):
-        views = [view for view in views if context.would_allow(Operation.DESCRIBE, group_named(view.group_id))]
-    return ListGroupsResponse(
-        groups=[
-            ListedGroup(
-                group_id=view.group_id,
-                protocol_type=view.protocol_type,
-                group_state=view.state,
-                group_type=view.group_type,
-            )
-            for view in views
-            if (not states or view.state.lower() in states) and (not types or view.group_type in types)
-        ]
+    return ListGroupsResponse(groups=list(filter(None, rows)))
+
+
+def delete_groups(
+    request: DeleteGroupsRequest, context: "RequestContext"
+) -> Steps[DeleteGroupsResponse | Awaitable[DeleteGroupsResponse]]:
+    """Delete each group independently, in request order, and respond when all deletions are durable."""
+
+    def row(group_id: str, code: int) -> Steps[DeletableGroupResult]:
+        if code == ErrorCode.NONE:
+            context.log_change("group deleted", group=group_id)
+        yield _ROW_COST
+        return DeletableGroupResult(group_id=group_id, error_code=code)
+
+    return respond_per_group(
+        dict.fromkeys(request.groups_names),
+        lambda group_id: _delete(group_id, context),
+        row,
+        lambda rows: DeleteGroupsResponse(results=rows),
     )
 
 
-def delete_groups(request: DeleteGroupsRequest, context: "RequestContext") -> "Awaitable[DeleteGroupsResponse]":
-    """Delete each group independently, in request order, and respond when all deletions are durable."""
-    asked = [(group_id, _delete(group_id, context)) for group_id in dict.fromkeys(request.groups_names)]
-    return _deleted(asked, context)
-
-
-async def _deleted(
-    asked: "list[tuple[str, int | asyncio.Future[int]]]", context: "RequestContext"
-) -> DeleteGroupsResponse:
-    results = []
-    for group_id, row in asked:
-        code = await row if isinstance(row, asyncio.Future) else row
-        if code == ErrorCode.NONE:
-            context.log_change("group deleted", group=group_id)
-        results.append(DeletableGroupResult(group_id=group_id, error_code=code))
-    return DeleteGroupsResponse(results=results)
-
-
-def _delete(group_id: str, context: "RequestContext") -> "int | asyncio.Future[int]":
+def _delete(group_id: str, context: "RequestContext") -> Steps[int | asyncio.Future[int]]:
+    yield _DELETION_COST
     if not context.allows(Operation.DELETE, group_named(group_id)):
         return ErrorCode.GROUP_AUTHORIZATION_FAILED
     groups = context.services.groups

@@ -14,8 +14,7 @@ The group state machine checks everything else. A response waits until the state
 """
 
 import asyncio
-from collections.abc import Awaitable
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Iterable
 
 from automq_broker.groups.consumer.messages import (
     ConsumerGroupView,
@@ -26,16 +25,17 @@ from automq_broker.groups.consumer.messages import (
 from automq_broker.groups.modern.base_types import JOINS, LEAVES_TEMPORARILY
 from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.handlers.authorization import Operation, authorized_operations, group_named, topic_named
-from automq_broker.handlers.context import has_group_type
+from automq_broker.handlers.context import RequestContext, has_group_type
+from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, collected
 from automq_broker.metadata.features import GROUP_VERSION
 from automq_broker.wire.apis import k68_consumer_group_heartbeat as k68
 from automq_broker.wire.apis import k69_consumer_group_describe as k69
 from automq_broker.wire.codes import ErrorCode
 
-if TYPE_CHECKING:
-    from automq_broker.handlers.context import RequestContext
-
+_TOPIC_COST = 4
+_MEMBER_COST = 10
 _CLIENT_MEMBER_IDS_FROM = 1
 _CLASSIC, _CONSUMER = 0, 1
 """The member types that ConsumerGroupDescribe reports."""
@@ -45,25 +45,33 @@ _CLASSIC, _CONSUMER = 0, 1
 
 
 def heartbeat(
-    request: k68.ConsumerGroupHeartbeatRequest, context: "RequestContext"
-) -> "k68.ConsumerGroupHeartbeatResponse | asyncio.Future[k68.ConsumerGroupHeartbeatResponse]":
+    request: k68.ConsumerGroupHeartbeatRequest, context: RequestContext
+) -> Steps[k68.ConsumerGroupHeartbeatResponse | asyncio.Future[k68.ConsumerGroupHeartbeatResponse]]:
     """Join the group, continue the membership, or leave."""
     groups = context.services.groups
     try:
-        _check_rights(request, context)
+        yield from _check_rights(request, context)
         _check(request, context.api_version)
         return groups.beat(_heartbeat(request, context, request.member_id or groups.make_id()), _heartbeat_response)
     except ClientFault as fault:
         return k68.ConsumerGroupHeartbeatResponse(error_code=fault.code, error_message=fault.message or None)
 
 
-def _check_rights(request: k68.ConsumerGroupHeartbeatRequest, context: "RequestContext") -> None:
+def _check_rights(request: k68.ConsumerGroupHeartbeatRequest, context: RequestContext) -> Steps[None]:
     if not has_group_type(context, GROUP_VERSION):
         raise ClientFault(ErrorCode.UNSUPPORTED_VERSION)
     if not context.allows(Operation.READ, group_named(request.group_id)):
         raise ClientFault(ErrorCode.GROUP_AUTHORIZATION_FAILED)
-    if not all(context.allows(Operation.DESCRIBE, topic_named(each)) for each in request.subscribed_topic_names or ()):
+    if not (yield from _may_describe_all(request.subscribed_topic_names or (), context)):
         raise ClientFault(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+
+
+def _may_describe_all(topics: Iterable[str], context: RequestContext) -> Steps[bool]:
+    for name in topics:
+        if not context.allows(Operation.DESCRIBE, topic_named(name)):
+            return False
+        yield _TOPIC_COST
+    return True
 
 
 def _check(request: k68.ConsumerGroupHeartbeatRequest, version: int) -> None:
@@ -89,7 +97,7 @@ def _check(request: k68.ConsumerGroupHeartbeatRequest, version: int) -> None:
 
 
 def _heartbeat(
-    request: k68.ConsumerGroupHeartbeatRequest, context: "RequestContext", member_id: str
+    request: k68.ConsumerGroupHeartbeatRequest, context: RequestContext, member_id: str
 ) -> ConsumerHeartbeat:
     names, rows = request.subscribed_topic_names, request.topic_partitions
     return ConsumerHeartbeat(
@@ -133,45 +141,48 @@ def _heartbeat_response(answer: ConsumerHeartbeatAnswer) -> k68.ConsumerGroupHea
 
 
 def describe(
-    request: k69.ConsumerGroupDescribeRequest, context: "RequestContext"
-) -> "Awaitable[k69.ConsumerGroupDescribeResponse]":
+    request: k69.ConsumerGroupDescribeRequest, context: RequestContext
+) -> Steps[k69.ConsumerGroupDescribeResponse | Awaitable[k69.ConsumerGroupDescribeResponse]]:
     """Return each group's epochs and members, with current and target assignments, in request order."""
-    return _described([_describe(group_id, context) for group_id in request.group_ids], request, context)
+
+    def row(group_id: str, view: ConsumerGroupView) -> Steps[k69.DescribedGroup]:
+        group = yield from _group(group_id, view, context)
+        if request.include_authorized_operations and group.error_code == ErrorCode.NONE:
+            group.authorized_operations = authorized_operations(group_named(group_id), context)
+        return group
+
+    return respond_per_group(
+        request.group_ids,
+        lambda group_id: _ask(group_id, context),
+        row,
+        lambda rows: k69.ConsumerGroupDescribeResponse(groups=rows),
+    )
 
 
-async def _described(
-    rows: "list[k69.DescribedGroup | asyncio.Future[k69.DescribedGroup]]",
-    request: k69.ConsumerGroupDescribeRequest,
-    context: "RequestContext",
-) -> k69.ConsumerGroupDescribeResponse:
-    groups = [await row if isinstance(row, asyncio.Future) else row for row in rows]
-    for group in groups if request.include_authorized_operations else ():
-        if group.error_code == ErrorCode.NONE:
-            group.authorized_operations = authorized_operations(group_named(group.group_id), context)
-    return k69.ConsumerGroupDescribeResponse(groups=groups)
-
-
-def _describe(group_id: str, context: "RequestContext") -> "k69.DescribedGroup | asyncio.Future[k69.DescribedGroup]":
+def _ask(group_id: str, context: RequestContext) -> Steps[ConsumerGroupView | asyncio.Future[ConsumerGroupView]]:
+    yield GROUP_COST
     if not has_group_type(context, GROUP_VERSION):
-        return k69.DescribedGroup(group_id=group_id, error_code=ErrorCode.UNSUPPORTED_VERSION)
+        return ConsumerGroupView(error=ErrorCode.UNSUPPORTED_VERSION)
     if not context.allows(Operation.DESCRIBE, group_named(group_id)):
-        return k69.DescribedGroup(group_id=group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        return ConsumerGroupView(error=ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
-        return k69.DescribedGroup(group_id=group_id, error_code=ErrorCode.INVALID_GROUP_ID)
+        return ConsumerGroupView(error=ErrorCode.INVALID_GROUP_ID)
     try:
-        return context.services.groups.describe_consumers(group_id, lambda view: _group(group_id, view, context))
+        return context.services.groups.describe_consumers(group_id, lambda view: view)
     except ClientFault as fault:
-        return k69.DescribedGroup(group_id=group_id, error_code=fault.code, error_message=fault.message or None)
+        return ConsumerGroupView(error=ErrorCode(fault.code), message=fault.message or None)
 
 
-def _group(group_id: str, view: ConsumerGroupView, context: "RequestContext") -> k69.DescribedGroup:
+def _group(group_id: str, view: ConsumerGroupView, context: RequestContext) -> Steps[k69.DescribedGroup]:
     if view.error is not ErrorCode.NONE:
         return k69.DescribedGroup(group_id=group_id, error_code=view.error, error_message=view.message)
-    members = [_member(member, context) for member in view.members]
-    seen = {name for member in members for name in member.subscribed_topic_names}
-    assignments = (each for member in members for each in (member.assignment, member.target_assignment))
-    seen |= {row.topic_name for each in assignments for row in each.topic_partitions}
-    if not all(context.allows(Operation.DESCRIBE, topic_named(name)) for name in seen):
+    members = yield from collected(_member(member, context) for member in view.members)
+    seen: set[str] = set()
+    for member in members:
+        rows = member.assignment.topic_partitions + member.target_assignment.topic_partitions
+        seen.update(member.subscribed_topic_names, [row.topic_name for row in rows])
+        yield (len(member.subscribed_topic_names) + len(rows)) // 10
+    if not (yield from _may_describe_all(seen, context)):
         text = "The group has described topic(s) that the client is not authorized to describe."
         return k69.DescribedGroup(
             group_id=group_id, error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, error_message=text
@@ -186,7 +197,8 @@ def _group(group_id: str, view: ConsumerGroupView, context: "RequestContext") ->
     )
 
 
-def _member(member: ConsumerMemberView, context: "RequestContext") -> k69.Member:
+def _member(member: ConsumerMemberView, context: RequestContext) -> Steps[k69.Member]:
+    yield _MEMBER_COST
     return k69.Member(
         member_id=member.member_id,
         instance_id=member.instance_id,
@@ -196,17 +208,17 @@ def _member(member: ConsumerMemberView, context: "RequestContext") -> k69.Member
         client_host=member.client_host,
         subscribed_topic_names=list(member.topics),
         subscribed_topic_regex=member.pattern,
-        assignment=_assignment(member.assigned, context),
-        target_assignment=_assignment(member.target, context),
+        assignment=(yield from _assignment(member.assigned, context)),
+        target_assignment=(yield from _assignment(member.target, context)),
         member_type=_CLASSIC if member.is_classic else _CONSUMER,
     )
 
 
-def _assignment(partitions: Partitions, context: "RequestContext") -> k69.Assignment:
-    state = context.services.metadata.state
+def _assignment(partitions: Partitions, context: RequestContext) -> Steps[k69.Assignment]:
     rows = []
     for topic_id, indexes in partitions.items():
-        topic = state.topic_by_id(topic_id)
+        yield _TOPIC_COST
+        topic = context.services.metadata.state.topics_by_id.get(topic_id)
         if topic is not None:
             rows.append(k69.TopicPartitions(topic_id=topic_id, topic_name=topic.name, partitions=sorted(indexes)))
     return k69.Assignment(topic_partitions=rows)

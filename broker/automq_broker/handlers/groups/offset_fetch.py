@@ -17,13 +17,16 @@ available.
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from automq_broker.groups import messages
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
-from automq_broker.groups.record_values import NO_TOPIC_ID, CommittedOffset
+from automq_broker.groups.record_values import NO_TOPIC_ID
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
+from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
+from automq_broker.handlers.groups.offset_rows import TOPIC_IDS_FROM, OffsetRowEncoder
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.source import LINK_CLIENT_ID
 from automq_broker.wire.apis.k09_offset_fetch import (
     OffsetFetchRequest,
@@ -31,80 +34,76 @@ from automq_broker.wire.apis.k09_offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
-    OffsetFetchResponsePartition,
-    OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic,
-    OffsetFetchResponseTopics,
 )
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.schema import EncodedRows
 
 if TYPE_CHECKING:
     from automq_broker.handlers.context import RequestContext
 
 _MANY_GROUPS_FROM = 8
-_TOPIC_IDS_FROM = 10
 _TOP_LEVEL_ERROR_FROM = 2
 _COORDINATOR_ERRORS = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
 )
-_NOTHING = CommittedOffset(-1)
-"""The value that is returned for a partition without a committed offset."""
+_TOPIC_COST = 3
+_TOPICS_PER_STEP = 32
 
-_Waited: TypeAlias = "OffsetFetchResponseGroup | asyncio.Future[OffsetFetchResponseGroup]"
+
+class _Refusal(messages.FetchAnswer):
+    """The error of a request that did not reach the coordinator. Its topics are neither authorized nor looked up."""
 
 
 def offset_fetch(
     request: OffsetFetchRequest, context: "RequestContext"
-) -> "OffsetFetchResponse | Awaitable[OffsetFetchResponse]":
+) -> Steps[OffsetFetchResponse | Awaitable[OffsetFetchResponse]]:
     """Return the committed offsets. The response waits only for earlier commits that are not durable yet."""
-    groups = request.groups if context.api_version >= _MANY_GROUPS_FROM else [_as_group(request)]
-    waited = [_group(group, request.require_stable, context) for group in groups]
-    ready = [group for group in waited if not isinstance(group, asyncio.Future)]
-    if len(ready) == len(waited):
-        return _response(request, ready, context.api_version)
-    return _later(request, waited, context.api_version)
+    is_batch = context.api_version >= _MANY_GROUPS_FROM
+    topics: Any = request.topics  # they lack only the topic id, which these versions do not read
+
+    def row(asked: OffsetFetchRequestGroup, answer: messages.FetchAnswer) -> Steps[OffsetFetchResponseGroup]:
+        return _group(asked, answer, context)
+
+    def respond(groups: list[OffsetFetchResponseGroup]) -> OffsetFetchResponse:
+        if is_batch:
+            return OffsetFetchResponse(groups=groups)
+        return OffsetFetchResponse(topics=EncodedRows(groups[0].topics), error_code=groups[0].error_code)
+
+    return respond_per_group(
+        request.groups if is_batch else [OffsetFetchRequestGroup(group_id=request.group_id, topics=topics)],
+        lambda asked: _ask(asked, request.require_stable, context),
+        row,
+        respond,
+    )
 
 
-async def _later(request: OffsetFetchRequest, waited: list[_Waited], version: int) -> OffsetFetchResponse:
-    groups = [await group if isinstance(group, asyncio.Future) else group for group in waited]
-    return _response(request, groups, version)
-
-
-def _as_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup:
-    asked = OffsetFetchRequestGroup(group_id=request.group_id, topics=None)
-    if request.topics is not None:
-        asked.topics = [
-            OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics
-        ]
-    return asked
-
-
-def _response(request: OffsetFetchRequest, groups: list[OffsetFetchResponseGroup], version: int) -> OffsetFetchResponse:
-    if version >= _MANY_GROUPS_FROM:
-        return OffsetFetchResponse(groups=groups)
-    return _single(request, groups[0], version)
-
-
-def _group(asked: OffsetFetchRequestGroup, is_stable_wanted: bool, context: "RequestContext") -> _Waited:
-    """Fetch one group's offsets in the format of v8 and later, with the topics in request order."""
+def _ask(
+    asked: OffsetFetchRequestGroup, is_stable_wanted: bool, context: "RequestContext"
+) -> Steps[messages.FetchAnswer | asyncio.Future[messages.FetchAnswer]]:
+    """Ask the coordinator for a copy of a group's offsets, so that all of its rows show the same moment."""
+    yield GROUP_COST
     if not context.allows(Operation.DESCRIBE, group_named(asked.group_id)):
-        return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)
-    names, error_rows = _named(asked, context)
-
-    def respond(answer: messages.FetchAnswer) -> OffsetFetchResponseGroup:
-        seen = [each for each in answer.topics if context.would_allow(Operation.DESCRIBE, topic_named(each.name))]
-        rows = [row for topic in seen if (row := _topic(topic, answer.unstable, context)) is not None]
-        return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=answer.error, topics=rows + error_rows)
-
+        return _Refusal(ErrorCode.GROUP_AUTHORIZATION_FAILED)
+    names = None
+    if asked.topics is not None and context.api_version >= TOPIC_IDS_FROM:
+        yield from mapped(lambda topic: _fill_in_name(topic, context), asked.topics, _TOPIC_COST)
+    if asked.topics is not None:
+        names = frozenset([topic.name for topic in asked.topics])
     request = messages.FetchRequest(asked.group_id, names, is_stable_wanted, asked.member_id, asked.member_epoch)
     try:
         if names is not None and context.client_id != LINK_CLIENT_ID:
             context.services.groups.admit(asked.group_id, is_join=False)
-        return context.services.groups.fetch(request, respond)
+        return context.services.groups.fetch(request, lambda answer: answer)
     except ClientFault as fault:
-        return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=_refusal(fault, asked.group_id, context))
+        return _Refusal(ErrorCode(_refusal(fault, asked.group_id, context)))
+
+
+def _fill_in_name(topic: OffsetFetchRequestTopics, context: "RequestContext") -> None:
+    """Set the name of a topic that is requested by id. The name of an unknown topic is empty."""
+    known = context.services.metadata.state.topics_by_id.get(topic.topic_id)
+    topic.name = "" if known is None else known.name
 
 
 def _refusal(fault: ClientFault, group_id: str, context: "RequestContext") -> int:
@@ -121,103 +120,87 @@ def _refusal(fault: ClientFault, group_id: str, context: "RequestContext") -> in
     return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_next else fault.code
 
 
-def _named(
-    asked: OffsetFetchRequestGroup, context: "RequestContext"
-) -> tuple[tuple[messages.TopicToFetch, ...] | None, list[OffsetFetchResponseTopics]]:
-    """Return the topics to fetch from the group, and the error rows for unauthorized topics and unknown topic ids."""
-    if asked.topics is None:
-        return None, []
-    state = context.services.metadata.state
-    names: list[messages.TopicToFetch] = []
-    error_rows: list[OffsetFetchResponseTopics] = []
-    for topic in asked.topics:
-        is_by_id = context.api_version >= _TOPIC_IDS_FROM
-        known = state.topic_by_id(topic.topic_id) if is_by_id else state.topic(topic.name)
-        partitions = tuple(topic.partition_indexes)
-        name = topic.name if known is None else known.name
-        if (known is not None or not is_by_id) and not context.allows(Operation.DESCRIBE, topic_named(name)):
-            error_rows.append(_error_row(topic, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
-        elif known is not None:
-            names.append(messages.TopicToFetch(known.name, partitions, known.topic_id))
-        elif is_by_id:
-            error_rows.append(_error_row(topic, ErrorCode.UNKNOWN_TOPIC_ID))
-        else:
-            names.append(messages.TopicToFetch(topic.name, partitions))
-    return tuple(names), error_rows
+def _group(
+    asked: OffsetFetchRequestGroup, answer: messages.FetchAnswer, context: "RequestContext"
+) -> Steps[OffsetFetchResponseGroup]:
+    code = answer.error
+    encoder, rows = OffsetRowEncoder(context.api_version), EncodedRows()
+    if _is_repeated_in_partitions(code, context.api_version):
+        for topic in asked.topics or ():
+            partitions = yield from encoder.without_offsets(topic.partition_indexes, code)
+            rows.append(encoder.topic(topic.name, NO_TOPIC_ID) + partitions)
+    elif asked.topics is None:
+        rows += yield from _all_topics(answer, encoder, context)
+    elif not isinstance(answer, _Refusal):
+        rows += yield from _named_topics(asked.topics, answer, encoder, context)
+    return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=code, topics=rows)
 
 
-def _error_row(topic: OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics:
-    rows = [_partition(index, _NOTHING, code) for index in topic.partition_indexes]
-    return OffsetFetchResponseTopics(name=topic.name, topic_id=topic.topic_id, partitions=rows)
-
-
-def _topic(
-    topic: messages.FetchedTopic, unstable: frozenset[tuple[str, int]], context: "RequestContext"
-) -> OffsetFetchResponseTopics | None:
-    """Build a topic's response row.
-
-    Returns None if the version uses topic ids and the topic no longer exists, or if all offsets belong to a deleted
-    topic of the same name.
-    """
-    known = context.services.metadata.state.topic(topic.name)
-    topic_id = NO_TOPIC_ID if known is None else known.topic_id
-    if context.api_version >= _TOPIC_IDS_FROM and topic_id == NO_TOPIC_ID:
-        return None
-    rows = [
-        _partition(index, _NOTHING, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-        if (topic.name, index) in unstable
-        else _partition(index, value or _NOTHING, ErrorCode.NONE)
-        for index, value in topic.partitions
-        if value is None or value.is_of(topic_id)
-    ]
-    if topic.partitions and not rows:
-        return None
-    return OffsetFetchResponseTopics(name=topic.name, topic_id=topic_id, partitions=rows)
-
-
-def _partition(index: int, value: CommittedOffset, error: ErrorCode) -> OffsetFetchResponsePartitions:
-    return OffsetFetchResponsePartitions(
-        partition_index=index,
-        committed_offset=value.offset,
-        committed_leader_epoch=value.leader_epoch,
-        metadata=value.metadata,
-        error_code=error,
-    )
-
-
-def _single(request: OffsetFetchRequest, group: OffsetFetchResponseGroup, version: int) -> OffsetFetchResponse:
-    """Convert a group's result to the format of v1-7.
+def _is_repeated_in_partitions(code: int, version: int) -> bool:
+    """Whether every requested partition gets a row with the group's error.
 
     Version 1 has error fields only in the partitions. aiokafka reads only those fields in later versions too: without
     partition rows, it mistakes a coordinator move for "nothing committed".
     """
-    has_top_level = version >= _TOP_LEVEL_ERROR_FROM
-    if group.error_code in _COORDINATOR_ERRORS or (group.error_code and not has_top_level):
-        topics = [
-            OffsetFetchResponseTopic(
-                name=topic.name,
-                partitions=[
-                    OffsetFetchResponsePartition(
-                        partition_index=index, committed_offset=-1, metadata="", error_code=group.error_code
-                    )
-                    for index in topic.partition_indexes
-                ],
-            )
-            for topic in request.topics or []
-        ]
-        return OffsetFetchResponse(topics=topics, error_code=group.error_code if has_top_level else ErrorCode.NONE)
-    topics = [
-        OffsetFetchResponseTopic(name=topic.name, partitions=[_old_partition(row) for row in topic.partitions])
-        for topic in group.topics
-    ]
-    return OffsetFetchResponse(topics=topics, error_code=group.error_code)
+    if version < _TOP_LEVEL_ERROR_FROM:
+        return code != ErrorCode.NONE
+    return version < _MANY_GROUPS_FROM and code in _COORDINATOR_ERRORS
 
 
-def _old_partition(row: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition:
-    return OffsetFetchResponsePartition(
-        partition_index=row.partition_index,
-        committed_offset=row.committed_offset,
-        committed_leader_epoch=row.committed_leader_epoch,
-        metadata=row.metadata,
-        error_code=row.error_code,
-    )
+def _named_topics(
+    topics: list[OffsetFetchRequestTopics],
+    answer: messages.FetchAnswer,
+    encoder: OffsetRowEncoder,
+    context: "RequestContext",
+) -> Steps[list[bytes]]:
+    """Return the rows in request order, with those of unauthorized topics and unknown topic ids last."""
+    is_by_id, unstable = context.api_version >= TOPIC_IDS_FROM, _unstable_by_topic(answer)
+    rows, error_rows = [], []
+    empty: dict[tuple[int, ...], bytes] = {}
+    for number, topic in enumerate(topics):
+        name, indexes = topic.name, tuple(topic.partition_indexes)
+        head = encoder.topic(name, topic.topic_id if is_by_id else NO_TOPIC_ID)
+        if is_by_id and not name:
+            error_rows.append(head + (yield from encoder.without_offsets(indexes, ErrorCode.UNKNOWN_TOPIC_ID)))
+        elif not context.allows(Operation.DESCRIBE, topic_named(name)):
+            code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            error_rows.append(head + (yield from encoder.without_offsets(indexes, code)))
+        elif name in answer.offsets or name in unstable:
+            topic_id = topic.topic_id if is_by_id else context.services.metadata.state.topic_ids.get(name, NO_TOPIC_ID)
+            offsets = answer.offsets.get(name, {})
+            rows.append(head + (yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))))
+        else:
+            if indexes not in empty:
+                empty[indexes] = yield from encoder.without_offsets(indexes, ErrorCode.NONE)
+            rows.append(head + empty[indexes])
+        if not (number + 1) % _TOPICS_PER_STEP:
+            yield _TOPICS_PER_STEP * _TOPIC_COST
+    return error_rows if answer.error else rows + error_rows
+
+
+def _all_topics(
+    answer: messages.FetchAnswer, encoder: OffsetRowEncoder, context: "RequestContext"
+) -> Steps[list[bytes]]:
+    """Return the rows of the topics that the client may describe.
+
+    A topic is omitted if the version uses topic ids and the topic no longer exists, or if all offsets belong to a
+    deleted topic of the same name.
+    """
+    rows, unstable = [], _unstable_by_topic(answer)
+    for name, offsets in answer.offsets.items():
+        yield _TOPIC_COST + len(offsets)
+        topic_id = context.services.metadata.state.topic_ids.get(name, NO_TOPIC_ID)
+        if context.api_version >= TOPIC_IDS_FROM and topic_id == NO_TOPIC_ID:
+            continue
+        indexes = [index for index, value in offsets.items() if value.is_of(topic_id)]
+        if indexes and context.would_allow(Operation.DESCRIBE, topic_named(name)):
+            partitions = yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))
+            rows.append(encoder.topic(name, topic_id) + partitions)
+    return rows
+
+
+def _unstable_by_topic(answer: messages.FetchAnswer) -> dict[str, set[int]]:
+    unstable: dict[str, set[int]] = {}
+    for name, index in answer.unstable:
+        unstable.setdefault(name, set()).add(index)
+    return unstable

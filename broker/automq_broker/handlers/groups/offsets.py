@@ -16,15 +16,15 @@ Differences from Kafka: a member's offset is stored without its leader epoch if 
 """
 
 import asyncio
-import uuid
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from automq_broker.groups import messages as values
 from automq_broker.groups.messages import OffsetToCommit
-from automq_broker.groups.record_values import NO_TOPIC_ID
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
 from automq_broker.handlers.groups.committed_epochs import with_known_epochs
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, collected
 from automq_broker.wire.apis.k08_offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
@@ -34,6 +34,7 @@ from automq_broker.wire.apis.k08_offset_commit import (
 )
 from automq_broker.wire.apis.k47_offset_delete import (
     OffsetDeleteRequest,
+    OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
@@ -45,40 +46,47 @@ if TYPE_CHECKING:
 
 _TOPIC_IDS_FROM = 10
 _MISSING_GROUP_FROM = 9
+_TOPIC_COST = 8
+_PARTITION_COST = 4
 
 
 def offset_commit(
     request: OffsetCommitRequest, context: "RequestContext"
-) -> "OffsetCommitResponse | asyncio.Future[OffsetCommitResponse]":
+) -> Steps[OffsetCommitResponse | asyncio.Future[OffsetCommitResponse]]:
     """Commit offsets. The response waits until they are durable."""
     if not context.allows(Operation.READ, group_named(request.group_id)):
-        return _refused(request)
+        return (yield from _refused(request))
     rows: list[OffsetCommitResponseTopic] = []
-    accepted: list[OffsetToCommit] = []
+    accepted: list[tuple[OffsetToCommit, ...]] = []
     places: list[OffsetCommitResponsePartition] = []
     for topic in request.topics:
         if not topic.partitions:
             continue
         row = OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id)
         rows.append(row)
-        _validate_topic(topic, row, accepted, places, context)
+        if offsets := _validate_topic(topic, row, places, context):
+            accepted.append(with_known_epochs(offsets, request.generation_id_or_member_epoch, context))
+        yield _TOPIC_COST + _PARTITION_COST * len(topic.partitions)
     response = OffsetCommitResponse(topics=rows)
     if not accepted:
         return response
 
     def respond(answer: values.CommitAnswer) -> OffsetCommitResponse:
-        for asked, place in zip(accepted, places, strict=True):
+        for asked, place in zip(chain.from_iterable(accepted), places, strict=True):
             is_too_large = (asked.topic, asked.partition) in answer.too_large
             place.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE if is_too_large else answer.error
         return response
 
+    # ORDER: a topic that was deleted since its step has lost its offsets, and this commit must not restore them.
+    existing = context.services.metadata.state.topics_by_id
+    offsets = tuple(chain.from_iterable(each for each in accepted if each[0].topic_id in existing))
     try:
-        return context.services.groups.commit(_commit(request, tuple(accepted), context), respond)
+        return context.services.groups.commit(_commit(request, offsets, context), respond)
     except ClientFault as fault:
         return respond(values.CommitAnswer(ErrorCode(fault.code)))
 
 
-def _refused(request: OffsetCommitRequest) -> OffsetCommitResponse:
+def _refused(request: OffsetCommitRequest) -> Steps[OffsetCommitResponse]:
     code = ErrorCode.GROUP_AUTHORIZATION_FAILED
     rows = []
     for topic in request.topics:
@@ -87,17 +95,18 @@ def _refused(request: OffsetCommitRequest) -> OffsetCommitResponse:
             for each in topic.partitions
         ]
         rows.append(OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=places))
+        yield _PARTITION_COST * len(places)
     return OffsetCommitResponse(topics=rows)
 
 
 def _validate_topic(
     topic: OffsetCommitRequestTopic,
     row: OffsetCommitResponseTopic,
-    accepted: list[OffsetToCommit],
     places: list[OffsetCommitResponsePartition],
     context: "RequestContext",
-) -> None:
-    """Fill a topic's `row`. Add each valid partition to `accepted`, and its still undecided response row to `places`."""
+) -> tuple[OffsetToCommit, ...]:
+    """Fill a topic's `row` and return its valid offsets. Their still undecided response rows are added to `places`."""
+    accepted = []
     state = context.services.metadata.state
     is_by_id = context.api_version >= _TOPIC_IDS_FROM
     known = state.topic_by_id(topic.topic_id) if is_by_id else state.topic(topic.name)
@@ -121,6 +130,7 @@ def _validate_topic(
                 known.topic_id,
             )
         )
+    return tuple(accepted)
 
 
 def _commit(
@@ -128,7 +138,7 @@ def _commit(
 ) -> values.CommitRequest:
     return values.CommitRequest(
         group_id=request.group_id,
-        offsets=with_known_epochs(offsets, request.generation_id_or_member_epoch, context),
+        offsets=offsets,
         member_id=request.member_id,
         instance_id=request.group_instance_id,
         generation=request.generation_id_or_member_epoch,
@@ -139,51 +149,43 @@ def _commit(
 
 def offset_delete(
     request: OffsetDeleteRequest, context: "RequestContext"
-) -> "OffsetDeleteResponse | asyncio.Future[OffsetDeleteResponse]":
+) -> Steps[OffsetDeleteResponse | asyncio.Future[OffsetDeleteResponse]]:
     """Delete offsets, and respond when that is durable. After a group-level error the response has only the error code."""
     if not context.allows(Operation.DELETE, group_named(request.group_id)):
         return OffsetDeleteResponse(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not request.group_id:
         return OffsetDeleteResponse(error_code=ErrorCode.INVALID_GROUP_ID)
-    allowed = {each.name for each in request.topics if context.allows(Operation.READ, topic_named(each.name))}
-    asked = [(topic.name, row.partition_index) for topic in request.topics for row in topic.partitions]
-    known = {pair for pair in asked if pair[0] in allowed and _topic_id(*pair, context) != NO_TOPIC_ID}
+    rows = yield from collected(_validate_deletion(topic, context) for topic in request.topics)
+    valid = [(topic.name, row) for topic in rows for row in topic.partitions if not row.error_code]
 
     def respond(answer: values.OffsetDeleteAnswer) -> OffsetDeleteResponse:
         if answer.error is not ErrorCode.NONE:
             return OffsetDeleteResponse(error_code=answer.error)
-        topics = []
-        for topic in request.topics:
-            row = OffsetDeleteResponseTopic(name=topic.name)
-            missing = _UNKNOWN if topic.name in allowed else ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            for partition in topic.partitions:
-                pair = (topic.name, partition.partition_index)
-                row.partitions.append(
-                    OffsetDeleteResponsePartition(
-                        partition_index=partition.partition_index,
-                        error_code=_deleted(topic.name, answer) if pair in known else missing,
-                    )
-                )
-            topics.append(row)
-        if deleted := sorted({name for name, _ in known if name not in answer.subscribed}):
+        for name, row in valid:
+            if name in answer.subscribed:
+                row.error_code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+        if deleted := sorted({name for name, _ in valid} - answer.subscribed):
             context.log_change("group offsets deleted", group=request.group_id, topics=deleted)
-        return OffsetDeleteResponse(topics=topics)
+        return OffsetDeleteResponse(topics=rows)
 
-    order = tuple(pair for pair in asked if pair in known)
+    asked = values.OffsetDeleteRequest(request.group_id, tuple((name, row.partition_index) for name, row in valid))
     try:
-        return context.services.groups.delete_offsets(values.OffsetDeleteRequest(request.group_id, order), respond)
+        return context.services.groups.delete_offsets(asked, respond)
     except ClientFault as fault:
         return OffsetDeleteResponse(error_code=fault.code)
 
 
-_UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-
-
-def _deleted(topic: str, answer: values.OffsetDeleteAnswer) -> ErrorCode:
-    return ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if topic in answer.subscribed else ErrorCode.NONE
-
-
-def _topic_id(name: str, partition: int, context: "RequestContext") -> uuid.UUID:
-    """Return the topic's id if the topic has that partition, else the zero id."""
-    topic = context.services.metadata.state.topic(name)
-    return NO_TOPIC_ID if topic is None or not 0 <= partition < len(topic.partitions) else topic.topic_id
+def _validate_deletion(topic: OffsetDeleteRequestTopic, context: "RequestContext") -> Steps[OffsetDeleteResponseTopic]:
+    """Return a topic's response row, in which the partitions that may be deleted have no error."""
+    yield _TOPIC_COST + len(topic.partitions)
+    known, code = None, ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    if context.allows(Operation.READ, topic_named(topic.name)):
+        known, code = context.services.metadata.state.topic(topic.name), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    valid = range(0 if known is None else len(known.partitions))
+    rows = [
+        OffsetDeleteResponsePartition(
+            partition_index=each.partition_index, error_code=ErrorCode.NONE if each.partition_index in valid else code
+        )
+        for each in topic.partitions
+    ]
+    return OffsetDeleteResponseTopic(name=topic.name, partitions=rows)

@@ -5,8 +5,7 @@ on every topic of its topology. A group of another type gets GROUP_ID_NOT_FOUND.
 """
 
 import asyncio
-from collections.abc import Mapping
-from functools import partial
+from collections.abc import Awaitable, Mapping
 
 from automq_broker.groups.streams.describe import on_describe
 from automq_broker.groups.streams.messages import StreamsGroupView, StreamsMemberView
@@ -14,37 +13,53 @@ from automq_broker.groups.streams.tasks import Role, Tasks, task_rows
 from automq_broker.groups.streams.topology import InternalTopic, Topology
 from automq_broker.handlers.authorization import Operation, authorized_operations, group_named, topic_named
 from automq_broker.handlers.context import RequestContext, has_group_type
+from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.features import STREAMS_VERSION
 from automq_broker.wire.apis import k89_streams_group_describe as k89
 from automq_broker.wire.codes import ErrorCode
 
+_MEMBER_COST = 50
+_TOPIC_COST = 10
 
-async def handle(request: k89.StreamsGroupDescribeRequest, context: RequestContext) -> k89.StreamsGroupDescribeResponse:
+
+def handle(
+    request: k89.StreamsGroupDescribeRequest, context: RequestContext
+) -> Steps[k89.StreamsGroupDescribeResponse | Awaitable[k89.StreamsGroupDescribeResponse]]:
     """Return each group's topology, epochs and members, with current and target tasks, in request order."""
-    rows = [_ask(group_id, context) for group_id in request.group_ids]
-    groups = [await row if isinstance(row, asyncio.Future) else row for row in rows]
-    for group in groups if request.include_authorized_operations else ():
-        if group.error_code == ErrorCode.NONE:
-            group.authorized_operations = authorized_operations(group_named(group.group_id), context)
-    return k89.StreamsGroupDescribeResponse(groups=groups)
+
+    def row(group_id: str, view: StreamsGroupView) -> Steps[k89.DescribedGroup]:
+        group = yield from _group(group_id, view, context)
+        if request.include_authorized_operations and group.error_code == ErrorCode.NONE:
+            group.authorized_operations = authorized_operations(group_named(group_id), context)
+        return group
+
+    return respond_per_group(
+        request.group_ids,
+        lambda group_id: _ask(group_id, context),
+        row,
+        lambda rows: k89.StreamsGroupDescribeResponse(groups=rows),
+    )
 
 
-def _ask(group_id: str, context: RequestContext) -> "k89.DescribedGroup | asyncio.Future[k89.DescribedGroup]":
+def _ask(group_id: str, context: RequestContext) -> Steps[StreamsGroupView | asyncio.Future[StreamsGroupView]]:
+    yield GROUP_COST
     if not has_group_type(context, STREAMS_VERSION):
-        return k89.DescribedGroup(group_id=group_id, error_code=ErrorCode.UNSUPPORTED_VERSION)
+        return StreamsGroupView(error=ErrorCode.UNSUPPORTED_VERSION)
     if not context.allows(Operation.DESCRIBE, group_named(group_id)):
-        return k89.DescribedGroup(group_id=group_id, error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)
+        return StreamsGroupView(error=ErrorCode.GROUP_AUTHORIZATION_FAILED)
     if not group_id:
-        return k89.DescribedGroup(group_id=group_id, error_code=ErrorCode.INVALID_GROUP_ID)
+        return StreamsGroupView(error=ErrorCode.INVALID_GROUP_ID)
     try:
-        return context.services.groups.ask(on_describe, group_id, group_id, partial(_group, group_id, context))
+        return context.services.groups.ask(on_describe, group_id, group_id, lambda view: view)
     except ClientFault as fault:
-        return k89.DescribedGroup(group_id=group_id, error_code=fault.code, error_message=fault.message or None)
+        return StreamsGroupView(error=ErrorCode(fault.code), message=fault.message or None)
 
 
-def _group(group_id: str, context: RequestContext, view: StreamsGroupView) -> k89.DescribedGroup:
+def _group(group_id: str, view: StreamsGroupView, context: RequestContext) -> Steps[k89.DescribedGroup]:
     topology = view.topology
+    yield 0 if topology is None else _TOPIC_COST * len(topology.topics)
     if topology is not None and not all(
         context.allows(Operation.DESCRIBE, topic_named(name)) for name in topology.topics
     ):
@@ -60,7 +75,7 @@ def _group(group_id: str, context: RequestContext, view: StreamsGroupView) -> k8
         group_epoch=view.epoch,
         assignment_epoch=view.target_epoch,
         topology=None if topology is None else _topology(topology, view.partitions),
-        members=list(map(_member, view.members)),
+        members=(yield from mapped(_member, view.members, _MEMBER_COST)),
     )
 
 

@@ -8,6 +8,7 @@ created by its first fetch.
 
 import asyncio
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.groups.coordinator import Decide
 from automq_broker.groups.modern.base_types import JOINS, LEAVES
 from automq_broker.groups.share import assignor, heartbeats
@@ -23,6 +24,8 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.primitives import MAX_STRING_BYTES, fits_string
 
 _MEMBER_ID_LENGTH_MAX = 36
+_GROUP_COST = 50
+_ROW_COST = 5
 
 
 def permitted_shares(operation: Operation, group_id: str, context: RequestContext) -> ShareServices:
@@ -108,21 +111,28 @@ def _heartbeat_response(answer: ShareHeartbeatAnswer) -> k76.ShareGroupHeartbeat
 
 async def describe(request: k77.ShareGroupDescribeRequest, context: RequestContext) -> k77.ShareGroupDescribeResponse:
     """Return each group's epochs, members and assignments, in request order."""
-    groups = [await _described(group_id, context) for group_id in request.group_ids]
-    for group in groups if request.include_authorized_operations else ():
-        if not group.error_code:
-            group.authorized_operations = authorized_operations(group_named(group.group_id), context)
+    groups, slicer = [], TimeSlicer()
+    for group_id in request.group_ids:
+        group = await _described(group_id, slicer, context)
+        if request.include_authorized_operations and not group.error_code:
+            group.authorized_operations = authorized_operations(group_named(group_id), context)
+        groups.append(group)
+        await slicer.spend(_GROUP_COST)
     return k77.ShareGroupDescribeResponse(groups=groups)
 
 
-async def _described(group_id: str, context: RequestContext) -> k77.DescribedGroup:
+async def _described(group_id: str, slicer: TimeSlicer, context: RequestContext) -> k77.DescribedGroup:
     try:
         permitted_shares(Operation.DESCRIBE, group_id, context)
         view = await view_of(group_id, context)
-        members = [_member(member_id, *row, context) for member_id, row in view.members.items()]
+        members = []
+        for member_id, (metadata, assignment) in view.members.items():
+            members.append(_member(member_id, metadata, assignment, context))
+            await slicer.spend(_ROW_COST * len(assignment.partitions) + len(metadata.topics))
         assigned = {row.topic_name for member in members for row in member.assignment.topic_partitions}
         for name in assigned.union(*(member.subscribed_topic_names for member in members)):
             check_topic(Operation.DESCRIBE, name, context)
+            await slicer.spend(_ROW_COST)
     except ClientFault as fault:
         return k77.DescribedGroup(group_id=group_id, error_code=fault.code, error_message=fault.message or None)
     return k77.DescribedGroup(

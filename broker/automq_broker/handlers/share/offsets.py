@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from uuid import UUID
 
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.groups.coordinator import Decide
 from automq_broker.groups.share import describe as describing
 from automq_broker.handlers.authorization import Operation, check_topic, topic_named
@@ -21,6 +22,7 @@ from automq_broker.handlers.context import RequestContext, ShareServices
 from automq_broker.handlers.find_coordinator import create_coordinators_topic
 from automq_broker.handlers.share.groups import permitted_shares, view_of
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import mapped
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.shares.messages import NO_OFFSET, Action, ShareState, StateCall, States, TopicIdPartition
@@ -29,17 +31,24 @@ from automq_broker.wire.apis import k91_alter_share_group_offsets as k91
 from automq_broker.wire.apis import k92_delete_share_group_offsets as k92
 from automq_broker.wire.codes import ErrorCode
 
+_GROUP_COST = 50
+_TOPIC_COST = 30
+_PARTITION_COST = 5
+
 
 async def describe(
     request: k90.DescribeShareGroupOffsetsRequest, context: RequestContext
 ) -> k90.DescribeShareGroupOffsetsResponse:
     """Return the start offsets of the named partitions, or of all partitions that have a state."""
-    return k90.DescribeShareGroupOffsetsResponse(groups=[await _described(each, context) for each in request.groups])
+    slicer = TimeSlicer()
+    groups = [await _described(each, slicer, context) for each in request.groups]
+    return k90.DescribeShareGroupOffsetsResponse(groups=groups)
 
 
 async def _described(
-    asked: k90.DescribeShareGroupOffsetsRequestGroup, context: RequestContext
+    asked: k90.DescribeShareGroupOffsetsRequestGroup, slicer: TimeSlicer, context: RequestContext
 ) -> k90.DescribeShareGroupOffsetsResponseGroup:
+    await slicer.spend(_GROUP_COST)
     group = k90.DescribeShareGroupOffsetsResponseGroup(group_id=asked.group_id)
     try:
         shares = permitted_shares(Operation.DESCRIBE, asked.group_id, context)
@@ -47,9 +56,12 @@ async def _described(
     except ClientFault as fault:
         group.error_code, group.error_message = fault.code, fault.message or None
         return group
+    await slicer.spend(_PARTITION_COST * len(states))
     ends = await shares.calls.end_offsets(states) if context.api_version else {}
     named = _visible(states, context) if asked.topics is None else [(t.topic_name, t.partitions) for t in asked.topics]
-    group.topics = [_described_topic(name, indexes, states, ends, context) for name, indexes in named]
+    for name, indexes in named:
+        group.topics.append(_described_topic(name, indexes, states, ends, context))
+        await slicer.spend(_PARTITION_COST * len(indexes))
     return group
 
 
@@ -89,7 +101,9 @@ async def alter(
     try:
         shares = permitted_shares(Operation.READ, request.group_id, context)
         async with _kept_empty(request.group_id, shares, context, describing.on_describe_or_create):
-            topics = [_altered_topic(topic, states, context) for topic in request.topics]
+            topics = await run_sliced(
+                mapped(lambda topic: _altered_topic(topic, states, context), request.topics, _TOPIC_COST)
+            )
             if states:
                 if context.services.metadata.state.topic(SHARE_STATE_TOPIC) is None:
                     await create_coordinators_topic(SHARE_STATE_TOPIC, context)
@@ -130,7 +144,9 @@ async def delete(
         async with _kept_empty(request.group_id, shares, context):
             states = await _states(request.group_id, shares, context)
             known = {key.topic_id for key in states}
-            topics = [_deleted_topic(topic.topic_name, known, context) for topic in request.topics]
+            topics = await run_sliced(
+                mapped(lambda topic: _deleted_topic(topic.topic_name, known, context), request.topics, _TOPIC_COST)
+            )
             gone = {topic.topic_id for topic in topics if not topic.error_code}
             await _forget(request.group_id, [key for key in states if key.topic_id in gone], shares, context)
     except ClientFault as fault:

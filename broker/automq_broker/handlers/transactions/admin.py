@@ -7,10 +7,11 @@ COORDINATOR_LOAD_IN_PROGRESS. While transactions are not enabled in the cluster,
 
 from collections import defaultdict
 
-from automq_broker.groups.consumer.patterns import matching
+from automq_broker.groups.consumer.patterns import matching_in_steps
 from automq_broker.handlers.authorization import Operation, topic_named, transactional_id_named
 from automq_broker.handlers.context import RequestContext, has_transactions
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.transactions.transaction import State, Transaction
 from automq_broker.wire.apis import k65_describe_transactions as describing
 from automq_broker.wire.apis.k66_list_transactions import (
@@ -21,34 +22,30 @@ from automq_broker.wire.apis.k66_list_transactions import (
 from automq_broker.wire.codes import ErrorCode
 
 _STATES = frozenset([*(state.title for state in State), "Dead", "PrepareEpochFence"])
+_ROW_COST = 5
+_DESCRIPTION_COST = 20
 
 
-def list_all(request: ListTransactionsRequest, context: RequestContext) -> ListTransactionsResponse:
+def list_all(request: ListTransactionsRequest, context: RequestContext) -> Steps[ListTransactionsResponse]:
     """List the transactions that this broker coordinates."""
     unknown = [state for state in dict.fromkeys(request.state_filters) if state not in _STATES]
     transactions = context.services.transactions
     if transactions is None or not has_transactions(context):
         return ListTransactionsResponse(unknown_state_filters=unknown)
     try:
-        rows = dict(transactions.coordinators.listed())
+        rows = dict((yield from mapped(lambda row: row, transactions.coordinators.listed(), 1)))
         if request.transactional_id_pattern:
-            names = matching(request.transactional_id_pattern, rows, lambda _: True)
+            names = yield from matching_in_steps(request.transactional_id_pattern, rows, lambda _: True)
             rows = {name: value for name, value in rows.items() if name in names}
-        found = _wanted(rows, request, context)
     except ClientFault as fault:
         return ListTransactionsResponse(error_code=fault.code)
-    return ListTransactionsResponse(
-        unknown_state_filters=unknown,
-        transaction_states=[
-            TransactionState(transactional_id=name, producer_id=value.producer_id, transaction_state=value.state.title)
-            for name, value in found
-        ],
-    )
+    found = yield from _wanted(rows, request, context)
+    return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
 
 
 def _wanted(
     rows: dict[str, Transaction], request: ListTransactionsRequest, context: RequestContext
-) -> list[tuple[str, Transaction]]:
+) -> Steps[list[TransactionState]]:
     """Return the transactions that match the filters and that the client may describe.
 
     COST: the filters become sets. A job may leave one transactional id per checkpoint, and a tool may name every
@@ -56,29 +53,37 @@ def _wanted(
     """
     states = {state for state in State if not request.state_filters or state.title in request.state_filters}
     producer_ids, now_ms = frozenset(request.producer_id_filters), context.services.clock.now_ms()
-    return [
-        (name, value)
-        for name, value in rows.items()
-        if value.state in states
-        and (not producer_ids or value.producer_id in producer_ids)
-        # As in Kafka, the duration filter applies in every state.
-        and (request.duration_filter < 0 or now_ms - value.started_ms > request.duration_filter)
-        and context.would_allow(Operation.DESCRIBE, transactional_id_named(name))
-    ]
+    found = []
+    for name, value in rows.items():
+        yield _ROW_COST
+        if (
+            value.state in states
+            and (not producer_ids or value.producer_id in producer_ids)
+            # As in Kafka, the duration filter applies in every state.
+            and (request.duration_filter < 0 or now_ms - value.started_ms > request.duration_filter)
+            and context.would_allow(Operation.DESCRIBE, transactional_id_named(name))
+        ):
+            found.append(
+                TransactionState(
+                    transactional_id=name, producer_id=value.producer_id, transaction_state=value.state.title
+                )
+            )
+    return found
 
 
 def describe(
     request: describing.DescribeTransactionsRequest, context: RequestContext
-) -> describing.DescribeTransactionsResponse:
+) -> Steps[describing.DescribeTransactionsResponse]:
     """Return the coordinator's state of each transactional id."""
-    states = [_described(name, context) for name in request.transactional_ids]
+    states = yield from collected(_described(name, context) for name in request.transactional_ids)
     return describing.DescribeTransactionsResponse(transaction_states=states)
 
 
-def _described(name: str, context: RequestContext) -> describing.TransactionState:
+def _described(name: str, context: RequestContext) -> Steps[describing.TransactionState]:
     def refused(code: int) -> describing.TransactionState:
         return describing.TransactionState(transactional_id=name, error_code=code)
 
+    yield _DESCRIPTION_COST
     transactions = context.services.transactions
     if transactions is None or not context.allows(Operation.DESCRIBE, transactional_id_named(name)):
         return refused(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
@@ -92,6 +97,7 @@ def _described(name: str, context: RequestContext) -> describing.TransactionStat
         return refused(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, index in sorted(value.partitions):
+        yield _ROW_COST
         if context.would_allow(Operation.DESCRIBE, topic_named(topic)):
             topics[topic].append(index)
     return describing.TransactionState(

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -15,6 +16,9 @@ from automq_broker.wire.apis.k61_describe_producers import (
 )
 from automq_broker.wire.codes import ErrorCode
 
+_PARTITION_COST = 15
+_PRODUCER_COST = 3
+
 _TIMEOUT_S = 20.0
 """Seconds to wait for producer state from the bucket: less than clients' request timeout."""
 
@@ -27,10 +31,12 @@ async def handle(request: DescribeProducersRequest, context: RequestContext) -> 
     engine = context.services.engine
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _TIMEOUT_S
-    topics = []
+    topics, slicer = [], TimeSlicer()
     for topic in request.topics:
         rows = []
+        await slicer.spend()
         for index in topic.partition_indexes:
+            await slicer.spend(_PARTITION_COST)
             row = PartitionResponse(partition_index=index)
             rows.append(row)
             try:
@@ -57,6 +63,7 @@ async def handle(request: DescribeProducersRequest, context: RequestContext) -> 
                     )
                     for producer in partition.log.producers.active()
                 ]
+                await slicer.spend(_PRODUCER_COST * len(row.active_producers))
             except ClientFault as fault:
                 row.error_code = fault.code
                 row.error_message = fault.message or None

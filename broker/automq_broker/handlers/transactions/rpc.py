@@ -10,10 +10,12 @@ partition is part of it.
 import asyncio
 from typing import Final
 
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.coordinators.transactions import TransactionCoordinators
 from automq_broker.engine.produce.marker_writer import MarkerRequest, MarkerWriter
 from automq_broker.kernel.errors import ClientFault, CloseConnection
 from automq_broker.kernel.ids import StreamId
+from automq_broker.kernel.steps import mapped
 from automq_broker.transactions.messages import AddRequest
 from automq_broker.transactions.transaction import Identity, TopicPartition
 from automq_broker.wire.apis.k20006_order_markers import OrderedMarker, OrderMarkersRequest, OrderMarkersResponse
@@ -27,6 +29,8 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
 KEYS: Final = frozenset({20006, 20007})
+
+_MARKER_COST: Final = 30
 
 
 class TransactionCalls:
@@ -47,7 +51,8 @@ class TransactionCalls:
     ) -> OrderMarkersResponse | JoinTransactionsResponse:
         """Serve a request. The response has one row for each row of the request."""
         if isinstance(request, OrderMarkersRequest):
-            return OrderMarkersResponse(error_codes=await asyncio.gather(*map(self._ordered, request.markers)))
+            written = await run_sliced(mapped(self._ordered, request.markers, _MARKER_COST), Priority.URGENT)
+            return OrderMarkersResponse(error_codes=await asyncio.gather(*written))
         return JoinTransactionsResponse(answers=await asyncio.gather(*map(self._joined, request.joins)))
 
     def _ordered(self, marker: OrderedMarker) -> "asyncio.Future[int]":

@@ -8,6 +8,7 @@ from automq_broker.groups.consumer.assignors import Candidate, assign_ranges, as
 from automq_broker.groups.consumer.patterns import check, matching
 from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import finish
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -24,11 +25,11 @@ def places(partitions: Partitions) -> set[tuple[UUID, int]]:
 
 def test_ranges_of_equal_topics_are_read_together() -> None:
     both = frozenset({A, B})
-    found = assign_ranges(members(both, both, both), {A: 4, B: 4})
+    found = finish(assign_ranges(members(both, both, both), {A: 4, B: 4}))
     assert found["m0"] == {A: {0, 1}, B: {0, 1}}
     assert found["m2"] == {A: {3}, B: {3}}
     statics = [Candidate("z", "i1", both, {}), Candidate("a", None, both, {}), Candidate("b", "i0", both, {})]
-    assert [name for name, parts in assign_ranges(statics, {A: 3, B: 0}).items() if 0 in parts[A]] == ["b"]
+    assert [name for name, parts in finish(assign_ranges(statics, {A: 3, B: 0})).items() if 0 in parts[A]] == ["b"]
 
 
 @settings(max_examples=150, deadline=None)
@@ -43,7 +44,7 @@ def test_all_partitions_are_assigned_evenly_and_only_to_subscribers(seed: int) -
     ]
     former: dict[str, Partitions] = {}
     for _ in range(3):
-        found = assign_uniformly(members(*topics, former=former), sizes)
+        found = finish(assign_uniformly(members(*topics, former=former), sizes))
         loads = [len(places(each)) for each in found.values()]
         dealt = [place for each in found.values() for place in places(each)]
         wanted = {(each, index) for each in frozenset().union(*topics) for index in range(sizes[each])}
@@ -52,7 +53,7 @@ def test_all_partitions_are_assigned_evenly_and_only_to_subscribers(seed: int) -
         assert all(each.keys() <= topics[int(name[1:])] for name, each in found.items())
         if is_alike:
             assert max(loads) - min(loads) <= 1
-            assert assign_uniformly(members(*topics, former=found), sizes) == found, "nothing moves for nothing"
+            assert finish(assign_uniformly(members(*topics, former=found), sizes)) == found, "nothing moves for nothing"
         former = found
         topics = [*topics, topics[0]] if rng.random() < 0.5 else topics
         sizes[ids[0]] += rng.randint(0, 3)
@@ -61,13 +62,13 @@ def test_all_partitions_are_assigned_evenly_and_only_to_subscribers(seed: int) -
 def test_one_more_member_moves_no_more_than_its_share() -> None:
     topics = frozenset({A, B, C})
     sizes = {A: 40, B: 30, C: 30}
-    before = assign_uniformly(members(*[topics] * 9), sizes)
-    after = assign_uniformly(members(*[topics] * 10, former=before), sizes)
+    before = finish(assign_uniformly(members(*[topics] * 9), sizes))
+    after = finish(assign_uniformly(members(*[topics] * 10, former=before), sizes))
     assert sum(len(places(before[name]) - places(after[name])) for name in before) == 10
 
 
 def test_different_subscriptions_are_evened_out_as_far_as_they_allow() -> None:
-    found = assign_uniformly(members(frozenset({A}), frozenset({A, B})), {A: 6, B: 2})
+    found = finish(assign_uniformly(members(frozenset({A}), frozenset({A, B})), {A: 6, B: 2}))
     assert [len(places(each)) for each in found.values()] == [4, 4]
 
 

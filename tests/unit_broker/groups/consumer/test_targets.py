@@ -11,6 +11,7 @@ from automq_broker.groups.consumer.assignors import ASSIGNORS, Candidate
 from automq_broker.groups.consumer.messages import ConsumerHeartbeat
 from automq_broker.groups.consumer.racks import localize
 from automq_broker.groups.modern.partitions import all_of, count
+from automq_broker.kernel.steps import finish
 from fakes.coordinators.group_log import Bench
 from fakes.coordinators.topic_facts import TopicFacts
 
@@ -36,8 +37,8 @@ def test_as_many_partitions_are_local_as_balance_allows(assignor: str) -> None:
         leaders = rng.choices(["x", "y", "z", ""], k=rng.randint(1, 15))
         racks, sizes = {A: leaders, B: leaders}, {A: len(leaders), B: len(leaders)}
         members = [Candidate(f"m{n}", None, frozenset(sizes), {}, rng.choice(["x", "y", "z", None])) for n in range(5)]
-        plain = ASSIGNORS[assignor](members, sizes)
-        found = localize(assignor, plain, members, racks)
+        plain = finish(ASSIGNORS[assignor](members, sizes))
+        found = finish(localize(assignor, plain, members, racks))
         assert sorted(all_of(*found.values())) == sorted(all_of(*plain.values()))
         assert all(count(found[name]) == count(plain[name]) for name in plain)
         pairs = [(each.rack_id, leaders[index]) for each in members for _, index in all_of(found[each.member_id])]
@@ -45,7 +46,7 @@ def test_as_many_partitions_are_local_as_balance_allows(assignor: str) -> None:
         assert sum(rack == leader for rack, leader in pairs) == possible.total()
         assert assignor != "range" or all(each.get(A) == each.get(B) for each in found.values())
         again = [each._replace(former=found[each.member_id]) for each in reversed(members)]
-        assert localize(assignor, ASSIGNORS[assignor](again, sizes), again, racks) == found
+        assert finish(localize(assignor, finish(ASSIGNORS[assignor](again, sizes)), again, racks)) == found
 
 
 def test_partitions_follow_their_leaders_to_another_rack() -> None:

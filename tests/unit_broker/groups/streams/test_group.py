@@ -15,6 +15,7 @@ from automq_broker.wire.apis.k89_streams_group_describe import StreamsGroupDescr
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_log import records_of
 from fakes.coordinators.topic_facts import TopicFacts
+from fakes.engine.handler_context import response_of
 from unit_broker.groups.streams.group_support import SIMPLE, beat, bench_of, restart
 from unit_broker.handlers.groups.consumer_groups_support import Harness, with_harness
 
@@ -253,7 +254,9 @@ def test_both_apis_need_the_feature_and_rights_to_the_group_and_its_topics() -> 
             (harness.context(allows=lambda _, name: name != "log"), E.TOPIC_AUTHORIZATION_FAILED),
         ):
             assert (await join(context)).error_code == code
-            (group,) = (await streams_describe.handle(StreamsGroupDescribeRequest(group_ids=["g"]), context)).groups
+            (group,) = (
+                await response_of(streams_describe.handle(StreamsGroupDescribeRequest(group_ids=["g"]), context))
+            ).groups
             assert (group.error_code, bool(group.members)) == (code, code is E.NONE)
 
     with_harness(work, feature="streams.version")

@@ -17,7 +17,7 @@ from automq_broker.wire.apis.k68_consumer_group_heartbeat import ConsumerGroupHe
 from automq_broker.wire.apis.k69_consumer_group_describe import ConsumerGroupDescribeRequest
 from fakes.coordinators.group_partition import counting_ids
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.virtual_time import LoopClock, run_virtual
 
 JOIN: dict[str, Any] = {
@@ -66,13 +66,13 @@ class Harness:
         return context
 
     async def beat(self, context: Any = None, **changes: Any) -> Any:
-        return await waited(
+        return await response_of(
             consumer_groups.heartbeat(ConsumerGroupHeartbeatRequest(**{**JOIN, **changes}), context or self.context())
         )
 
     async def describe(self, *groups: str, context: Any = None) -> Any:
         asked = ConsumerGroupDescribeRequest(group_ids=list(groups))
-        return (await consumer_groups.describe(asked, context or self.context())).groups
+        return (await response_of(consumer_groups.describe(asked, context or self.context()))).groups
 
 
 class Guard:

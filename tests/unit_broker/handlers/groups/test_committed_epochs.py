@@ -18,7 +18,7 @@ from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest, OffsetF
 from fakes.coordinators.group_broker import waited
 from fakes.coordinators.group_log import join_request
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received_now, response_of
 from fakes.engine.moves_world import Cluster, in_cluster
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.transactions.transacting_support import NAME, Producer, joined, with_groups
@@ -41,7 +41,7 @@ async def commit_plainly(context: RequestContext, epoch: int, member_id: str, ge
         generation_id_or_member_epoch=generation,
         topics=[k08.OffsetCommitRequestTopic(name="t", partitions=[row])],
     )
-    await waited(offsets.offset_commit(request, context))
+    await response_of(offsets.offset_commit(request, context))
 
 
 async def commit_in_a_transaction(context: RequestContext, epoch: int, member_id: str, generation: int) -> None:
@@ -71,7 +71,7 @@ def test_no_member_commits_a_future_leader_epoch(commit: Any, is_member: bool, s
             await with_groups(life, context)
             await commit(context, sent, *(await become_member(context) if is_member else ("", -1)))
             request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=None)])
-            answer: Any = offset_fetch(request, dataclasses.replace(context, api_version=9))
+            answer = received_now(offset_fetch, request, dataclasses.replace(context, api_version=9))
             (row,) = answer.groups[0].topics[0].partitions
             assert (row.committed_offset, row.committed_leader_epoch) == (500, kept)
 

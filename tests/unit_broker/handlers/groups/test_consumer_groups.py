@@ -8,12 +8,17 @@ from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.cluster.api_versions import handle as api_versions
 from automq_broker.handlers.groups import admin as groups_admin
 from automq_broker.handlers.groups import classic
+from automq_broker.handlers.groups.offsets import offset_commit
+from automq_broker.kernel.steps import finish
+from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.wire.apis import k08_offset_commit as k08
 from automq_broker.wire.apis.k11_join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from automq_broker.wire.apis.k14_sync_group import SyncGroupRequest
 from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.codes import ErrorCode as E
+from fakes.engine.handler_context import response_of
 from unit_broker.handlers.groups.consumer_groups_support import Harness, waited, with_harness
 
 
@@ -29,10 +34,12 @@ def test_a_member_joins_and_is_described_and_listed() -> None:
         ]
         assert group.members[0].member_type == 1
         for types, found in ((["Consumer"], ["g"]), (["classic"], []), ([], ["g"])):
-            rows = groups_admin.list_groups(ListGroupsRequest(types_filter=types), harness.context(5)).groups
+            rows = finish(groups_admin.list_groups(ListGroupsRequest(types_filter=types), harness.context(5))).groups
             assert [row.group_id for row in rows] == found
         assert rows[0].group_type == "consumer"
-        assert groups_admin.list_groups(ListGroupsRequest(states_filter=[" STABLE "]), harness.context(5)).groups
+        assert finish(
+            groups_admin.list_groups(ListGroupsRequest(states_filter=[" STABLE "]), harness.context(5))
+        ).groups
         (unknown,) = await harness.describe("h")
         assert unknown.error_code == E.GROUP_ID_NOT_FOUND
         own = await harness.beat(harness.context(0), member_id="", group_id="h")
@@ -118,5 +125,19 @@ def test_a_static_classic_leader_rebalances_only_for_topics_that_it_may_see() ->
         assert (await waited(classic.join_group(join, blind))).generation_id == 1
         seeing = harness.context(9, lambda operation, name: name != "secret" or operation is Operation.DESCRIBE)
         assert (await waited(classic.join_group(join, seeing))).generation_id == 2
+
+    with_harness(work)
+
+
+def test_a_commit_stores_nothing_for_a_topic_that_is_deleted_between_its_steps() -> None:
+    async def work(harness: Harness) -> None:
+        rows = [k08.OffsetCommitRequestPartition(committed_offset=5)]
+        topics = [k08.OffsetCommitRequestTopic(name=name, partitions=rows) for name in ("secret", "orders")]
+        steps = offset_commit(k08.OffsetCommitRequest(group_id="g", topics=topics), harness.context(9))
+        next(steps)
+        control = harness.life.control
+        await control.submit(DeleteTopic(topic_id=control.state.topic_ids["secret"], now_ms=0))
+        await response_of(steps)
+        assert list(harness.groups.committed_offsets()) == [("g", "orders", 0, 5)]
 
     with_harness(work)

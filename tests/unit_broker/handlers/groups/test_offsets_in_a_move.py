@@ -1,7 +1,6 @@
 """A consumer fetches its offsets during a coordinator move: it must retry, not fail or assume that it has none."""
 
 from dataclasses import replace
-from typing import Any
 
 import pytest
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
@@ -10,6 +9,7 @@ from automq_broker.handlers.groups.offset_fetch import offset_fetch
 from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import World
+from fakes.engine.handler_context import received_now
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.transactions.transacting_support import joined, with_groups
 
@@ -17,7 +17,7 @@ from unit_broker.handlers.transactions.transacting_support import joined, with_g
 def codes(context: RequestContext) -> list[int]:
     """That of the answer, and those of its partitions, in the version that aiokafka uses."""
     request = OffsetFetchRequest(group_id="g", topics=[OffsetFetchRequestTopic(name="t", partition_indexes=[0])])
-    answer: Any = offset_fetch(request, replace(context, api_version=3))
+    answer = received_now(offset_fetch, request, replace(context, api_version=3))
     return [answer.error_code, *(row.error_code for topic in answer.topics for row in topic.partitions)]
 
 

@@ -12,6 +12,7 @@ from uuid import UUID
 
 import pytest
 from automq_broker.groups import messages
+from automq_broker.groups.record_values import CommittedOffset
 from automq_broker.handlers.authorization import Kind, Operation
 from automq_broker.handlers.registry import SERVED, TRANSACTIONS, find
 from automq_broker.metadata.commands import CreateTopic, SetConfigs
@@ -61,10 +62,10 @@ async def answered(life: Life, row: Row) -> tuple[Any, Strict]:
     strict = Strict(rights)
     context = context_of(life)
     context.api_version, context.services.authorizer = version, strict
-    committed = messages.FetchedTopic(SECRET, ((0, None),))
+    committed = {SECRET: {0: CommittedOffset(1)}}
     groups: Any = SimpleNamespace(
         admit=lambda *_, **__: None,
-        fetch=lambda asked, respond: respond(messages.FetchAnswer(topics=(committed,) if asked.topics is None else ())),
+        fetch=lambda _, respond: respond(messages.FetchAnswer(offsets=committed)),
         delete_offsets=lambda _, respond: respond(messages.OffsetDeleteAnswer()),
         listed=lambda: [SimpleNamespace(group_id=SECRET, protocol_type="", state="Empty")],
     )

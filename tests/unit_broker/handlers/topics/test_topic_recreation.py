@@ -15,6 +15,7 @@ from automq_broker.wire.apis import k08_offset_commit as committing
 from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import Life, World
+from fakes.engine.handler_context import received_now, response_of
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.transactions.transacting_support import Producer, joined, position, with_groups
 
@@ -23,7 +24,7 @@ async def commit_plainly(context: RequestContext, offset: int) -> None:
     row = committing.OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)
     topic = committing.OffsetCommitRequestTopic(name="t", partitions=[row])
     answer: Any = offsets.offset_commit(committing.OffsetCommitRequest(group_id="g", topics=[topic]), context)
-    assert (await answer).topics[0].partitions[0].error_code == E.NONE
+    assert (await response_of(answer)).topics[0].partitions[0].error_code == E.NONE
 
 
 async def commit_in_a_transaction(context: RequestContext, offset: int) -> None:
@@ -35,7 +36,7 @@ async def commit_in_a_transaction(context: RequestContext, offset: int) -> None:
 async def all_positions(context: RequestContext) -> dict[str, list[int]]:
     """What admin clients ask for, to show a group's lag or to copy its positions."""
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=None)])
-    answer: Any = offset_fetch(request, dataclasses.replace(context, api_version=9))
+    answer = received_now(offset_fetch, request, dataclasses.replace(context, api_version=9))
     return {topic.name: [row.committed_offset for row in topic.partitions] for topic in answer.groups[0].topics}
 
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from automq_broker.handlers.transactions.admin import list_all
+from automq_broker.kernel.steps import finish
 from automq_broker.transactions.transaction import begun
 from automq_broker.wire.apis.k66_list_transactions import ListTransactionsRequest
 
@@ -52,4 +53,4 @@ def asked(pattern: str | None, **filters: Any) -> Any:
         clock=SimpleNamespace(now_ms=lambda: 0),
     )
     context: Any = SimpleNamespace(services=services, would_allow=lambda *_: True)
-    return list_all(ListTransactionsRequest(transactional_id_pattern=pattern, **filters), context)
+    return finish(list_all(ListTransactionsRequest(transactional_id_pattern=pattern, **filters), context))

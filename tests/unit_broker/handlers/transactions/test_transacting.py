@@ -14,6 +14,7 @@ from automq_broker.handlers.topics import delete_topics
 from automq_broker.handlers.transactions import admin as transactions
 from automq_broker.handlers.transactions import describe_producers, write_txn_markers
 from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.steps import finish
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.wire.apis import k27_write_txn_markers as ending
@@ -26,6 +27,7 @@ from automq_broker.wire.apis.k66_list_transactions import ListTransactionsReques
 from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.markers import Marker
 from fakes.engine.engine_world import ENGINE_CONFIG, Life, World
+from fakes.engine.handler_context import response_of
 from fakes.engine.transactions import transactional
 from fakes.virtual_time import run_virtual
 from unit_broker.engine.cleaner.internal_support import compact_now
@@ -50,10 +52,12 @@ def test_transactions_are_refused_until_the_feature_is_enabled() -> None:
             assert await producer.init() is E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             producer.id, producer.epoch = 5, 0
             assert await producer.send(b"x") is E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-            asked: Any = find_coordinator.handle(FindCoordinatorRequest(key_type=1, coordinator_keys=[NAME]), context)
+            asked: Any = finish(
+                find_coordinator.handle(FindCoordinatorRequest(key_type=1, coordinator_keys=[NAME]), context)
+            )
             assert asked.coordinators[0].error_code == E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             assert api_versions.handle(ApiVersionsRequest(), producer.at(0)).api_keys == []
-            assert transactions.list_all(ListTransactionsRequest(), context).transaction_states == []
+            assert finish(transactions.list_all(ListTransactionsRequest(), context)).transaction_states == []
             assert life.running.engine.partition(TRANSACTIONS_TOPIC, 0).log.end_offset == 0
             await set_level(life, 2)
             assert await producer.init() is E.NONE
@@ -109,7 +113,9 @@ def test_a_producer_with_implicit_partition_adds_gets_a_new_epoch_each_time() ->
                 partition, Offset(0), 1 << 20, isolation=Isolation.READ_COMMITTED
             )
             assert [(row.first_offset, row.marker_offset) for row in answer.aborted] == [(2, 3)]
-            described = transactions.describe(DescribeTransactionsRequest(transactional_ids=[NAME, "other"]), context)
+            described = finish(
+                transactions.describe(DescribeTransactionsRequest(transactional_ids=[NAME, "other"]), context)
+            )
             assert [row.transaction_state for row in described.transaction_states] == ["CompleteCommit", ""]
             assert described.transaction_states[1].error_code == E.TRANSACTIONAL_ID_NOT_FOUND
 
@@ -141,7 +147,7 @@ def test_a_tool_can_abort_a_hanging_transaction_and_the_coordinators_log_stays()
             assert await open_in(context) == [(77, 0, -1)]
             await set_level(life, 0)  # aborted records are still in the log
             asked = DeleteTopicsRequest(topic_names=[TRANSACTIONS_TOPIC], timeout_ms=1000)
-            deleted = await delete_topics.handle(asked, dataclasses.replace(context, api_version=5))
+            deleted = await response_of(delete_topics.handle(asked, dataclasses.replace(context, api_version=5)))
             assert deleted.responses[0].error_code == E.TOPIC_DELETION_DISABLED
 
     run_virtual(scenario())
@@ -189,7 +195,7 @@ async def with_groups_anew(life: Life, context: RequestContext) -> None:
 
 
 def listed(context: RequestContext) -> Any:
-    return transactions.list_all(ListTransactionsRequest(state_filters=["Ongoing"]), context).transaction_states
+    return finish(transactions.list_all(ListTransactionsRequest(state_filters=["Ongoing"]), context)).transaction_states
 
 
 def context_at_0(context: RequestContext) -> RequestContext:

@@ -32,7 +32,7 @@ from automq_broker.wire.apis.k25_add_offsets_to_txn import AddOffsetsToTxnReques
 from automq_broker.wire.apis.k26_end_txn import EndTxnRequest
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import Life
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, received
 from fakes.engine.transactions import transactional
 from fakes.virtual_time import LoopClock
 
@@ -161,7 +161,6 @@ async def position(context: RequestContext) -> tuple[int, E]:
     """Return the offset and error of an OffsetFetch that requires stable offsets."""
     topics = [OffsetFetchRequestTopics(name="t", partition_indexes=[0])]
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=topics)], require_stable=True)
-    answer: Any = offset_fetch(request, dataclasses.replace(context, api_version=9))
-    answer = await answer if hasattr(answer, "__await__") else answer
+    answer = await received(offset_fetch, request, dataclasses.replace(context, api_version=9))
     row = answer.groups[0].topics[0].partitions[0]
     return row.committed_offset, E(row.error_code)

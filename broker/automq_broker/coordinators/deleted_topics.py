@@ -1,0 +1,72 @@
+"""Deletes the committed offsets of deleted topics, a few groups at a time.
+
+ORDER: a group is cleaned before its next request at the latest. No request therefore sees an offset of a deleted topic,
+and no tombstone erases a commit for a new topic of the same name.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from automq_broker.concurrency.time_slicer import run_slice, run_sliced
+from automq_broker.coordinators.runtime import StartTask
+from automq_broker.coordinators.shard import Shard, ShardState
+from automq_broker.groups.coordinator import Coordinator
+from automq_broker.kernel.steps import Steps
+
+_GROUP_COST: Final = 5
+_DELETED_TOPIC_COST: Final = 60
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """The groups of one shard that may have offsets of deleted topics. The values are numbers of metadata changes."""
+
+    groups: dict[str, int] = field(default_factory=dict)
+    """The first deletion since each group was last cleaned."""
+    created: dict[str, int] = field(default_factory=dict)
+    """The last creation of each topic since this backlog began."""
+
+
+class DeletedTopicCleaner:
+    """Deletes the offsets of topics that no longer exist, or that were created again, from the groups of this broker."""
+
+    def __init__(self, is_topic: Callable[[str], bool], start_task: StartTask) -> None:
+        self._is_topic = is_topic
+        self._start_task = start_task
+        self._backlogs: dict[Shard[Coordinator], _Backlog] = {}
+        self._changes = 0
+
+    def topics_changed(
+        self, shards: Iterable[Shard[Coordinator]], created: frozenset[str], *, is_any_gone: bool
+    ) -> None:
+        """Apply a metadata change to active shards. Their offsets in the `created` topics belong to older topics."""
+        self._changes += 1
+        is_running, creations = bool(self._backlogs), dict.fromkeys(created, self._changes)
+        for shard in shards:
+            if is_any_gone:
+                backlog = self._backlogs.setdefault(shard, _Backlog())
+                backlog.groups = dict.fromkeys(shard.machine.groups, self._changes) | backlog.groups
+            if shard in self._backlogs:
+                self._backlogs[shard].created |= creations
+        if not is_running and not run_slice(steps := self._clean_all()).is_done:
+            self._start_task("delete offsets of deleted topics", run_sliced(steps, has_begun=True))
+
+    def clean(self, shard: Shard[Coordinator], group_id: str) -> int:
+        """Clean a group now if it is in the backlog, and return the cost."""
+        backlog = self._backlogs.get(shard)
+        if backlog is None or not (since := backlog.groups.pop(group_id, 0)) or shard.state is not ShardState.ACTIVE:
+            return 0
+        named = shard.machine.topic_names(group_id)
+        gone = frozenset(name for name in named if backlog.created.get(name, 0) >= since or not self._is_topic(name))
+        if gone:
+            shard.feed(shard.machine.on_topics_deleted, group_id, gone)
+        return _GROUP_COST + len(named) + _DELETED_TOPIC_COST * len(gone)
+
+    def _clean_all(self) -> Steps[None]:
+        while self._backlogs:
+            for shard, backlog in list(self._backlogs.items()):
+                for group_id in list(backlog.groups):
+                    yield self.clean(shard, group_id)
+                if not backlog.groups:
+                    del self._backlogs[shard]
