@@ -10,8 +10,10 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.controller.active.term import CommandOutcome
 from automq_broker.controller.config import ClusterConfig
+from automq_broker.controller.log.image import WAKES_PER_ITERATION
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused, Retry
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.serde.command_codec import decode_answer, encode_command
@@ -160,8 +162,14 @@ class Outbox:
             if not isinstance(error, NotController | PeerUnavailable | PeerDenied):
                 raise
             return
-        for waiting, answer in zip(some, response.answers, strict=True):
-            _settle(waiting, answer)
+        left, slicer = zip(some, response.answers, strict=True), TimeSlicer(WAKES_PER_ITERATION, Priority.URGENT)
+        try:
+            for waiting, answer in left:
+                _settle(waiting, answer)
+                await slicer.spend()
+        finally:  # after a cancellation, the remaining commands complete at once
+            for waiting, answer in left:
+                _settle(waiting, answer)
 
 
 def _settle(waiting: _PendingCommand, answer: Any) -> None:

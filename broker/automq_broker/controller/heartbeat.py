@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from random import Random
 
 from automq_broker.cluster.sessions import Load
@@ -26,11 +26,15 @@ _AGAIN_S = 0.5
 
 
 async def heartbeats(
-    metadata: MetadataNode, node_id: NodeId, broker_epoch: BrokerEpoch, take_load: Callable[[], Load], rng: Random
+    metadata: MetadataNode,
+    node_id: NodeId,
+    broker_epoch: BrokerEpoch,
+    take_load: Callable[[], Awaitable[Load]],
+    rng: Random,
 ) -> None:
     """Send one heartbeat per interval, forever. Raises Fenced (EPOCH_GONE) if this process was replaced."""
     while True:
-        request = _request(node_id, broker_epoch, take_load())
+        request = _request(node_id, broker_epoch, await take_load())
         while (response := await _heard(metadata, request)) is None:
             await asyncio.sleep(_AGAIN_S * rng.uniform(0.5, 1.0))
         await asyncio.sleep(_interval_s(metadata.config.heartbeat_s, response.session_ms) * rng.uniform(0.9, 1.0))

@@ -9,11 +9,12 @@ Partitions close in waves, so many share a few objects and commits. Most of a wa
 serves, so clients wait only for the remainder.
 """
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
+from automq_broker.concurrency.time_slicer import Priority
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.engine.produce.appender import Appender
 from automq_broker.engine.produce.backpressure import WalBackpressure
@@ -136,7 +137,7 @@ class PartitionCloser:
             wanted = frozenset(partition.stream_id for partition in left)
             while self._uploader.waiting_bytes_of_all(wanted):
                 await upload(wanted)
-            outcomes = await asyncio.gather(*(self._close_one(partition) for partition in left))
+            outcomes = await run_each(map(self._close_one, left), Priority.URGENT)
             left = [partition for partition, is_closed in zip(left, outcomes, strict=True) if not is_closed]
             if not left:
                 return

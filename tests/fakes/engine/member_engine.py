@@ -3,7 +3,6 @@
 import asyncio
 from random import Random
 
-from automq_broker.cluster.sessions import Load
 from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.dependencies import EngineDependencies, Identity, TopicSettings
@@ -39,5 +38,5 @@ async def start_engine(world: ClusterWorld, member: Member, config: EngineConfig
         budgets=BUDGETS,
         topics=TopicSettings(settings_of=log_settings_of, config_of=config_of),
     )
-    member.beats = asyncio.create_task(heartbeats(node, own.node_id, running.engine.broker_epoch, Load, rng))
+    member.beats = asyncio.create_task(heartbeats(node, own.node_id, running.engine.broker_epoch, member.load, rng))
     return running

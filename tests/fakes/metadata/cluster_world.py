@@ -63,7 +63,7 @@ class Member:
     def node_id(self) -> int:
         return int(self.node.identity.node_id)
 
-    def load(self) -> Load:
+    async def load(self) -> Load:
         """The load that its heartbeats report; tests may replace it."""
         return self.take_load()
 

@@ -198,7 +198,7 @@ class PlanExecutor:
     async def _write_all(self, job: CompactionJob, outputs: Sequence[_Output]) -> None:
         """Write the outputs group by group. Outputs that were stored before an error are kept for the next pass."""
         waiting = iter(outputs)
-        for group in self._reads.groups([output.planned for output in outputs]):
+        async for group in self._reads.groups([output.planned for output in outputs]):
             async with self._one_group_at_a_time:
                 self.memory_bytes = sum(planned.length for planned in group.outputs)
                 self._make_room(self.memory_bytes)

@@ -6,7 +6,7 @@ Sequential GETs would be limited by latency: with 1000 partitions, a 64 MiB outp
 import asyncio
 import contextlib
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -138,7 +138,7 @@ class InputReader:
         self._limits = config.compaction
         self._permits = asyncio.Semaphore(config.compaction_concurrency)
 
-    def groups(self, outputs: Iterable[PlannedObject]) -> Iterator[OutputGroup]:
+    def groups(self, outputs: Iterable[PlannedObject]) -> AsyncIterator[OutputGroup]:
         """Group adjacent outputs to be read together, up to the size of the largest allowed output."""
         return groups_of(
             outputs,

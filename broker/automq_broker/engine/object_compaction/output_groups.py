@@ -3,10 +3,11 @@
 The groups share the index entries of their inputs.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.kernel.ids import ObjectId, StreamId
 from automq_broker.objects.encoder import IndexEntry
 from automq_broker.objects.metadata_views import RangeView
@@ -38,24 +39,27 @@ class OutputGroup(NamedTuple):
         return list(dict.fromkeys(piece.object_id for piece in _pieces(self.outputs)))
 
 
-def groups_of(
+async def groups_of(
     outputs: Iterable[PlannedObject], *, bytes_max: int, entries_max: int, block_bytes: int
-) -> Iterator[OutputGroup]:
+) -> AsyncIterator[OutputGroup]:
     """Yield groups of at most `bytes_max`, or of one output.
 
     Groups share index entries up to about `entries_max` blocks.
     """
     sharing: list[OutputGroup] = []
-    notes, entries = SharedIndexEntries(), 0
+    notes, entries, slicer = SharedIndexEntries(), 0, TimeSlicer()
     for some in packed(outputs, bytes_max):
         sharing.append(OutputGroup(some, notes))
         for piece in _pieces(some):
             notes.wanted.setdefault(piece.object_id, set()).add(piece.stream_id)
             entries += 1 + piece.length // block_bytes
+            await slicer.spend()
         if entries >= entries_max:
-            yield from sharing
+            for group in sharing:
+                yield group
             sharing, notes, entries = [], SharedIndexEntries(), 0
-    yield from sharing
+    for group in sharing:
+        yield group
 
 
 def _pieces(outputs: Iterable[PlannedObject]) -> Iterator[RangeView]:

@@ -3,14 +3,15 @@
 Traffic is counted in bytes and batches since the last report.
 """
 
-import heapq
 from collections.abc import Callable
 from typing import NamedTuple
 
 from automq_broker.cluster.sessions import Load
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import capacity
 from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.kernel.ids import StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.ports import Clock
 
 STREAMS_MAX = 1_000
@@ -57,29 +58,36 @@ class LoadReport:
         self._seen: dict[StreamId, tuple[int, int, int]] = {}
         self._taken_at = clock.monotonic()
 
-    def take(self) -> Load:
+    async def take(self) -> Load:
         """The load of the time since the last call; partitions that closed meanwhile are left out."""
+        return await run_sliced(self._measure(), Priority.URGENT)
+
+    def _measure(self) -> Steps[Load]:
         now = self._clock.monotonic()
         moved: dict[int, _Traffic] = {}
+        cpu_seconds: dict[int, float] = {}
         seen: dict[StreamId, tuple[int, int, int]] = {}
-        for stream_id, partition in self._open_partitions.by_stream.items():
+        for stream_id, partition in self._open_partitions.by_stream.copy().items():
+            yield 1
             total = (partition.bytes_in, partition.bytes_out, partition.batches_in)
             before = self._seen.get(stream_id, _NO_TRAFFIC)
             if total != before:
                 since = _Traffic(total[0] - before[0], total[1] - before[1], total[2] - before[2])
                 is_reopened = min(since) < 0
                 if any(traffic := _Traffic(*total) if is_reopened else since):
-                    moved[stream_id] = traffic
+                    moved[stream_id], cpu_seconds[stream_id] = traffic, traffic.cpu_seconds()
+                yield 2
             seen[stream_id] = total
         interval_ms = round((now - self._taken_at) * 1000)
         self._seen, self._taken_at = seen, now
-        busiest = heapq.nlargest(STREAMS_MAX, moved.items(), key=lambda item: item[1].cpu_seconds())
+        busiest = [(key, moved[key]) for key in sorted(moved, key=cpu_seconds.__getitem__, reverse=True)[:STREAMS_MAX]]
+        totals = _Traffic(*map(sum, zip(*moved.values(), strict=True)))
         return Load(
             interval_ms=interval_ms,
-            bytes_in=sum(each.bytes_in for each in moved.values()),
-            bytes_out=sum(each.bytes_out for each in moved.values()),
+            bytes_in=totals.bytes_in,
+            bytes_out=totals.bytes_out,
             streams={stream_id: (each.bytes_in, each.bytes_out) for stream_id, each in busiest},
-            batches_in=sum(each.batches_in for each in moved.values()),
+            batches_in=totals.batches_in,
             stream_batches={stream_id: each.batches_in for stream_id, each in busiest},
             wal_used_bytes=self._wal_capacity_bytes - self._wal_free_bytes(),
             wal_capacity_bytes=self._wal_capacity_bytes,

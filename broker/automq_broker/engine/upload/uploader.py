@@ -192,7 +192,7 @@ class Uploader:
 
     async def _upload(self, only: Collection[StreamId] | None, *, is_early: bool = False) -> None:
         objects = await self._cut(only, is_early=is_early)
-        if not objects and only is not None and await run_sliced(self._waiting(only), Priority.URGENT):
+        if not objects and only is not None and await self._waiting_partitions(only):
             # These streams cannot be uploaded yet. A caller that repeats this round must not block the others.
             objects = await self._cut(None)
         cancellations = _cancellations()
@@ -217,6 +217,9 @@ class Uploader:
             self.press()
         self._on_committed()
 
+    async def _waiting_partitions(self, only: Collection[StreamId] | None) -> list[Partition]:
+        return await run_sliced(self._waiting(only), Priority.URGENT)
+
     def _waiting(self, only: Collection[StreamId] | None) -> Steps[list[Partition]]:
         """Return the partitions with a backlog."""
         found = []
@@ -235,7 +238,7 @@ class Uploader:
 
         A partition whose producer state is still loading is left for later.
         """
-        await self._prepare_producers(await run_sliced(self._waiting(only), Priority.URGENT))
+        await self._prepare_producers(await self._waiting_partitions(only))
         return await run_sliced(self._plan(only, is_early=is_early), Priority.URGENT)
 
     def _plan(self, only: Collection[StreamId] | None, *, is_early: bool) -> Steps[list[list[Part]]]:

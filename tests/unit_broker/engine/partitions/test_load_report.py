@@ -27,9 +27,9 @@ def test_bytes_are_those_since_the_last_report():
     async def scenario():
         partitions = {1: partition(), 2: partition(10, 5)}
         report = report_of(partitions)
-        assert report.take().streams == {2: (10, 5)}
+        assert (await report.take()).streams == {2: (10, 5)}
         partitions[1].bytes_in = 7
-        load = report.take()
+        load = await report.take()
         assert load.streams == {1: (7, 0)}
         assert (load.bytes_in, load.bytes_out) == (7, 0)
         assert (load.wal_used_bytes, load.connections, load.is_draining, load.applied_seq) == (70, 4, True, 9)
@@ -42,9 +42,9 @@ def test_reopened_partition_counts_from_zero():
     async def scenario():
         partitions = {1: partition(100, 100)}
         report = report_of(partitions)
-        report.take()
+        await report.take()
         partitions[1] = partition(3, 0)
-        assert report.take().streams == {1: (3, 0)}
+        assert (await report.take()).streams == {1: (3, 0)}
 
     run_virtual(scenario())
 
@@ -54,17 +54,17 @@ def test_a_partition_with_many_small_batches_is_named_before_those_with_more_byt
         partitions = {stream_id: partition(1_000_000, 0, 1) for stream_id in range(1, STREAMS_MAX + 1)}
         partitions[0] = partition(500_000, 0, 5000)
         report = report_of(partitions)
-        load = report.take()
+        load = await report.take()
         assert (load.stream_batches[0], load.batches_in) == (5000, 5000 + STREAMS_MAX)
         partitions[0].batches_in += 7
-        assert report.take().stream_batches == {0: 7}
+        assert (await report.take()).stream_batches == {0: 7}
 
     run_virtual(scenario())
 
 
 def test_only_the_busiest_are_named_and_all_are_counted():
     async def scenario():
-        load = report_of({stream_id: partition(stream_id) for stream_id in range(1, STREAMS_MAX + 101)}).take()
+        load = await report_of({stream_id: partition(stream_id) for stream_id in range(1, STREAMS_MAX + 101)}).take()
         assert len(load.streams) == STREAMS_MAX
         assert min(load.streams) == 101
         assert load.bytes_in == sum(range(1, STREAMS_MAX + 101))

@@ -103,6 +103,33 @@ def test_deleted_topic_is_not_uploaded_repeatedly_before_the_deletion_arrives() 
     run_virtual(scenario())
 
 
+@pytest.mark.parametrize("steps_before", range(1, 21))
+def test_topic_deleted_between_two_steps_of_the_plan_leaves_the_others_uploaded(
+    steps_before: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario() -> None:
+        async with World().life() as life:
+            await life.start()
+            engine = life.running.engine
+            for number, name in enumerate(("kept", "deleted"), 1):
+                await life.control.submit(CreateTopic(name=name, topic_id=uuid.UUID(int=number), partitions=2))
+            while len(engine.open_partitions.by_stream) < 4:
+                await asyncio.sleep(0.01)
+            for partition in engine.open_partitions.by_stream.values():
+                await partition.append(records.encode_batch([Record(timestamp=1, value=b"v")]))
+            steps = engine.uploader._plan(None, is_early=False)
+            for _ in range(steps_before):
+                next(steps)
+            await life.control.submit(DeleteTopic(topic_id=uuid.UUID(int=2), now_ms=1))
+            with monkeypatch.context() as patch:
+                patch.setattr(engine.uploader, "_plan", lambda *_, **__: steps)
+                await engine.uploader.upload_round()
+            assert engine.uploader.waiting_bytes == 0
+            assert [stream.committed_end for stream in life.control.state.streams.values()] == [1, 1]
+
+    run_virtual(scenario())
+
+
 def test_topic_deleted_during_its_upload_causes_no_repeated_upload() -> None:
     async def scenario() -> None:
         world = World()
