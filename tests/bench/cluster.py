@@ -16,7 +16,7 @@ from fakes.processes.child_process import wait_until
 
 from bench.lanes import Bench
 
-_TOKEN = "a-token-of-the-benchmark"
+TOKEN = "a-token-of-the-benchmark"
 
 
 @dataclass(slots=True)
@@ -33,7 +33,7 @@ class Cluster:
 
     def api(self, node_id: int) -> AdminClient:
         """The admin API of one broker."""
-        return AdminClient([f"http://127.0.0.1:{self.brokers[node_id - 1].admin_port}"], token=_TOKEN)
+        return AdminClient([f"http://127.0.0.1:{self.brokers[node_id - 1].admin_port}"], token=TOKEN)
 
     def controller(self, asked: int = 1) -> int | None:
         """Return the id of the active controller, as the given broker reports it."""
@@ -59,7 +59,7 @@ def cluster_of(
     """Start the first `running` (default: all) of `count` brokers, and kill the remaining ones at the end."""
     directory = bench.new_directory()
     token = directory / "token"
-    token.write_text(_TOKEN)
+    token.write_text(TOKEN)
     # Only the benchmark itself may move partitions.
     given = {"automq.admin.token.file": str(token), "autobalancer.controller.enable": "false", **(settings or {})}
     brokers = cluster_processes(directory, count, settings=given)

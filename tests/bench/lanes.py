@@ -56,6 +56,9 @@ class Bench:
     """False makes the small-batch rows measure our broker alone."""
     baseline: Path | None = None
     """Another checkout of this project, which replaces Kafka as the peer."""
+    scenarios: tuple[str, ...] = ()
+    """The scenarios of the row `large_cluster`; all of them if empty."""
+    idle_s: float = 600.0
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _kafka: KafkaPeer | None = None
     _ours: Server | None = None

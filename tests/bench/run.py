@@ -2,7 +2,7 @@
 
 make bench                                   # one broker beside Kafka, about 45 minutes
 make bench ARGS="--rows small_batches"       # many partitions and small batches, about 25 minutes
-make bench ARGS="--baseline ../release"      # four rows against another checkout
+make bench ARGS="--baseline ../release"      # five rows against another checkout
 make bench-cluster                           # several brokers: moves, ends, takeover; without a peer
 make bench ARGS="--rows produce_1kb,ack_latency --rounds 5"
 make bench ARGS="--subject kafka --scale 0.2" # check the benchmark itself: Kafka against Kafka
@@ -23,6 +23,7 @@ from fakes.processes.kafka_peer import missing_tools
 
 from bench import machine, programs
 from bench.lanes import Bench
+from bench.large_cluster.scenarios import SCENARIOS
 from bench.outcome import Measure, NotMeasured, Row, not_measured, render
 from bench.rows import (
     applications,
@@ -31,6 +32,7 @@ from bench.rows import (
     cluster_links,
     compaction,
     growth,
+    large_cluster,
     link_cutover,
     logins,
     memory,
@@ -83,6 +85,7 @@ ROWS: dict[str, Measure] = {
     "catch_up": s3.produce_during_catch_up,
     "rebalance": rows_groups.rebalance,
     "groups_at_rest": rows_groups.groups_at_rest,
+    "large_requests": large_cluster.large_requests,
     "memory": memory.memory,
     "compaction": compaction.compaction,
     "compaction_keys": compaction.many_keys,
@@ -118,6 +121,7 @@ CLUSTER_ROWS: dict[str, Measure] = {
     "zones": zones.zones,
     "scaling": rows_cluster.scaling,
     "end_txn": rows_transactions.end_txn,
+    "large_cluster": large_cluster.large_cluster,
 }
 """Rows of several brokers: no peer has anything like them, so none is started."""
 
@@ -183,6 +187,8 @@ def main() -> int:
         "--baseline", type=Path, help="compare with this checkout, after its `make setup`, instead of Kafka"
     )
     parser.add_argument("--directory", type=Path, help="where the data goes; the disk that is measured")
+    parser.add_argument("--scenarios", nargs="+", choices=SCENARIOS, default=(), help="of large_cluster (default all)")
+    parser.add_argument("--idle-seconds", type=float, default=600.0, help="large_cluster's idle period (default 600)")
     arguments = parser.parse_args()
     rows_wanted = arguments.rows or ",".join(
         baseline.ROWS if arguments.baseline else CLUSTER_ROWS if arguments.cluster else ROWS
@@ -216,6 +222,8 @@ def main() -> int:
         scale=arguments.scale,
         has_kafka=not arguments.without_kafka,
         baseline=arguments.baseline and arguments.baseline.resolve(),
+        scenarios=tuple(arguments.scenarios),
+        idle_s=arguments.idle_seconds,
     )
     steal = machine.Steal()
     try:

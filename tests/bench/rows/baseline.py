@@ -1,4 +1,4 @@
-"""Four rows against another checkout of this project instead of Kafka, to find regressions: `--baseline DIRECTORY`."""
+"""Five rows against another checkout of this project instead of Kafka, to find regressions: `--baseline DIRECTORY`."""
 
 import json
 import os
@@ -17,14 +17,16 @@ from bench.comparison import (
     bucket_in_memory,
     interleave,
     ratio_row,
+    raw_load,
     running,
+    scaled_ms,
     wait_uploaded,
     write_wal_lap,
 )
 from bench.lanes import Bench, Lane, wait_zeroed
 from bench.outcome import Demand, Measure, Row, middle
+from bench.rows import batches, throughput
 from bench.rows import sustained as rows_sustained
-from bench.rows import throughput
 
 _THIS_CHECKOUT = Path(__file__).resolve().parents[3]
 _NO_LESS = Demand(must=0.95)
@@ -95,6 +97,26 @@ def sustained(bench: Bench) -> list[Row]:
     ]
 
 
+def batch_cpu(bench: Bench) -> list[Row]:
+    """The produce load of `batch_cpu` at full speed, with the CPU time of its upload."""
+
+    def measure(lane: Lane) -> Figures:
+        with bench.topic(lane, partitions=batches.PARTITIONS) as topic:
+            raw_load(lane, topic, requests=4)  # the first write to a partition opens it
+            totals, cpu_us = batches.load_with_cpu(lane, topic, window_ms=scaled_ms(bench, 3))
+        return {"cpu_us": cpu_us / totals["acked"], "per_s": totals["acked"] / totals["seconds"]}
+
+    with _lanes(bench, batches.PROMPT_UPLOADS) as lanes:
+        for lane in lanes:
+            write_wal_lap(bench, lane)
+            wait_uploaded(lane)
+        rounds = interleave(bench, lanes, measure)
+    return [
+        ratio_row("one-record batches / baseline", "per s", rounds, "per_s", _NO_LESS),
+        ratio_row("broker CPU per one-record batch / baseline", "µs", rounds, "cpu_us", _NO_MORE),
+    ]
+
+
 def small_requests(bench: Bench) -> list[Row]:
     """The load of `small_requests`."""
 
@@ -153,4 +175,6 @@ def s3_requests(bench: Bench) -> list[Row]:
     return [ratio_row(f"{figure} / baseline", "", rounds, figure, _NO_MORE) for figure in rounds["ours"][0]]
 
 
-ROWS: dict[str, Measure] = {row.__name__: row for row in (sustained, small_requests, fetch_from_cache, s3_requests)}
+ROWS: dict[str, Measure] = {
+    row.__name__: row for row in (sustained, batch_cpu, small_requests, fetch_from_cache, s3_requests)
+}

@@ -29,7 +29,7 @@ from bench.rows.memory import BUDGETS
 from bench.warm_memory import warm_memory
 
 PARTITIONS = 100
-_PROMPT_UPLOADS = {"s3.wal.upload.interval.ms": "1000"}
+PROMPT_UPLOADS = {"s3.wal.upload.interval.ms": "1000"}
 """A CPU figure ends when everything is uploaded. By default the last upload would wait for a minute."""
 _REQUESTS_BEFORE_UPLOAD = 550
 """Of each of four producers, with 25 batches each: 58 MiB, which is less than what starts an upload."""
@@ -40,7 +40,7 @@ _CARRIED_PERCENT = 98
 """A pause of 0.1 s at the edge of a window costs the other 2 %."""
 
 
-def _load_with_cpu(lane: Lane, topic: str, **options: int) -> tuple[dict[str, Any], float]:
+def load_with_cpu(lane: Lane, topic: str, **options: int) -> tuple[dict[str, Any], float]:
     """The loader's totals, and the broker's CPU time in µs until it has uploaded all of the load."""
     before = broker_cpu_seconds(lane)
     totals = raw_load(lane, topic, **options)["total"]
@@ -77,9 +77,9 @@ def batch_cpu(bench: Bench) -> list[Row]:
         with bench.topic(lane, partitions=PARTITIONS) as topic:
             raw_load(lane, topic, requests=4)  # the first write to a partition opens it
             window_ms = scaled_ms(bench, 2.5)
-            alone, alone_us = _load_with_cpu(lane, topic, window_ms=window_ms, **_TAIL_LOAD)
-            read, read_us = _load_with_cpu(lane, topic, window_ms=window_ms, readers=_TAIL_READERS, **_TAIL_LOAD)
-            full, full_us = _load_with_cpu(lane, topic, window_ms=scaled_ms(bench, 3))
+            alone, alone_us = load_with_cpu(lane, topic, window_ms=window_ms, **_TAIL_LOAD)
+            read, read_us = load_with_cpu(lane, topic, window_ms=window_ms, readers=_TAIL_READERS, **_TAIL_LOAD)
+            full, full_us = load_with_cpu(lane, topic, window_ms=scaled_ms(bench, 3))
         return {
             "produce_us": full_us / full["acked"],
             "batches_per_s": full["acked"] / full["seconds"],
@@ -87,7 +87,7 @@ def batch_cpu(bench: Bench) -> list[Row]:
             "batches_per_fetch": read["read"] / max(1, read["fetches"]),
         }
 
-    with both_lanes(bench, _PROMPT_UPLOADS) as lanes:
+    with both_lanes(bench, PROMPT_UPLOADS) as lanes:
         warm = _warm_kafka(bench, lanes, {}, {"readers": _TAIL_READERS, **_TAIL_LOAD, "period_ms": 20})
         wait_uploaded(lanes[0])
         rounds = interleave(bench, lanes, measure)
@@ -125,7 +125,7 @@ def batch_variants(bench: Bench) -> list[Row]:
     def produce(lane: Lane, options: dict[str, int], configs: dict[str, str]) -> Figures:
         with bench.topic(replace(lane, topic_configs=configs), partitions=PARTITIONS) as topic:
             raw_load(lane, topic, requests=4)
-            totals, cpu_us = _load_with_cpu(lane, topic, window_ms=scaled_ms(bench, 1.5), **options)
+            totals, cpu_us = load_with_cpu(lane, topic, window_ms=scaled_ms(bench, 1.5), **options)
         return {"produce_us": cpu_us / totals["acked"], "batches_per_s": totals["acked"] / totals["seconds"]}
 
     def read(lane: Lane) -> Figures:
@@ -139,7 +139,7 @@ def batch_variants(bench: Bench) -> list[Row]:
         }
 
     rows = []
-    with both_lanes(bench, _PROMPT_UPLOADS) as lanes:
+    with both_lanes(bench, PROMPT_UPLOADS) as lanes:
         warm = _warm_kafka(bench, lanes, *(options for options, _ in _VARIANTS.values()), _MANY_READERS)
         wait_uploaded(lanes[0])
         for name, (options, configs) in _VARIANTS.items():
@@ -168,7 +168,7 @@ def idle_partitions(bench: Bench) -> list[Row]:
         cores = window["broker_cpu_seconds"] / window["seconds"] - jit_cores
         return {"idle_us": 1e6 * cores * window["seconds"] / max(1, window["fetches"]) / partitions, "cores": cores}
 
-    with both_lanes(bench, _PROMPT_UPLOADS) as lanes, ExitStack() as stack:
+    with both_lanes(bench, PROMPT_UPLOADS) as lanes, ExitStack() as stack:
         topics = {lane.name: stack.enter_context(bench.topic(lane, partitions=partitions)) for lane in lanes}
         for lane in lanes:
             raw_load(lane, topics[lane.name], partitions=partitions, producers=1, batches=partitions, requests=1)

@@ -3,6 +3,7 @@
 import time
 from typing import Any
 
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.invariants import check_draft
@@ -105,7 +106,7 @@ def _play(state: State, follower: State, batch: list[Command[Any]]) -> dict[str,
             draft.replay(record)
         records += decision.records
     decided = time.process_time()
-    check_draft(state, draft)
+    finish(check_draft(state, draft))
     data = encode_batch(1, records)
     encoded = time.process_time()
     for record in records:
