@@ -10,7 +10,15 @@ from typing import Final
 
 from automq_broker.kernel.ids import StreamId
 from automq_broker.metadata.records import digest, object_added
-from automq_broker.metadata.rows import ObjectRow, ResourceType, StreamRow, StreamStatus, TopicRow, collision_key
+from automq_broker.metadata.rows import (
+    NO_NODE,
+    ObjectRow,
+    ResourceType,
+    StreamRow,
+    StreamStatus,
+    TopicRow,
+    collision_key,
+)
 from automq_broker.metadata.state import State
 from automq_broker.metadata.state_tables import TABLES
 from automq_broker.metadata.tables import ObjectEntry, Stream, Topic, pack_object
@@ -79,6 +87,7 @@ def _add_topic(state: State, row: TopicRow, streams: Mapping[StreamId, StreamRow
             row, partition.index, partition.owner, streams[partition.stream_id]
         )
         state.partition_counts[partition.owner] = state.partition_counts.get(partition.owner, 0) + 1
+        state.count_placement(partition.owner, NO_NODE, 1)
 
 
 def _stream(topic: TopicRow, index: int, owner: int, row: StreamRow) -> Stream:

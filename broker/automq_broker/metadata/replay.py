@@ -147,6 +147,7 @@ def _add_streams(state: StateTables, topic_id: UUID, first_stream_id: int, owner
         topic.streams.append(stream_id)
     for owner, count in Counter(owners).items():
         state.partition_counts[owner] = state.partition_counts.get(owner, 0) + count
+        state.count_placement(owner, NO_NODE, count)
     state.next_stream_id = first_stream_id + len(owners)
     state.topic_rows.pop(topic_id, None)
 
@@ -158,6 +159,7 @@ def _topic_removed(state: StateTables, record: TopicRemoved) -> None:
         stream = state.streams[stream_id]
         used.update(stream.cells[::CELLS])
         state.partition_counts[stream.assigned] -= 1
+        state.count_placement(stream.assigned, stream.owner, -1)
         del state.streams[stream_id]
     _release(state, used, record.since_ms)
     del state.topics_by_id[record.topic_id]
@@ -187,7 +189,9 @@ def _streams_assigned(state: StateTables, record: StreamsAssigned) -> None:
     for stream_id in record.stream_ids:
         stream = state.streams.own(stream_id)
         counts[stream.assigned] -= 1
+        state.count_placement(stream.assigned, stream.owner, -1)
         stream.assigned = record.node_id
+        state.count_placement(stream.assigned, stream.owner, 1)
         counts[stream.assigned] = counts.get(stream.assigned, 0) + 1
         state.topic_rows.pop(stream.topic_id, None)
 
@@ -196,7 +200,9 @@ def _stream_opened(state: StateTables, record: StreamOpened) -> None:
     stream = state.streams.own(record.stream_id)
     stream.epoch = record.epoch
     stream.is_open = True
+    state.count_placement(stream.assigned, stream.owner, -1)
     stream.owner = record.node_id
+    state.count_placement(stream.assigned, stream.owner, 1)
     stream.opener_epoch = record.broker_epoch
     opens = stream.opens
     while opens and opens[-1] >= record.first_offset:  # those epochs hold no record
@@ -207,7 +213,9 @@ def _stream_opened(state: StateTables, record: StreamOpened) -> None:
 def _stream_closed(state: StateTables, record: StreamClosed) -> None:
     stream = state.streams.own(record.stream_id)
     stream.is_open = False
+    state.count_placement(stream.assigned, stream.owner, -1)
     stream.owner = NO_NODE
+    state.count_placement(stream.assigned, stream.owner, 1)
 
 
 def _block_leased(state: StateTables, record: BlockLeased) -> None:

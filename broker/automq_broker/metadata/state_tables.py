@@ -33,7 +33,7 @@ class StateTables:
     __slots__ = (
         "blocks", "cluster_id", "collisions", "config_rows", "deleting_entries", "forgotten", "last_epoch",
         "next_object_id", "next_producer_id", "next_stream_id", "nodes", "object_entries", "partition_counts",
-        "range_counts", "stops_until_ms", "streams", "topic_ids", "topic_rows", "topics_by_id",
+        "placement_counts", "range_counts", "stops_until_ms", "streams", "topic_ids", "topic_rows", "topics_by_id",
     )  # fmt: skip
 
     def __init__(self, cluster_id: str) -> None:
@@ -56,6 +56,8 @@ class StateTables:
         self.blocks: Table[int, BlockRow] = Table()
         self.config_rows: Table[tuple[int, str], Mapping[str, str]] = Table()
         self.partition_counts: Table[int, int] = Table()
+        self.placement_counts: dict[tuple[int, int], int] = {}
+        """The number of streams by assigned node and owner. A closed stream's owner is NO_NODE."""
         self.range_counts: Table[int, int] = Table()
         """Live ranges, by the node that wrote their objects."""
         self.topic_rows: dict[UUID, TopicRow] = {}
@@ -77,6 +79,7 @@ class StateTables:
             setattr(other, name, getattr(self, name))
         for name in TABLES:
             setattr(other, name, getattr(self, name).draft())
+        other.placement_counts = self.placement_counts.copy()
         other.topic_rows = {}
         return other
 
@@ -199,6 +202,11 @@ class StateTables:
         """How many ranges still refer to the object."""
         packed = self.object_entries.get(object_id)
         return 0 if packed is None else unpack_object(packed).live_ranges
+
+    def count_placement(self, assigned: int, owner: int, change: int) -> None:
+        """Change an entry of `placement_counts`, which keeps no zeros."""
+        if count := self.placement_counts.pop((assigned, owner), 0) + change:
+            self.placement_counts[assigned, owner] = count
 
     def add_object(self, object_id: int, packed: bytes) -> None:
         """Add a live object, and count its ranges."""

@@ -21,6 +21,7 @@ def state_as_data(state: State) -> dict[str, object]:
         },
         "blocks": dict(state.blocks),
         "configs": {key: dict(configs) for key, configs in state.config_rows.items()},
+        "placement_counts": dict(state.placement_counts),
         "partition_counts": {node_id: count for node_id, count in state.partition_counts.items() if count},
         "range_counts": {node_id: count for node_id, count in state.range_counts.items() if count},
     }

@@ -284,6 +284,7 @@ def _restore_streams(state: State, reader: Reader) -> None:
         opens_at += opens_count
         ends_at += ends_count
         counts[assigned] = counts.get(assigned, 0) + 1
+        state.count_placement(assigned, owner, 1)
 
 
 def _encode_objects(objects: list[tuple[int, bytes]]) -> bytes:
