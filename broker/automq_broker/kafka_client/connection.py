@@ -6,10 +6,11 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, cast
 
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire import codes
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
-from automq_broker.wire.frames import WireError, decode_response, encode_request
+from automq_broker.wire.frames import WireError, decode_response, encode_request, encode_request_in_steps
 from automq_broker.wire.index import APIS
 from automq_broker.wire.schema import Message
 
@@ -102,22 +103,22 @@ class Connection(asyncio.BufferedProtocol):
 
     def send(self, request: Message, version: int) -> asyncio.Future[memoryview]:
         """Write a request now, and return a future of the response frame without its length prefix."""
-        if self._failure is not None:
-            raise EOFError("the connection is closed")
-        self._correlation_id = (self._correlation_id + 1) & 0x7FFFFFFF
-        key = _KEYS[_api_of(request)]
-        self._transport.write(encode_request(key, version, self._correlation_id, self._profile.client_id, request))
-        frame = asyncio.get_running_loop().create_future()
-        self._waiting.append((self._correlation_id, frame))
-        return frame
+        key, correlation_id = _KEYS[_api_of(request)], self._next_correlation_id()
+        return self._write(
+            correlation_id, encode_request(key, version, correlation_id, self._profile.client_id, request)
+        )
 
-    async def ask(self, request: Message) -> Any:
-        """Send a request and return the response. A large one is decoded in a thread, to keep the event loop free."""
-        version = self.version_of(_api_of(request))
-        frame = await self.send(request, version)
-        if len(frame) > _SMALL_BYTES:
-            return await asyncio.to_thread(response_to, request, version, frame)
-        return response_to(request, version, frame)
+    async def ask(self, request: Message, priority: Priority = Priority.URGENT) -> Any:
+        """Send a request and return the response.
+
+        Large messages are encoded and decoded in slices, so a later request may be sent first; `send` keeps the order.
+        The default priority is for links, whose records wait for these responses.
+        """
+        api, correlation_id = _api_of(request), self._next_correlation_id()
+        key, version = _KEYS[api], self.version_of(api)
+        encoding = encode_request_in_steps(key, version, correlation_id, self._profile.client_id, request)
+        frame = await self._write(correlation_id, await run_sliced(encoding, priority))
+        return await response_in_slices(request, version, frame, priority)
 
     def close(self) -> None:
         """Close the connection immediately. Unanswered requests raise EOFError."""
@@ -142,6 +143,18 @@ class Connection(asyncio.BufferedProtocol):
         elif self._filled == len(self._buffer):
             frame, self._buffer, self._filled = self._buffer, self._small, 0
             self._deliver(frame)
+
+    def _next_correlation_id(self) -> int:
+        self._correlation_id = (self._correlation_id + 1) & 0x7FFFFFFF
+        return self._correlation_id
+
+    def _write(self, correlation_id: int, request: bytes) -> asyncio.Future[memoryview]:
+        if self._failure is not None:
+            raise EOFError("the connection is closed")
+        self._transport.write(request)
+        frame = asyncio.get_running_loop().create_future()
+        self._waiting.append((correlation_id, frame))
+        return frame
 
     def _split_frames(self) -> None:
         """Deliver the whole frames in the receive buffer, and keep the start of the next one."""
@@ -183,6 +196,13 @@ class Connection(asyncio.BufferedProtocol):
 def response_to(request: Message, version: int, frame: memoryview) -> Any:
     """Decode the response to a request. Its records are views of `frame`. Raises WireError."""
     return decode_response(_KEYS[_api_of(request)], version, frame)[1]
+
+
+async def response_in_slices(request: Message, version: int, frame: memoryview, priority: Priority) -> Any:
+    """Like `response_to`, but a large response is decoded in slices."""
+    if len(frame) <= _SMALL_BYTES:
+        return response_to(request, version, frame)
+    return await run_sliced(decode_response(_KEYS[_api_of(request)], version, frame, in_steps=True)[1], priority)
 
 
 def _api_of(request: Message) -> str:

@@ -5,11 +5,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.contract.admin import links as api
 from automq_broker.link_control import definitions
 from automq_broker.link_control.acl_sync import selected_acls
 from automq_broker.link_control.comparison import whole_batches
-from automq_broker.link_control.configs import copied_configs
+from automq_broker.link_control.configs import COPY_COST, copied_configs
 from automq_broker.link_control.context import Context, error_name, listed, problem
 from automq_broker.link_control.discovery import discover
 from automq_broker.link_control.topic_sync import TOPICS_PER_STEP
@@ -109,7 +110,7 @@ async def _read_configs(
     context: Context, source: Source, names: Sequence[str], survey: _Survey
 ) -> dict[str, tuple[str, ...]]:
     """Note which topics are compacted, and return the configs of each that would not be copied."""
-    dropped = {}
+    dropped, slicer = {}, TimeSlicer(priority=Priority.FINISHING)
     for start in range(0, len(names), TOPICS_PER_STEP):
         for name, configs in (await source.topic_configs(names[start : start + TOPICS_PER_STEP])).items():
             if configs.error:
@@ -119,6 +120,7 @@ async def _read_configs(
                 dropped[name] = copied_configs(configs.values, context.default_config).dropped
                 if is_compacted(configs.cleanup_policy):
                     survey.compacted.add(name)
+                await slicer.spend(COPY_COST)
     return dropped
 
 

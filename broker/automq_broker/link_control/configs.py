@@ -7,6 +7,9 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, parse, plain, validate
 from automq_broker.source import ConfigValue
 
+COPY_COST: Final = 150
+"""The cost of `copied_configs`; see `kernel.steps`."""
+
 _ALWAYS_SET: Final = frozenset({"cleanup.policy", "retention.bytes", "retention.ms"})
 """Set even if they equal our defaults, because another default at another broker would delete records."""
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.contract.admin.links import LinkProblem, LinkProgress
 from automq_broker.link_control.context import Context, Linked, error_name, partitions_of, problem, source_problem
 from automq_broker.link_control.discovery import discover, mismatch
@@ -20,6 +21,7 @@ from automq_broker.source import Listed, Position, SourceError, SourceMetadata, 
 from automq_broker.wire.codes import ErrorCode
 
 _SOURCE_TIMEOUT_S: Final = 8.0
+_PARTITION_COST: Final = 4
 _FRESH_S: Final = 1.0
 _USABLE_S: Final = 30.0
 _WAIT_S: Final = 1.5
@@ -124,9 +126,11 @@ class Monitor:
             context.leaders.cluster_progress(link.name), context.groups.statuses(link.name)
         )
         reported = {TopicPartition(each.topic, each.partition): each for each in progress}
+        slicer = TimeSlicer(priority=Priority.URGENT)
         for each in topics:
             if each.row.state not in (TopicState.PROMOTED, TopicState.DEMOTING):
                 result.lags[each.name] = self._lag(each, reported, starts, ends, earlier)
+                await slicer.spend(len(each.topic.partitions) * _PARTITION_COST)
         names = {each.name for each in links.all_links(context.metadata.state)}
         self._last = {name: each for name, each in self._last.items() if name in names} | {link.name: result}
         return result

@@ -5,8 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.link_control.configs import CopiedConfigs, copied_configs
+from automq_broker.link_control.configs import COPY_COST, CopiedConfigs, copied_configs
 from automq_broker.link_control.context import Context, Linked, listed
 from automq_broker.link_control.discovery import discover, mismatch
 from automq_broker.metadata import links
@@ -149,7 +150,12 @@ def dropped_configs(context: Context, link_name: str, topic: str) -> tuple[str, 
 
 async def _read_configs(context: Context, link: Link, names: Sequence[str]) -> dict[str, CopiedConfigs]:
     found = await context.leaders.source_of(link).topic_configs(names)
-    return {name: copied_configs(each.values, context.default_config) for name, each in found.items() if not each.error}
+    copied, slicer = {}, TimeSlicer(priority=Priority.URGENT)  # producers wait for this during a cut-over
+    for name, each in found.items():
+        if not each.error:
+            copied[name] = copied_configs(each.values, context.default_config)
+            await slicer.spend(COPY_COST)
+    return copied
 
 
 async def _record_dropped(context: Context, link: Link, configs: Mapping[str, CopiedConfigs]) -> None:

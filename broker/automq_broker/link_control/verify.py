@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.contract.admin import links as api
 from automq_broker.kernel.errors import Refused
 from automq_broker.link_control.comparison import compare, whole_batches
@@ -31,6 +32,7 @@ _CALL_S: Final = 3.0
 _POLL_S: Final = 0.05
 _STEP_BYTES: Final = 2 << 20
 _PARTITIONS_PER_LOOKUP: Final = 2000
+_PARTITION_COST: Final = 25
 _TAIL_OFFSETS: Final = 1000
 """The number of a partition's last offsets that a quick comparison covers, besides its first batches."""
 
@@ -131,12 +133,14 @@ class _Call:
         """Compare until the call's time is over, and return the cursor, or None at the end."""
         name, index, resumed, *stop = (after or "/0/0").split("/")
         first = TopicPartition(name, int(index))
+        slicer = TimeSlicer(priority=Priority.URGENT)
         for chunk in _chunks([each for each in topics if each.name >= name]):
             async with asyncio.timeout(SOURCE_TIMEOUT_S):
                 found = (await self._source.metadata([each.name for each in chunk])).topics
             partitions = await self._look_up(chunk, found)
             for linked in chunk:
                 for key in (each for each in linked.partitions if each >= first and each in partitions):
+                    await slicer.spend(_PARTITION_COST)  # an empty partition is compared without any I/O
                     self._stop = int(stop[0]) if stop and key == first else 0
                     offset = await self._compare_partition(partitions[key], int(resumed) if key == first else 0)
                     if offset is not None:

@@ -5,8 +5,10 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract.admin import PAGE_ROWS_MAX
 from automq_broker.contract.admin import links as api
+from automq_broker.kernel.steps import mapped
 from automq_broker.link_control.context import Context, Linked, problem
 from automq_broker.link_control.monitor import Measurement, Monitor, progress_of
 from automq_broker.link_control.topic_sync import dropped_configs
@@ -14,6 +16,7 @@ from automq_broker.metadata import features, links
 from automq_broker.metadata.links import EARLIEST, Link, TopicState
 
 _PROBLEMS_MAX: Final = 100
+_TOPIC_COST: Final = 15
 _COPIED: Final = (TopicState.FOLLOWING, TopicState.PAUSED, TopicState.DRAINING)
 
 
@@ -38,9 +41,10 @@ class LinkViews:
         measured = self._monitor.last(link)
         rest = [each for each in topics if each.name > after]
         groups = [] if after else self._groups(link, measured)[:PAGE_ROWS_MAX]
+        rows = mapped(lambda each: self._topic(link, each, measured), rest[:limit], _TOPIC_COST)
         return api.LinkStatus(
             link=self.summary(link, topics),
-            topics=tuple(self._topic(link, each, measured) for each in rest[:limit]),
+            topics=tuple(await run_sliced(rows, Priority.URGENT)),
             groups=tuple(groups),
             next=rest[limit - 1].name if len(rest) > limit else None,
         )

@@ -11,6 +11,7 @@ from automq_broker.adapters.source.groups import Groups
 from automq_broker.adapters.source.logins import LoginFiles
 from automq_broker.adapters.source.pool import Pool
 from automq_broker.adapters.source.producing import Producer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.kafka_client.connection import Address
 from automq_broker.kafka_client.properties import addresses_of
 from automq_broker.kernel.addresses import host_and_port
@@ -146,6 +147,7 @@ class KafkaSource:
 
     async def topic_configs(self, topics: Collection[str]) -> dict[str, TopicConfigs]:
         found = dict.fromkeys(topics, TopicConfigs(ErrorCode.REQUEST_TIMED_OUT, {}))
+        slicer = TimeSlicer(priority=Priority.URGENT)
         for chunk in _chunks(list(found)):
             resources = [_config_resource(_TOPIC_RESOURCE, name) for name in chunk]
             for row in (await self._pool.ask(DescribeConfigsRequest(resources=resources))).results:
@@ -153,6 +155,7 @@ class KafkaSource:
                     each.name: ConfigValue(each.value, each.config_source == _SET_ON_TOPIC) for each in row.configs
                 }
                 found[row.resource_name] = TopicConfigs(row.error_code, values)
+                await slicer.spend(len(values))
         return found
 
     async def broker_configs(self, broker: int, names: Collection[str]) -> dict[str, str | None]:

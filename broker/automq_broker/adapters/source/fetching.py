@@ -6,7 +6,8 @@ from typing import Any, Final
 from uuid import UUID
 
 from automq_broker.adapters.source.pool import Pool
-from automq_broker.kafka_client.connection import Address, response_to
+from automq_broker.concurrency.time_slicer import Priority
+from automq_broker.kafka_client.connection import Address, response_in_slices, response_to
 from automq_broker.source import NO_TOPIC_ID, Fetched, FetchFrom, SourceUnavailable, TopicPartition
 from automq_broker.wire import codes
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
@@ -48,7 +49,11 @@ class Fetcher:
             async with self._pool.connection(address, _TIMEOUT_S + max_wait_ms / 1000) as connection:
                 request = FetchRequest(max_wait_ms=max_wait_ms, min_bytes=1, max_bytes=max_bytes)
                 self._fill(request, partitions, epoch, connection.version_of("Fetch"))
-                response = response_to(request, self._version, await connection.send(request, self._version))
+                frame = await connection.send(request, self._version)
+                if request.session_epoch > 0:
+                    response = response_to(request, self._version, frame)
+                else:  # a full fetch has a row for every partition, also for those without records
+                    response = await response_in_slices(request, self._version, frame, Priority.URGENT)
             if response.error_code:
                 if request.session_epoch <= 0:
                     raise SourceUnavailable(f"the source fails a fetch: {codes.message(response.error_code)}")
