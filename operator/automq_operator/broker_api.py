@@ -41,13 +41,15 @@ _READ = (
     metrics.UTILISATION,
     metrics.CPU_SHARE,
 )
+_METRICS_PATH = "/metrics?only=" + ",".join(each.name for each in _READ)
+"""Brokers of older releases ignore the query and return all metrics."""
 _SAMPLES = {
     each.name: re.compile(rf'\n{each.name}(?:\{{(?:(?:direction|resource)="(\w+)")?\}})? ([0-9.eE+-]+)(?=\n)'.encode())
     for each in _READ
 }
 """A pattern for each metric.
 
-A page has thousands of lines, and searching for a literal prefix is much faster than parsing each line.
+A full page has thousands of lines, and searching for a literal prefix is much faster than parsing each line.
 """
 
 
@@ -191,7 +193,7 @@ class BrokerApi:
     async def figures(self, node_id: int) -> BrokerMetrics | None:
         """Return the broker's metrics, or None if it does not respond or the response cannot be parsed."""
         try:
-            status, body = await self._in_thread(self._send, node_id, "GET", "/metrics", None, _QUERY_S)
+            status, body = await self._in_thread(self._send, node_id, "GET", _METRICS_PATH, None, _QUERY_S)
         except NoAnswerError:
             return None
         if status != 200:

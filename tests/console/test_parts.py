@@ -15,6 +15,7 @@ from automq_broker.console.problems import ADVICE
 from automq_broker.console.scan import Filter, Scan
 from automq_broker.console.sending import murmur2
 from automq_broker.console.sessions import AccessPolicy, Credentials, Sessions
+from automq_broker.handlers.authorization import EverythingAllowed
 from automq_broker.kafka_client.properties import ClusterEndpoint, login_of, target_of
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.metadata.rows import Endpoint
@@ -57,7 +58,7 @@ def test_who_gets_in_follows_from_the_listeners(
         Endpoint(listener=e.name, host=e.host, port=e.port, security_protocol=e.protocol) for e in settings.listeners
     ]
     metadata = SimpleNamespace(state=SimpleNamespace(nodes={1: SimpleNamespace(endpoints=endpoints)}))
-    access = console_access(settings, metadata, None)
+    access = console_access(settings, metadata, None, EverythingAllowed())
     assert (access.is_open, access.shared is not None, access.mechanisms) == (is_open, token_reads_records, mechanisms)
 
 

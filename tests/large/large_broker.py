@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import socket
 import threading
 import time
+import urllib.error
+import urllib.parse
 import urllib.request
 from unittest import mock
 
@@ -150,15 +153,26 @@ class LargeBroker:
             client.ok("SaslAuthenticate", auth_bytes=f"\0{user}\0{PASSWORD}".encode())
         return client
 
-    def http(self, method, path, body=None):
+    def http(self, method, path, body=None, authorization=f"Bearer {TOKEN}"):
         """Return the body of a successful admin request."""
         self.sent.add(f"{method} {path.partition('?')[0]}")
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
+        headers = {"Authorization": authorization, "Content-Type": "application/json"}
         request = urllib.request.Request(f"http://127.0.0.1:{self.admin_port}{path}", body, headers, method=method)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            request, timeout=_PATIENCE_S
-        ) as response:
-            return response.read()
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with opener.open(request, timeout=_PATIENCE_S) as response:
+                return response.read()
+        except urllib.error.HTTPError as error:
+            with error:
+                raise AssertionError(f"{method} {path}: {error.read().decode()}") from None
+
+    def call(self, call, /, **fields):
+        """Make a call of the admin API, with these query parameters or request fields, and return its response."""
+        if call.question is None:
+            body = self.http(call.method, f"{call.path}?{urllib.parse.urlencode(fields)}")
+        else:
+            body = self.http(call.method, call.path, json.dumps(fields, default=str).encode())
+        return call.answer.model_validate_json(body)
 
     def on_loop(self, function):
         """Call a function on the broker's loop, and await its result if it is a coroutine."""

@@ -3,10 +3,18 @@
 import contextlib
 from importlib import import_module
 from pathlib import Path
+from typing import get_args
 
 import pytest
-from automq_broker.contract import admin
+from automq_broker.adapters.clock import SystemClock
+from automq_broker.admin.http import CONSOLE_PATH
+from automq_broker.assembly.admin_pages import AdminPages
+from automq_broker.console.app import SESSION_CALLS
+from automq_broker.console.calls import KAFKA_CALLS
+from automq_broker.console.values import View
 from automq_broker.handlers import registry
+from automq_broker.settings import from_assignments, load_settings
+from large.admin_console_cases import console_calls
 from large.cases import CASES
 from large.large_broker import LargeBroker
 
@@ -20,10 +28,13 @@ def large(tmp_path_factory):
         yield LargeBroker(tmp_path_factory.mktemp("large"), stack)
 
 
-def test_every_api_and_admin_route_has_a_case():
+def test_every_api_and_admin_route_has_a_case(tmp_path):
     tables = (registry.SERVED, registry.CLIENT_METRICS, *registry.BY_FEATURE.values())
     apis = {registry.name(key) for table in tables for key in table}
-    routes = {f"{call.method} {call.path}" for call in admin.CALLS}
+    settings = load_settings(flags=from_assignments([f"automq.data.dir={tmp_path}"]), environment={})
+    routes = {f"{method} {path}" for method, path in AdminPages(settings, SystemClock()).routes()}
+    views = [f"cluster {view}" for view in get_args(View.model_fields["view"].annotation)]
+    routes |= {f"GET {CONSOLE_PATH}", *console_calls(*SESSION_CALLS, *KAFKA_CALLS, *views)}
     assert sorted((apis | routes).difference(*CASES.values())) == []
 
 

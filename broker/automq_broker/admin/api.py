@@ -25,6 +25,7 @@ from automq_broker.admin.http import Handler, Request, Response, Routes, describ
 from automq_broker.admin.openapi import description
 from automq_broker.admin.token import Token
 from automq_broker.admin.topic_actions import topics
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import admin
 from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.controller.balancing.balancer import Balancer
@@ -34,6 +35,7 @@ from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps
 from automq_broker.link_control.context import UnknownLink
 from automq_broker.link_control.service import LinkControl
 from automq_broker.ports import BucketDenied, BucketUnavailable, Clock, Metadata
@@ -138,7 +140,10 @@ class ClusterApi:
             question = call.question.model_validate_json(request.body or b"null")
             return await _act(actions, question)
         _check_query(call, request)
-        return await cost.report() if call is admin.COST else self._read(call, request, metadata)
+        if call is admin.COST:
+            return await cost.report()
+        # A page has a bounded size, and the operator waits only two seconds for it.
+        return await run_sliced(self._read(call, request, metadata), Priority.URGENT)
 
     async def _link_work(self, call: admin.Call, request: Request) -> admin.Answer:
         if self._links is None:
@@ -153,7 +158,7 @@ class ClusterApi:
             raise _wrong("after: no topic has such a name")
         return await self._links.views.status(request.query.get("link", ""), after, limit)
 
-    def _read(self, call: admin.Call, request: Request, metadata: Metadata) -> admin.Answer:
+    def _read(self, call: admin.Call, request: Request, metadata: Metadata) -> Steps[admin.Answer]:
         match call.name:
             case "cluster":
                 return views.cluster(metadata.state, self._node_id, self._controller())
@@ -162,9 +167,9 @@ class ClusterApi:
             case "partitions" | "topics":
                 page = views.partitions if call.name == "partitions" else topics
                 limit = _limit(request.query.get("limit"))
-                return page(metadata.state, after=request.query.get("after", ""), limit=limit)
+                return (yield from page(metadata.state, after=request.query.get("after", ""), limit=limit))
             case "moves":
-                return views.moves(metadata.state)
+                return (yield from views.moves(metadata.state))
             case "recoveries":
                 return views.recoveries(metadata.state)
             case "decisions":

@@ -1,4 +1,7 @@
-"""Collects a running broker's metric samples, with one function per component. All are read in one loop iteration."""
+"""Collects a running broker's metric samples, with one function per component.
+
+Functions that visit every partition or offset run in steps, so their samples are not all from the same instant.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -6,6 +9,7 @@ from itertools import islice
 from typing import Protocol
 
 from automq_broker.admin import cluster_views
+from automq_broker.admin.exposition import in_steps
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample, Total
@@ -16,6 +20,7 @@ from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.produce.backpressure import WalBackpressure
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.state import State
 
@@ -48,7 +53,7 @@ class Groups(Protocol):
     """The interface through which metrics collection reads the statistics and offsets of the group coordinators."""
 
     def committed_offsets(self) -> Iterator[tuple[str, str, int, int]]:
-        """Yield (group, topic, partition, offset) for every committed offset."""
+        """Yield (group, topic, partition, offset) for every committed offset. Groups may change between two items."""
 
     def statistics(self) -> dict[str, int]:
         """Return counts by name."""
@@ -122,9 +127,7 @@ def _reads(engine: Engine) -> Iterator[Sample]:
     yield Sample(metrics.READ_BYTES, engine.cold.bytes_total, ("bucket",))
     yield Sample(metrics.STORAGE_ERRORS, reader.storage_errors_total + engine.producers.errors_total)
     yield Sample(metrics.FETCH_WAITERS, engine.waiters.waiting)
-    partitions = engine.open_partitions.by_stream.values()
-    yield Sample(metrics.PARTITIONS, len(partitions))
-    yield Sample(metrics.PRODUCERS, sum(len(each.log.producers) for each in partitions))
+    yield Sample(metrics.PARTITIONS, len(engine.open_partitions.by_stream))
     yield Sample(metrics.PRODUCERS_FORGOTTEN, engine.producer_budget.forgotten_total)
 
 
@@ -185,7 +188,7 @@ def recovery_samples(recoveries: RecoveryTimes, state: State) -> Iterator[Sample
     under_way = recoveries.under_way()
     for node_id, stage, seconds in under_way:
         yield Sample(metrics.RECOVERY_AGE, seconds, (str(node_id), stage.name))
-    if any(stage is NodeStatus.RESCUING for _, stage, _ in under_way):  # this scans every partition
+    if any(stage is NodeStatus.RESCUING for _, stage, _ in under_way):
         for each in cluster_views.recoveries(state).recoveries:
             yield Sample(metrics.RECOVERY_LEFT, each.partitions_left, (str(each.node_id),))
 
@@ -200,10 +203,14 @@ def end_samples(ends: Collection[tuple[str, int, int]]) -> Iterator[Sample]:
     yield Sample(metrics.PARTITION_END_OMITTED, max(0, len(ends) - LAG_ROWS_MAX))
 
 
-def ends_of_partitions(engine: Engine) -> list[tuple[str, int, int]]:
-    """Return (topic, partition, high watermark) for every partition that this broker serves."""
-    served = engine.open_partitions.by_name
-    return [(topic, number, partition.log.high_watermark) for (topic, number), partition in served.items()]
+def partition_samples(engine: Engine) -> Steps[list[Sample]]:
+    """Return the number of producers, and the end offsets, of the partitions that this broker serves."""
+    partitions = engine.open_partitions
+    producers = yield from mapped(lambda each: len(each.log.producers), list(partitions.by_stream.values()), 1)
+    ends = yield from mapped(
+        lambda each: (each.topic, each.index, each.log.high_watermark), list(partitions.by_name.values()), 1
+    )
+    return [Sample(metrics.PRODUCERS, sum(producers)), *(yield from in_steps(end_samples(ends)))]
 
 
 def group_samples(groups: Groups, end_of: Callable[[str, int], int | None]) -> Iterator[Sample]:
@@ -219,18 +226,14 @@ def group_samples(groups: Groups, end_of: Callable[[str, int], int | None]) -> I
     for state in ("active", "loading", "failed"):
         yield Sample(metrics.GROUP_PARTITIONS, figures.get(f"shards_{state}", 0), (state,))
     yield Sample(metrics.GROUP_MEMBERS, figures.get("members", 0))
-    omitted = 0
-    for row, (group, topic, partition, offset) in enumerate(groups.committed_offsets()):
-        if row >= LAG_ROWS_MAX:
-            omitted += 1
-            continue
+    for group, topic, partition, offset in islice(groups.committed_offsets(), LAG_ROWS_MAX):
         labels = (group, topic, str(partition))
         yield Sample(metrics.GROUP_OFFSET, offset, labels)
         end = end_of(topic, partition)
         if end is not None:
             # A commit beyond the end (a recreated topic, a manually set offset) is not a negative lag.
             yield Sample(metrics.GROUP_LAG, max(0, end - offset), labels)
-    yield Sample(metrics.GROUP_LAG_OMITTED, omitted)
+    yield Sample(metrics.GROUP_LAG_OMITTED, max(0, figures.get("offsets", 0) - LAG_ROWS_MAX))
 
 
 def transaction_samples(transactions: Transactions, now_ms: int) -> Iterator[Sample]:
@@ -246,20 +249,25 @@ def transaction_samples(transactions: Transactions, now_ms: int) -> Iterator[Sam
     yield Sample(metrics.TRANSACTION_AGE, 0 if oldest_ms is None else max(0, now_ms - oldest_ms) / 1000)
 
 
-def stable_offset_samples(engine: Engine, now_ms: int) -> Iterator[Sample]:
-    """Yield how long a last stable offset has been held back.
+def stable_offset_samples(engine: Engine, now_ms: int) -> Steps[list[Sample]]:
+    """Return how long a last stable offset has been held back.
 
     Partitions report it, because no coordinator knows a hanging transaction.
     """
-    since = (each.log.producers.transactions.unstable_since_ms for each in engine.open_partitions.by_stream.values())
-    oldest_ms = min((each for each in since if each is not None), default=now_ms)
-    yield Sample(metrics.STABLE_OFFSET_HELD, max(0, now_ms - oldest_ms) / 1000)
+    oldest_ms = now_ms
+    for partition in list(engine.open_partitions.by_stream.values()):
+        if (since_ms := partition.log.producers.transactions.unstable_since_ms) is not None:
+            oldest_ms = min(oldest_ms, since_ms)
+        yield 1
+    return [Sample(metrics.STABLE_OFFSET_HELD, (now_ms - oldest_ms) / 1000)]
 
 
 def end_of_partitions(engine: Engine) -> Callable[[str, int], int | None]:
     """Return a function that looks up the high watermarks of the partitions that this broker serves."""
 
     def end_of(topic: str, partition: int) -> int | None:
+        if (topic, partition) not in engine.open_partitions.by_name:
+            return None
         try:
             return engine.partition(topic, partition).log.high_watermark
         except ClientFault:

@@ -9,10 +9,13 @@ error.
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from operator import attrgetter
 
 from automq_broker.admin import user_actions
+from automq_broker.admin.cluster_views import tally
 from automq_broker.admin.topic_actions import TopicActions
 from automq_broker.cluster.balance import Move
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import admin
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
@@ -21,6 +24,7 @@ from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import features
 from automq_broker.metadata.commands import (
     CATCH_UP,
@@ -44,6 +48,8 @@ from automq_broker.wire.codes import ErrorCode
 log = logging.getLogger("automq.admin")
 
 _SWEEP_TIMEOUT_S = 300.0
+_LOG_COST = 50
+_ROW_COST = 4
 
 
 class UnknownBroker(ClientFault):
@@ -108,7 +114,7 @@ class ClusterActions:
         for target, streams in plan.items():
             await self._metadata.submit(AssignStreams(stream_ids=tuple(streams), node_id=target))
         count = sum(map(len, plan.values()))
-        left = len(self._metadata.state.open_streams_of(node_id))
+        left = tally(self._metadata.state).open_at.get(node_id, 0)
         reason = _drain_reason(plan, left)
         if count:
             self._decisions.note("drain", f"broker {node_id}", f"{count} partitions leave", reason)
@@ -124,7 +130,7 @@ class ClusterActions:
                 "balancer moves them"
             )
             self._decisions.note("drain", f"broker {node.node_id}", "cancelled", reason)
-        left = len(self._metadata.state.open_streams_of(node.node_id))
+        left = tally(self._metadata.state).open_at.get(node.node_id, 0)
         return admin.Drained(node_id=node.node_id, moves=0, partitions_left=left, reason=reason)
 
     async def _set_cordon(self, node_id: NodeId, value: str) -> None:
@@ -200,12 +206,7 @@ class ClusterActions:
                 volume_handle=request.volume_handle,
             )
         )
-        lost = _lost_partitions(self._metadata.state, accepted.ends)
-        for each in lost:
-            log.error(
-                "the loss of the write-ahead log was accepted",
-                extra={"node": node_id, "lost_behind": f"{each.topic}-{each.partition} at {each.committed_end}"},
-            )
+        lost = await run_sliced(_log_lost_partitions(self._metadata.state, node_id, accepted.ends), Priority.URGENT)
         if lost:
             volume = f"WAL volume {request.volume_uuid} ({request.volume_handle})"
             decision = f"{volume} is given up: what {len(lost)} partitions had not uploaded is lost"
@@ -313,15 +314,25 @@ def _balance_move(move: Move) -> admin.BalanceMove:
     )
 
 
-def _lost_partitions(state: State, ends: Mapping[StreamId, Offset]) -> tuple[admin.LostBehind, ...]:
-    """Return the affected partitions, sorted by topic and index. Partitions that have since been deleted are omitted."""
+def _log_lost_partitions(
+    state: State, node_id: NodeId, ends: Mapping[StreamId, Offset]
+) -> Steps[tuple[admin.LostBehind, ...]]:
+    """Log and return the affected partitions, sorted by topic and index. Deleted partitions are omitted."""
     found = []
     for stream_id, end in ends.items():
         stream = state.streams.get(stream_id)
         if stream is not None:
             topic = state.topics_by_id[stream.topic_id].name
             found.append(admin.LostBehind(topic=topic, partition=stream.partition, committed_end=end))
-    return tuple(sorted(found, key=lambda each: (each.topic, each.partition)))
+        yield _ROW_COST
+    found.sort(key=attrgetter("topic", "partition"))
+    for each in found:
+        log.error(
+            "the loss of the write-ahead log was accepted",
+            extra={"node": node_id, "lost_behind": f"{each.topic}-{each.partition} at {each.committed_end}"},
+        )
+        yield _LOG_COST
+    return tuple(found)
 
 
 def _drain_reason(plan: dict[NodeId, list[StreamId]], left: int) -> str:

@@ -2,10 +2,11 @@
 
 `contract` defines the response models.
 
-Counting visits every stream once (about 0.2 us each), so these calls are for people and the operator, not for hot
-loops.
+The operator polls `cluster` and `brokers`, and acts on their counts, so each is built in one step from the counts that
+the metadata keeps. Lists of partitions are built in steps.
 """
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -14,14 +15,17 @@ from itertools import islice
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata import features
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.rows import NodeRow, NodeStatus, PartitionRow, ResourceType, TopicRow
+from automq_broker.metadata.rows import NO_NODE, NodeRow, NodeStatus, ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 from automq_broker.objects.keys import wal_node_prefix
 from automq_broker.wire.codes import ErrorCode
+
+_ROW_COST = 8
 
 
 @dataclass(slots=True)
@@ -38,13 +42,14 @@ class PartitionCounts:
 def tally(state: State) -> PartitionCounts:
     """Count streams by the broker that they are assigned to and by the broker that has them open."""
     found = PartitionCounts()
-    for stream in state.streams.values():
-        found.total += 1
-        found.assigned_to[stream.assigned] = found.assigned_to.get(stream.assigned, 0) + 1
-        if stream.is_open:
-            found.open += 1
-            found.open_at[stream.owner] = found.open_at.get(stream.owner, 0) + 1
-        found.moving += not _is_settled(stream)
+    for (assigned, owner), count in sorted(state.placement_counts.items()):
+        found.total += count
+        found.assigned_to[assigned] = found.assigned_to.get(assigned, 0) + count
+        if owner != NO_NODE:
+            found.open += count
+            found.open_at[owner] = found.open_at.get(owner, 0) + count
+        if owner == NO_NODE or owner != assigned:
+            found.moving += count
     return found
 
 
@@ -127,10 +132,11 @@ def _broker(
     )
 
 
-def partitions(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -> admin.Partitions:
+def partitions(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -> Steps[admin.Partitions]:
     """GET /v1/partitions: up to `limit` rows after the row named `after` (topic/number). Raises ClientFault."""
-    rows = list(islice(_rows_after(state, *_cursor(after)), limit + 1))
-    found = tuple(_partition(state, topic, row) for topic, row in rows[:limit])
+    wanted = islice(_rows_after(state, *_cursor(after)), limit + 1)
+    rows = yield from mapped(lambda each: _partition(*each), wanted, _ROW_COST)
+    found = tuple(rows[:limit])
     last = found[-1] if len(rows) > limit else None
     return admin.Partitions(partitions=found, next=f"{last.topic}/{last.partition}" if last else None)
 
@@ -144,20 +150,22 @@ def _cursor(after: str) -> tuple[str, int]:
     return topic, int(number)
 
 
-def _rows_after(state: State, topic_name: str, index: int) -> Iterator[tuple[TopicRow, PartitionRow]]:
-    for name in sorted(each for each in state.topic_ids if each >= topic_name):
-        topic = state.topic(name)
-        assert topic is not None
-        yield from ((topic, row) for row in topic.partitions[index + 1 if name == topic_name else 0 :])
+def _rows_after(state: State, topic_name: str, index: int) -> Iterator[tuple[str, Stream]]:
+    """Yield the topic name and stream of each later partition. Topics may be deleted between two items."""
+    names = sorted(state.topic_ids)
+    for name in names[bisect_left(names, topic_name) :]:
+        if (topic_id := state.topic_ids.get(name)) is not None:
+            for stream_id in state.topics_by_id[topic_id].streams[index + 1 if name == topic_name else 0 :]:
+                if (stream := state.streams.get(stream_id)) is not None:
+                    yield name, stream
 
 
-def _partition(state: State, topic: TopicRow, row: PartitionRow) -> admin.Partition:
-    stream = state.streams[row.stream_id]
+def _partition(topic: str, stream: Stream) -> admin.Partition:
     return admin.Partition(
-        topic=topic.name,
-        partition=row.index,
-        stream_id=row.stream_id,
-        assigned=row.owner,
+        topic=topic,
+        partition=stream.partition,
+        stream_id=stream.stream_id,
+        assigned=stream.assigned,
         owner=stream.owner if stream.is_open else None,
         leader_epoch=stream.epoch,
         start_offset=stream.start_offset,
@@ -165,12 +173,18 @@ def _partition(state: State, topic: TopicRow, row: PartitionRow) -> admin.Partit
     )
 
 
-def moves(state: State) -> admin.Moves:
-    """GET /v1/moves."""
-    unsettled = [stream for stream in state.streams.values() if not _is_settled(stream)]
-    return admin.Moves(
-        moves=tuple(_move(state, stream) for stream in unsettled[: admin.PAGE_ROWS_MAX]), total=len(unsettled)
-    )
+def moves(state: State) -> Steps[admin.Moves]:
+    """GET /v1/moves. The total is that of the first step, and moves that end meanwhile may be missing from the list."""
+    total = tally(state).moving
+    found: list[admin.Move] = []
+    for stream_id in list(state.streams) if total else ():
+        if (stream := state.streams.get(stream_id)) is not None and not _is_settled(stream):
+            found.append(_move(state, stream))
+            if len(found) == min(total, admin.PAGE_ROWS_MAX):
+                break
+            yield _ROW_COST
+        yield 1
+    return admin.Moves(moves=tuple(found), total=total)
 
 
 def _is_settled(stream: Stream) -> bool:

@@ -4,18 +4,18 @@
 """
 
 import asyncio
-import heapq
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from automq_broker.admin.usage import WINDOW_MS
 from automq_broker.admin.zone_usage import zone_traffic
-from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.contract import admin
 from automq_broker.cost import report
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.workload import Workload
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.rows import NodeRow, NodeStatus
 from automq_broker.ports import Metadata, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
@@ -24,7 +24,7 @@ AskUsage = Callable[[NodeId, DescribeUsageRequest], Awaitable[DescribeUsageRespo
 
 _TIMEOUT_S = 3.0
 _WINDOWS_DIFFER_MS = 60_000
-_STREAMS_IN_A_TURN = 2_000
+_ROW_COST = 3
 _TOPICS_MAX = admin.PAGE_ROWS_MAX // 2
 """The report lists this many of the busiest topics, and as many of the largest."""
 
@@ -46,11 +46,12 @@ class ClusterCost:
         if windows and max(windows) - min(windows) > _WINDOWS_DIFFER_MS:
             # Traffic that a new broker took over would count twice: in its own mean, and in the others' longer windows.
             answers = await self._ask_all(list(answers), min(windows))
-        return report.of_cluster(_usage(nodes, answers, await self._stored()), prices)
+        usage = await run_sliced(_usage(nodes, answers, await self._stored()))
+        return await run_sliced(report.of_cluster_in_steps(usage, prices))
 
-    def estimate(self, load: Workload) -> admin.Cost:
+    async def estimate(self, load: Workload) -> admin.Cost:
         """Return the cost of another workload at this cluster's prices. Raises Refused like `report`."""
-        return report.of_workload(load, self._prices())
+        return await run_sliced(report.of_workload_in_steps(load, self._prices()))
 
     async def _ask_all(self, node_ids: Sequence[NodeId], window_ms: int) -> dict[NodeId, DescribeUsageResponse]:
         answers = await asyncio.gather(*(self._ask_one(node_id, window_ms) for node_id in node_ids))
@@ -66,17 +67,19 @@ class ClusterCost:
     async def _stored(self) -> Counter[str]:
         """Return the stored bytes by topic. This sums every range, so it yields to the event loop in between."""
         stored: Counter[str] = Counter()
-        slicer = TimeSlicer(_STREAMS_IN_A_TURN)
+        slicer = TimeSlicer()
         for stream_id in list(self._metadata.state.streams):
             state = self._metadata.state
             stream = state.streams.get(stream_id)
             if stream is not None and (topic := state.topics_by_id.get(stream.topic_id)) is not None:
                 stored[topic.name] += stream.stored_bytes()
-            await slicer.spend()
+            await slicer.spend(_ROW_COST)
         return stored
 
 
-def _usage(nodes: Sequence[NodeRow], answers: dict[NodeId, DescribeUsageResponse], stored: Counter[str]) -> admin.Usage:
+def _usage(
+    nodes: Sequence[NodeRow], answers: dict[NodeId, DescribeUsageResponse], stored: Counter[str]
+) -> Steps[admin.Usage]:
     reported = answers.values()
 
     def per_s(count: Callable[[DescribeUsageResponse], int]) -> float:
@@ -95,12 +98,12 @@ def _usage(nodes: Sequence[NodeRow], answers: dict[NodeId, DescribeUsageResponse
         gets_per_s=per_s(lambda response: response.gets),
         wal_disk_bytes=disk_bytes,
         wal_puts_per_s=None if disk_bytes or not reported else per_s(lambda response: response.wal_puts),
-        topics=_topics(reported, stored),
+        topics=tuple((yield from _topics(reported, stored))),
         zone_traffic=zone_traffic(reported, (node.rack for node in nodes if node.rack)),
     )
 
 
-def _topics(answers: Iterable[DescribeUsageResponse], stored: Counter[str]) -> tuple[admin.TopicUsage, ...]:
+def _topics(answers: Iterable[DescribeUsageResponse], stored: Counter[str]) -> Steps[list[admin.TopicUsage]]:
     """Return the usage of the busiest and largest topics. Only topics in `stored`, which lists all existing ones, count."""
     bytes_in: defaultdict[str, float] = defaultdict(float)
     bytes_out: defaultdict[str, float] = defaultdict(float)
@@ -108,11 +111,14 @@ def _topics(answers: Iterable[DescribeUsageResponse], stored: Counter[str]) -> t
         for topic in response.topics:
             bytes_in[topic.name] += topic.bytes_in * 1000 / response.window_ms
             bytes_out[topic.name] += topic.bytes_out * 1000 / response.window_ms
-    busiest = heapq.nlargest(_TOPICS_MAX, stored, key=lambda name: bytes_in[name] + bytes_out[name])
-    largest = [name for name, _ in stored.most_common(_TOPICS_MAX)]
-    return tuple(
-        admin.TopicUsage(
+            yield _ROW_COST
+    traffic = dict((yield from mapped(lambda name: (name, bytes_in[name] + bytes_out[name]), stored, 1)))
+    busiest = sorted(traffic, key=traffic.__getitem__, reverse=True)[:_TOPICS_MAX]
+    largest = sorted(stored, key=stored.__getitem__, reverse=True)[:_TOPICS_MAX]
+
+    def usage_of(name: str) -> admin.TopicUsage:
+        return admin.TopicUsage(
             topic=name, bytes_in_per_s=bytes_in[name], bytes_out_per_s=bytes_out[name], stored_bytes=stored[name]
         )
-        for name in sorted({*busiest, *largest})
-    )
+
+    return (yield from mapped(usage_of, sorted({*busiest, *largest}), _ROW_COST))

@@ -14,6 +14,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
+from itertools import islice
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -21,6 +22,7 @@ from pydantic import ValidationError
 
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import AutomqError, Refused
+from automq_broker.kernel.steps import Steps
 
 log = logging.getLogger("automq.admin")
 
@@ -30,6 +32,7 @@ _HEAD_BYTES_MAX = 16 * 1024
 _REQUEST_S = 10.0
 _IDLE_S = 60.0
 _CONNECTIONS_MAX = 64
+_JSON_TOKENS_PER_STEP = 200
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
 
@@ -66,10 +69,13 @@ def text(message: str, status: int = 200) -> Response:
     return Response(status=status, body=message.encode() + b"\n")
 
 
-def json_response(value: Any, status: int = 200) -> Response:
-    """Return a JSON response, indented because people read it too."""
-    body = json.dumps(value, indent=2, default=str).encode() + b"\n"
-    return Response(status=status, body=body, content_type="application/json")
+def json_response(value: Any) -> Steps[Response]:
+    """Return a JSON response, indented because people read it too. The value must not change until the last step."""
+    tokens, body = json.JSONEncoder(indent=2, default=str).iterencode(value), bytearray()
+    while some := "".join(islice(tokens, _JSON_TOKENS_PER_STEP)):
+        body += some.encode()
+        yield _JSON_TOKENS_PER_STEP
+    return Response(body=bytes(body) + b"\n", content_type="application/json")
 
 
 def problem(status: HTTPStatus, detail: str, headers: Mapping[str, str] | None = None) -> Response:

@@ -5,15 +5,19 @@ The routes are /healthz, /readyz, /metrics and /status.
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Generator, Mapping
 from typing import Any
 
 from automq_broker.admin.exposition import CONTENT_TYPE, Metrics
 from automq_broker.admin.http import Handler, Request, Response, Routes, json_response, text
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import readiness
+from automq_broker.kernel.steps import Steps, mapped
 
 Reason = Callable[[], str | None]
 """A check that returns None if it passes, or else a short reason."""
+
+_STATUS_ROW_COST = 20
 
 
 def build_routes(
@@ -33,7 +37,7 @@ def build_routes(
         ("GET", "/healthz"): lambda _: _verdict(why_unhealthy()),
         ("GET", "/readyz"): lambda _: _verdict(why_not_ready(), warning() or readiness.OK),
         ("GET", "/metrics"): _metrics_page(metrics),
-        ("GET", "/status"): lambda request: json_response(plain(status(request))),
+        ("GET", "/status"): lambda request: run_sliced(_status_page(status(request)), Priority.FINISHING),
         **(more or {}),
     }
     listing = "\n".join(f"{method} {path}" for method, path in sorted(routes, key=lambda route: route[1]))
@@ -46,13 +50,31 @@ def _verdict(reason: str | None, otherwise: str = readiness.OK) -> Response:
 
 
 def _metrics_page(metrics: Metrics) -> Handler:
-    async def page(_: Request) -> Response:
-        # Sources are read on the loop, in one step. Rendering can take long with many groups, so it runs in a thread.
-        samples = metrics.samples()
-        body = await asyncio.get_running_loop().run_in_executor(None, metrics.text, samples)
+    """Return the handler of /metrics. With `?only=NAME,NAME` it returns a `Metrics.selection`.
+
+    Alerts take a failed scrape for a dead broker, so a scrape does not queue behind large requests. Full scrapes run one
+    at a time instead, which bounds their share of the event loop and of memory.
+    """
+    full_scrape = asyncio.Lock()
+
+    async def page(request: Request) -> Response:
+        if "only" in request.query:
+            body = await run_sliced(metrics.selection(set(request.query["only"].split(","))), Priority.URGENT)
+        else:
+            async with full_scrape:
+                body = await run_sliced(metrics.page(), Priority.URGENT)
         return Response(body=body, content_type=CONTENT_TYPE)
 
     return page
+
+
+def _status_page(status: Mapping[str, Any]) -> Steps[Response]:
+    """Render the status as JSON. A field with many rows, such as the connections, is given as the `Steps` of its list."""
+    fields = plain(status)
+    for name, value in status.items():
+        if isinstance(value, Generator):
+            fields[name] = yield from mapped(plain, (yield from value), _STATUS_ROW_COST)
+    return (yield from json_response(fields))
 
 
 def plain(value: Any) -> Any:

@@ -12,17 +12,23 @@ _EVENTS = ("delivered", "accept", "release", "reject", "renew", "gap", "lock_exp
 
 
 def share_samples(shares: ShareServices) -> Iterator[Sample]:
-    """Yield sessions, locks and lag from the partition leaders, and start offsets from the share coordinators."""
+    """Yield sessions, locks and lag from the partition leaders, and start offsets from the share coordinators.
+
+    State may change between two samples.
+    """
     sessions = shares.sessions
     yield Sample(metrics.SHARE_SESSIONS, sessions.count)
     for event in _EVENTS:
         yield Sample(metrics.SHARE_RECORDS, sessions.around.outcomes[event], (event,))
     loaded = [(leader, leader.state) for leader in sessions.leaders() if leader.state is not None]
-    yield Sample(metrics.SHARE_LOCKS, sum(run.end - run.first for _, state in loaded for run in state.acquired()))
-    for leader, state in loaded[:LAG_ROWS_MAX]:
-        partition = leader.partition
-        labels = (leader.group_id, partition.topic, str(partition.index))
-        yield Sample(metrics.SHARE_LAG, state.snapshot().lag(partition.log.high_watermark), labels)
+    locks = 0
+    for row, (leader, state) in enumerate(loaded):
+        locks += sum(run.end - run.first for run in state.acquired())
+        if row < LAG_ROWS_MAX:
+            partition = leader.partition
+            labels = (leader.group_id, partition.topic, str(partition.index))
+            yield Sample(metrics.SHARE_LAG, state.snapshot().lag(partition.log.high_watermark), labels)
+    yield Sample(metrics.SHARE_LOCKS, locks)
     for group_id, topic, index, offset in islice(shares.coordinators.start_offsets(), LAG_ROWS_MAX):
         yield Sample(metrics.SHARE_START_OFFSET, offset, (group_id, topic, str(index)))
     figures = shares.coordinators.runtime.statistics()

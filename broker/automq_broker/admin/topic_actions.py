@@ -4,17 +4,19 @@ The metadata's own rules and errors apply. The changes are submitted concurrentl
 little more than one.
 """
 
-import asyncio
 import logging
 import re
-from collections.abc import Awaitable
-from itertools import islice
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable
+from functools import partial
 from uuid import UUID
 
 from automq_broker.contract import admin
 from automq_broker.contract.admin.links import LINKED_PREFIX
+from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import Bug, ClientFault, Refused
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
 from automq_broker.metadata.control.topics import PARTITIONS_MAX
@@ -27,19 +29,22 @@ from automq_broker.wire.codes import ErrorCode
 
 audit = logging.getLogger("automq.audit")
 
+_ROW_COST = 10
 
-def topics(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -> admin.Topics:
+
+def topics(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -> Steps[admin.Topics]:
     """GET /v1/topics: up to `limit` topics whose names sort after `after`.
 
     Raises ClientFault if that is not a valid name.
     """
     if not re.fullmatch(admin.TOPICS.query["after"]["pattern"], after):
         raise ClientFault(ErrorCode.INVALID_REQUEST, "after: no topic has such a name")
-    names = list(islice((name for name in sorted(state.topic_ids) if name > after), limit + 1))
-    rows = tuple(_topic(state, state.topics_by_id[state.topic_ids[name]]) for name in names[:limit])
-    return admin.Topics(
-        topics=rows, next=names[limit - 1] if len(names) > limit else None, created=state.next_stream_id
-    )
+    # ORDER: `created` is read with the names, so that it never claims a topic that the page lacks.
+    names, created = sorted(state.topic_ids), state.next_stream_id
+    del names[: bisect_right(names, after)]
+    existing = (state.topics_by_id[state.topic_ids[name]] for name in names[:limit] if name in state.topic_ids)
+    rows = yield from mapped(lambda topic: _topic(state, topic), existing, _ROW_COST)
+    return admin.Topics(topics=tuple(rows), next=names[limit - 1] if len(names) > limit else None, created=created)
 
 
 def _topic(state: State, topic: Topic) -> admin.Topic:
@@ -64,7 +69,7 @@ class TopicActions:
 
     async def apply(self, request: admin.TopicsRequest) -> admin.TopicsChanged:
         """Apply all changes. Raises Retry or NotMine if the outcome is unknown; the request may then be repeated."""
-        work: list[tuple[UUID, Awaitable[None]]] = [(topic_id, self._delete(topic_id)) for topic_id in request.delete]
+        work = [(topic_id, partial(self._delete, topic_id)) for topic_id in request.delete]
         refused: dict[UUID, str] = {}
         partitions_left = PARTITIONS_MAX
         requested: list[admin.NewTopic | admin.TopicChange] = [*request.create, *request.change]
@@ -76,8 +81,9 @@ class TopicActions:
                 )
                 continue
             partitions_left -= added
-            work.append((each.topic_id, self._create(each) if isinstance(each, admin.NewTopic) else self._change(each)))
-        found = await asyncio.gather(*(_outcome(topic_id, done) for topic_id, done in work))
+            change = partial(self._create, each) if isinstance(each, admin.NewTopic) else partial(self._change, each)
+            work.append((each.topic_id, change))
+        found = await run_each(_outcome(topic_id, change) for topic_id, change in work)
         return admin.TopicsChanged(refused=refused | {topic_id: why for topic_id, why in found if why})
 
     def _added(self, wanted: admin.NewTopic | admin.TopicChange) -> int:
@@ -151,10 +157,10 @@ class TopicActions:
         return row.value
 
 
-async def _outcome(topic_id: UUID, done: Awaitable[None]) -> tuple[UUID, str]:
-    """Await a change. Return the topic id and the reason for a rejection, or "" on success."""
+async def _outcome(topic_id: UUID, change: Callable[[], Awaitable[None]]) -> tuple[UUID, str]:
+    """Make a change. Return the topic id and the reason for a rejection, or "" on success."""
     try:
-        await done
+        await change()
     except ClientFault as fault:
         return topic_id, fault.message or f"error {int(fault.code)}"
     except Refused as refused:

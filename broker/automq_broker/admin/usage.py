@@ -8,9 +8,11 @@ from typing import Final, NamedTuple
 
 from automq_broker.admin.zone_usage import describe_zones, zone_samples
 from automq_broker.cluster.zone_traffic import ROWS_MAX, ZoneBytes, ZoneTrafficMeter
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract.metrics import Sample
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.partitions.manager import OpenPartitions
+from automq_broker.kernel.steps import Steps
 from automq_broker.ports import Clock
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse, TopicTraffic
 
@@ -18,6 +20,7 @@ WINDOW_MS: Final = 3_600_000
 TOPICS_MAX: Final = 200
 """The number of busiest topics that are kept per minute and direction. Totals include all topics."""
 _MINUTE_MS = 60_000
+_COUNT_COST = 2
 
 
 class Requests(NamedTuple):
@@ -73,7 +76,7 @@ class UsageMeter:
         """Start a new period every minute, until cancelled."""
         while True:
             await asyncio.sleep(_MINUTE_MS / 1000)
-            self._count_open()
+            await run_sliced(self._count_open(), Priority.URGENT)
             last = self._minutes[-1]
             last.topics_in = Counter(dict(last.topics_in.most_common(TOPICS_MAX)))
             last.topics_out = Counter(dict(last.topics_out.most_common(TOPICS_MAX)))
@@ -81,13 +84,20 @@ class UsageMeter:
                 last.zones = self._zones.end_period()
             self._minutes.append(_Minute(self._clock.monotonic(), self._requests()))
 
-    def describe(self, request: DescribeUsageRequest) -> DescribeUsageResponse:
-        """Return the totals of as many recent minutes as cover the requested window."""
-        self._count_open()
+    async def describe(self, request: DescribeUsageRequest) -> DescribeUsageResponse:
+        """Return the totals of as many recent minutes as cover the requested window.
+
+        The work is urgent, because the asking broker reports this one as silent after a few seconds.
+        """
+        return await run_sliced(self._described(request), Priority.URGENT)
+
+    def _described(self, request: DescribeUsageRequest) -> Steps[DescribeUsageResponse]:
+        yield from self._count_open()
         now = self._clock.monotonic()
         total = _Minute(now, self._requests())
-        for minute in reversed(self._minutes):
+        for minute in reversed(self._minutes.copy()):
             _prepend(minute, total)
+            yield len(minute.topics_in)
             if (now - minute.began_at) * 1000 >= request.window_ms:
                 break
         after, before = self._requests(), total.requests_before
@@ -99,11 +109,12 @@ class UsageMeter:
             gets=after.gets - before.gets,
             wal_puts=after.wal_puts - before.wal_puts,
             wal_disk_bytes=self._wal_disk_bytes,
-            topics=[
-                TopicTraffic(name=name, bytes_in=total.topics_in[name], bytes_out=total.topics_out[name])
-                for name in total.topics_in | total.topics_out
-            ],
         )
+        for name in {**total.topics_in, **total.topics_out}:
+            bytes_in, bytes_out = total.topics_in[name], total.topics_out[name]
+            if bytes_in or bytes_out:
+                response.topics.append(TopicTraffic(name=name, bytes_in=bytes_in, bytes_out=bytes_out))
+            yield _COUNT_COST
         self._describe_zones(total.began_at, response)
         return response
 
@@ -126,11 +137,14 @@ class UsageMeter:
         total.keep_largest(ROWS_MAX)
         describe_zones(total, response)
 
-    def _count_open(self) -> None:
-        partitions = self._partitions.by_stream.values()
-        for partition in partitions:
-            self._count(partition)
-        self._counted = {each: self._counted[each] for each in partitions if each in self._counted}
+    def _count_open(self) -> Steps[None]:
+        by_stream = self._partitions.by_stream
+        for stream_id in list(by_stream):
+            if (partition := by_stream.get(stream_id)) is not None:
+                self._count(partition)
+            yield _COUNT_COST
+        for closed in self._counted.keys() - by_stream.values():
+            del self._counted[closed]
 
     def _count(self, partition: Partition) -> None:
         before_in, before_out = self._counted.get(partition, (0, 0))

@@ -14,6 +14,7 @@ import contextlib
 import dataclasses
 import time
 from collections.abc import Iterator, Mapping
+from functools import cache
 from http import HTTPStatus
 from importlib.metadata import version
 from typing import Any
@@ -25,8 +26,8 @@ from automq_broker.admin import broker_samples
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.exposition import Metrics, Source
-from automq_broker.admin.http import AdminServer, Request, Response, problem
+from automq_broker.admin.exposition import Metrics, Source, in_steps
+from automq_broker.admin.http import AdminServer, Request, Response, Routes, problem
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.pages import build_routes
 from automq_broker.admin.request_meters import RequestMeters
@@ -51,7 +52,7 @@ from automq_broker.coordinators.transactions import TransactionCoordinators
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.engine.task_supervisor import Supervisor
-from automq_broker.handlers.context import ShareServices
+from automq_broker.handlers.context import Authorizer, ShareServices
 from automq_broker.kernel.errors import Bug
 from automq_broker.link_control.service import LinkControl
 from automq_broker.log.producer_budget import PRODUCER_BYTES
@@ -98,7 +99,16 @@ class AdminPages:
         address = self._settings.admin_address
         if address is None:
             return
-        routes = build_routes(
+        console = None if self._settings.node.console_mode == "off" else self._console_page
+        server = AdminServer(
+            self.routes(), host=address[0], port=address[1], tls=admin_tls(self._settings), console=console
+        )
+        await server.start()
+        stack.push_async_callback(server.stop)
+
+    def routes(self) -> Routes:
+        """Return all routes of the admin server but the console's."""
+        return build_routes(
             why_unhealthy=lambda: None,
             why_not_ready=self._why_not_ready,
             warning=self._warning,
@@ -106,10 +116,6 @@ class AdminPages:
             status=self._status,
             more=self._api.routes(),
         )
-        console = None if self._settings.node.console_mode == "off" else self._console_page
-        server = AdminServer(routes, host=address[0], port=address[1], tls=admin_tls(self._settings), console=console)
-        await server.start()
-        stack.push_async_callback(server.stop)
 
     def starting(self, step: str) -> None:
         """Record the current startup step, which /readyz shows."""
@@ -117,11 +123,11 @@ class AdminPages:
 
     def watch_clients(self, receiver: ClientMetricsReceiver) -> None:
         """Add the metrics that clients push to /metrics."""
-        self._metrics.add_source(lambda: receiver.samples(self._clock.monotonic()))
+        self._metrics.add_large_source(lambda: in_steps(receiver.samples(self._clock.monotonic())))
 
     def watch_usage(self, meter: UsageMeter) -> None:
         """Add the traffic between zones to /metrics."""
-        self._metrics.add_source(meter.samples)
+        self._metrics.add_large_source(lambda: in_steps(list(meter.samples())))
 
     def watch_secrets(self, secrets: SecretFiles) -> None:
         """Add the number of accepted inter-broker secrets to /metrics."""
@@ -133,7 +139,7 @@ class AdminPages:
 
     def watch_links(self, samples: Source) -> None:
         """Add metrics of cluster links to /metrics."""
-        self._metrics.add_source(samples)
+        self._metrics.add_large_source(lambda: in_steps(list(samples())))
 
     def watch_bucket(self, bucket: MeteredBucket) -> None:
         """Add the bucket's statistics and errors to the pages."""
@@ -171,12 +177,14 @@ class AdminPages:
         end_of = broker_samples.end_of_partitions(engine)
         self._metrics.add_source(lambda: broker_samples.network_samples(server))
         self._metrics.add_source(lambda: broker_samples.engine_samples(engine))
-        self._metrics.add_source(lambda: cleaner_samples(engine.cleaner, engine.internal_cleaner.cleaner))
-        self._metrics.add_source(lambda: broker_samples.end_samples(broker_samples.ends_of_partitions(engine)))
+        self._metrics.add_large_source(lambda: cleaner_samples(engine.cleaner, engine.internal_cleaner.cleaner))
+        self._metrics.add_large_source(lambda: broker_samples.partition_samples(engine))
         self._metrics.add_source(lambda: broker_samples.control_samples(control))
-        self._metrics.add_source(lambda: broker_samples.group_samples(groups, end_of))
-        self._metrics.add_source(lambda: broker_samples.transaction_samples(transactions, self._clock.now_ms()))
-        self._metrics.add_source(lambda: broker_samples.stable_offset_samples(engine, self._clock.now_ms()))
+        self._metrics.add_large_source(lambda: in_steps(broker_samples.group_samples(groups, end_of)))
+        self._metrics.add_large_source(
+            lambda: in_steps(broker_samples.transaction_samples(transactions, self._clock.now_ms()))
+        )
+        self._metrics.add_large_source(lambda: broker_samples.stable_offset_samples(engine, self._clock.now_ms()))
         self._metrics.add_source(lambda: broker_samples.move_samples(engine))
         recoveries = RecoveryTimes(control, self._clock)
         self._metrics.add_source(lambda: broker_samples.recovery_samples(recoveries, control.state))
@@ -184,7 +192,9 @@ class AdminPages:
             self._metrics.add_source(lambda: broker_samples.balancer_samples(balancer))
         self._not_ready = None
 
-    def serve_console(self, cost: ClusterCost, others: InterBroker | None, supervisor: Supervisor) -> None:
+    def serve_console(
+        self, cost: ClusterCost, authorizer: Authorizer, others: InterBroker | None, supervisor: Supervisor
+    ) -> None:
         """Start the console, after `serve_broker`.
 
         A broker whose own console is off still reports to the others' consoles.
@@ -196,6 +206,7 @@ class AdminPages:
         self._console = BrokerConsole(
             settings=self._settings,
             token=self._token,
+            authorizer=authorizer,
             engine=self._running.engine,
             server=self._server,
             meters=self.meters,
@@ -238,12 +249,12 @@ class AdminPages:
         """Add the calls about links to the admin API, and their gauges to /metrics."""
         self.links = links
         self._api.serve_links(links)
-        self._metrics.add_source(links.samples)
+        self.watch_links(links.samples)
 
     def serve_shares(self, shares: ShareServices) -> None:
         """Add share groups to the pages."""
         self._shares = shares
-        self._metrics.add_source(lambda: share_samples(shares))
+        self._metrics.add_large_source(lambda: in_steps(share_samples(shares)))
 
     def stopping(self) -> None:
         """Report not ready. This is the first step of a shutdown, so that no new clients are sent here."""
@@ -251,7 +262,7 @@ class AdminPages:
 
     def _ready_samples(self) -> Iterator[Sample]:
         yield Sample(metrics.READY, int(self._why_not_ready() is None))
-        yield Sample(metrics.BUILD_INFO, 1, (version("automq"),))
+        yield Sample(metrics.BUILD_INFO, 1, (_release(),))
 
     def _why_not_ready(self) -> str | None:
         if self._not_ready is not None or self._running is None or self._bucket is None:
@@ -315,7 +326,7 @@ class AdminPages:
         return {
             "balancer": self._balancer_status(),
             "decisions": [each._asdict() for each in self.decisions.newest_first()[:_DECISIONS_SHOWN]],
-            "connections": server.connections(),
+            "connections": server.connections_in_steps(),
         }
 
     def _balancer_status(self) -> Mapping[str, Any] | None:
@@ -354,6 +365,12 @@ class AdminPages:
 
     def _bucket_status(self) -> Mapping[str, Any] | None:
         return None if self._bucket is None else {"trouble": self._bucket.trouble, "calls": self._bucket.calls()}
+
+
+@cache
+def _release() -> str:
+    """Return the installed version. COST: the lookup reads and parses a file."""
+    return version("automq")
 
 
 def _controller(control: MetadataNode) -> admin.Controller:

@@ -127,7 +127,7 @@ class Broker:
             self._configs,
             cost,
         )
-        self._pages.serve_console(cost, self._inter_broker, self._supervisor)
+        self._pages.serve_console(cost, self._services.authorizer, self._inter_broker, self._supervisor)
         freeze_gc()
         await self.server.start()
         self._join_relays()

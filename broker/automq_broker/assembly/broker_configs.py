@@ -91,7 +91,7 @@ class LiveConfigs:
             cluster, broker = self._taken(cluster, ""), self._taken(broker, self._node)
             self._common, self._settings = self._common_and_own(cluster, broker)
         self._rows = {row.name: row for row in self._settings.describe(with_foreign=True)}
-        common = self._common.describe(with_foreign=True)
+        common = self._common.describe(with_foreign=True) if broker else self._rows.values()
         self._defaults = [_without_static(row) for row in common if row.source is ConfigSource.DYNAMIC_DEFAULT_BROKER]
 
     def _common_and_own(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> tuple[Settings, Settings]:

@@ -26,6 +26,7 @@ from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.coordinators.groups import GroupCoordinators
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.task_supervisor import Supervisor
+from automq_broker.handlers.context import Authorizer
 from automq_broker.handlers.controller_rpc import DESCRIBE_ACTIVITY
 from automq_broker.kernel.errors import Refused
 from automq_broker.link_control.views import LinkViews
@@ -48,6 +49,7 @@ class BrokerConsole:
 
     settings: Settings
     token: Token | None
+    authorizer: Authorizer
     engine: Engine
     server: Server
     meters: RequestMeters
@@ -123,4 +125,6 @@ class BrokerConsole:
         )
         given = self.settings.schema_registry
         registry = Registry(given.url, given.credentials_file, given.ca_file) if given.url else None
-        return Console(console_access(self.settings, self.engine.metadata, self.token), views.view, registry)
+        return Console(
+            console_access(self.settings, self.engine.metadata, self.token, self.authorizer), views.view, registry
+        )

@@ -1,18 +1,19 @@
 """Decides who may use a broker's console, and which Kafka listener the console connects to. Imported at the first visit."""
 
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from automq_broker.admin.token import Token
 from automq_broker.assembly.listeners import tls_files
 from automq_broker.console.guard import is_loopback
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.sessions import AccessPolicy
+from automq_broker.handlers.context import Authorizer
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import MECHANISMS
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata.rows import ResourceType
 from automq_broker.network.tls.context import ReloadingContext, build_console_context
 from automq_broker.ports import Metadata
 from automq_broker.security import acls
@@ -23,7 +24,7 @@ from automq_broker.settings.listeners import Listener
 _LOOPBACK_OF = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
-def console_access(settings: Settings, metadata: Metadata, token: Token | None) -> AccessPolicy:
+def console_access(settings: Settings, metadata: Metadata, token: Token | None, authorizer: Authorizer) -> AccessPolicy:
     """Return the console's access rules. Raises Refused if there is no client listener.
 
     Access without a login requires an admin listener that is bound to loopback. The peer's address would prove nothing,
@@ -43,7 +44,7 @@ def console_access(settings: Settings, metadata: Metadata, token: Token | None) 
         oauth_name_claim=settings.oauth.name_claim if _mechanisms(settings, listener, [OAUTHBEARER]) else None,
         takes_remote_passwords=settings.node.console_mode == "login",
         admits=token.admits if token else None,
-        is_bound_to_hosts=_HostRules(metadata).applies_to if settings.access.is_enforced else lambda _: False,
+        is_bound_to_hosts=partial(_is_bound_to_hosts, authorizer),
     )
 
 
@@ -89,23 +90,10 @@ def _tls(settings: Settings, listener: Listener) -> Callable[[], ssl.SSLContext]
     return ReloadingContext(listener.name, tls_files(settings, listener.name), build_console_context).newest
 
 
-class _HostRules:
-    """Caches which principals have ACLs that apply only to certain hosts, for the web console's access checks.
-
-    It is refreshed when the ACLs change.
-    """
-
-    def __init__(self, metadata: Metadata) -> None:
-        self._metadata = metadata
-        self._seen: Mapping[str, str] | None = None
-        self._principals: set[str] = set()
-
-    def applies_to(self, user: str) -> bool:
-        stored = self._metadata.state.configs(ResourceType.BROKER, acls.STORED_AS)
-        if stored is not self._seen:
-            try:
-                self._principals = {rule.principal for rule in acls.stored_acls(stored) if rule.host != acls.EVERY}
-            except ValueError:
-                return True  # a rule of a later release may name hosts
-            self._seen = stored
-        return not self._principals.isdisjoint({f"User:{user}", "User:*"})
+def _is_bound_to_hosts(authorizer: Authorizer, user: str) -> bool:
+    """Whether any ACL of the user applies only to certain hosts."""
+    try:
+        index = authorizer.acls()
+    except ValueError:
+        return True  # an ACL of a later release may name hosts
+    return any(acl.host != acls.EVERY for name in (user, "*") for acl in index.of_principal(f"User:{name}"))

@@ -43,7 +43,7 @@ def build_cost(
 
     async def ask(node_id: NodeId, request: DescribeUsageRequest) -> DescribeUsageResponse:
         if node_id == engine.node_id:
-            return meter.describe(request)
+            return await meter.describe(request)
         if others is None:
             raise PeerUnavailable(f"a lone broker cannot ask broker {node_id}")
         answer: DescribeUsageResponse = await others.request(node_id, request)

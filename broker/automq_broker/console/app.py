@@ -1,7 +1,6 @@
 """The console's HTTP handler for /console/: GET serves static files, and POST api/NAME serves JSON calls."""
 
 import contextlib
-import json
 from collections import Counter
 from collections.abc import Iterator
 from http import HTTPStatus
@@ -10,15 +9,19 @@ from typing import Final
 from pydantic import ValidationError
 
 from automq_broker.admin.http import CONSOLE_PATH, Request, Response, problem, text
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.console import guard
 from automq_broker.console.assets import Assets
 from automq_broker.console.calls import CallDispatcher, Views
 from automq_broker.console.sessions import AccessPolicy, Credentials, Sessions, Visitor
-from automq_broker.console.values import Json, validation_message
+from automq_broker.console.values import Json, json_text, validation_message
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.schemas.registry import Registry
 from automq_broker.wire.codes import ErrorCode
+
+SESSION_CALLS: Final = ("login", "logout", "session")
+"""The calls that need no sign-in. `calls` serves all others."""
 
 _CONCURRENCY_LIMITS: Final = {"logins": 4, "searches": 8, "calls": 19}
 """Concurrency limits by kind of call.
@@ -76,7 +79,7 @@ class Console:
     async def _respond(self, name: str, request: Request) -> Response:
         try:
             with self._counted(_KINDS.get(name, "calls")):
-                response = await self._answer(name, request)
+                body = await run_sliced(json_text(await self._answer(name, request)), Priority.FINISHING)
         except ValidationError as error:
             return problem(HTTPStatus.BAD_REQUEST, validation_message(error))
         except ClientFault as fault:
@@ -87,10 +90,17 @@ class Console:
             return problem(HTTPStatus.CONFLICT, str(error))
         except Retry as error:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
-        return Response(body=json.dumps(response, separators=(",", ":")).encode(), content_type="application/json")
+        return Response(body=body.encode(), content_type="application/json")
 
     async def _answer(self, name: str, request: Request) -> Json:
         authorization = request.headers.get("authorization", "")
+        if name in SESSION_CALLS:
+            return await self._session_call(name, request, authorization)
+        if (visitor := self._sessions.visitor(authorization)) is None:
+            raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "sign in first")
+        return await self._calls.answer(name, request.body, visitor)
+
+    async def _session_call(self, name: str, request: Request, authorization: str) -> Json:
         if name == "login":
             given = Credentials.model_validate_json(request.body)
             return {"authorization": await self._sessions.log_in(given, request.peer)}
@@ -98,16 +108,12 @@ class Console:
             self._sessions.end(authorization)
             return {}
         visitor = self._sessions.visitor(authorization)
-        if name == "session":
-            return {
-                "takes_password": bool(self._access.mechanisms),
-                "takes_oauth": self._access.oauth_name_claim is not None,
-                "takes_token": self._access.admits is not None,
-                "visitor": visitor and await self._described(visitor),
-            }
-        if visitor is None:
-            raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "sign in first")
-        return await self._calls.answer(name, request.body, visitor)
+        return {
+            "takes_password": bool(self._access.mechanisms),
+            "takes_oauth": self._access.oauth_name_claim is not None,
+            "takes_token": self._access.admits is not None,
+            "visitor": visitor and await self._described(visitor),
+        }
 
     async def _described(self, visitor: Visitor) -> Json:
         target = self._access.target

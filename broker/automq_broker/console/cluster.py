@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from automq_broker.admin import cluster_views
 from automq_broker.admin.cost import ClusterCost
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.links import link_view
 from automq_broker.console.problems import link_problems, problems
 from automq_broker.console.report import Reporter
@@ -56,7 +57,7 @@ class ClusterViews:
             case "decisions" | "dry-run":
                 return await (self._decisions() if asked.view == "decisions" else self._dry_run())
             case "cost":
-                cost = self.cost.estimate(described(**dict(asked.load))) if asked.load else await self.cost.report()
+                cost = await (self.cost.estimate(described(**dict(asked.load))) if asked.load else self.cost.report())
                 return cost.model_dump(mode="json")
             case "links" | "link" | "topic-link":
                 return await link_view(self.links, self._state, asked)
@@ -91,7 +92,7 @@ class ClusterViews:
             "decisions": sorted(decisions, key=lambda each: -each["at_ms"])[:_DECISIONS_MAX],
             # All brokers see the same changes, so use the broker that has run longest.
             "changes": min(reports, key=lambda report: report["since_ms"])["changes"],
-            "moves": cluster_views.moves(self._state).model_dump(mode="json")["moves"],
+            "moves": (await run_sliced(cluster_views.moves(self._state))).model_dump(mode="json")["moves"],
         }
 
     async def _dry_run(self) -> Json:

@@ -4,22 +4,38 @@ A description has the group's members, committed offsets and lag.
 """
 
 import asyncio
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
 from automq_broker.console.kafka.offsets import LATEST, Offsets, list_offsets
 from automq_broker.console.members import by_name, members
-from automq_broker.console.positions import Position, Positions, commit, positions, set_start_offsets
-from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicName, TopicRequest
+from automq_broker.console.positions import Position, Positions, Wanted, commit, positions, set_start_offsets
+from automq_broker.console.values import (
+    ROW_COST,
+    EmptyRequest,
+    Index,
+    Json,
+    Name,
+    Offset,
+    TopicName,
+    TopicRequest,
+)
 from automq_broker.contract.admin import Question
 from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
+from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.wire import codes
+from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequestTopics
 from automq_broker.wire.apis.k10_find_coordinator import FindCoordinatorRequest
 from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.apis.k42_delete_groups import DeleteGroupsRequest
 from automq_broker.wire.codes import ErrorCode
+
+_NAMED_PARTITIONS_MAX: Final = 32
+"""OffsetFetch returns a row for each group and named partition, so for a larger topic all offsets are usually fewer."""
 
 
 class GroupRequest(Question):
@@ -52,30 +68,36 @@ class Listed(NamedTuple):
 
 async def listing(client: Client, _: EmptyRequest) -> Json:
     """List the groups that the user may see, each with its total lag."""
-    return await _listing(client, None)
+    return await _listing(client, None, None)
 
 
 async def of_topic(client: Client, request: TopicRequest) -> Json:
     """List the groups that have an offset in a topic, each with its lag in that topic alone."""
-    await client.topic(request.topic)
-    return await _listing(client, request.topic)
+    indexes = [row.partition_index for row in (await client.topic(request.topic)).topics[0].partitions]
+    wanted = [OffsetFetchRequestTopics(name=request.topic, partition_indexes=indexes)]
+    return await _listing(client, request.topic, wanted if len(indexes) <= _NAMED_PARTITIONS_MAX else None)
 
 
-async def _listing(client: Client, topic: str | None) -> Json:
+async def _listing(client: Client, topic: str | None, wanted: Wanted) -> Json:
     brokers = (await client.metadata([])).brokers
-    lists = await asyncio.gather(*(list_at(client, (broker.host, broker.port)) for broker in brokers))
-    fetched = {group: offsets for each in lists for group, offsets in each.committed.items()}
-    committed = {
-        group: {partition: at for partition, at in offsets.items() if topic in (None, partition.topic)}
-        for group, offsets in fetched.items()
-    }
-    rows = [row for each in lists for row in each.groups if topic is None or committed.get(row.group_id)]
-    ends = await _ends(client, {partition for offsets in committed.values() for partition in offsets})
+    lists = await asyncio.gather(*(list_at(client, (broker.host, broker.port), wanted) for broker in brokers))
+    named = sum(len(each.partition_indexes) for each in wanted or ())
+    shown, fetched, slicer = [], 0, TimeSlicer()
+    partitions: set[TopicPartition] = set()
+    for listed in lists:
+        for row in listed.groups:
+            offsets = listed.committed.get(row.group_id, {})
+            fetched += max(named, len(offsets))
+            await slicer.spend(ROW_COST + len(offsets))
+            if topic is None or (offsets := {each: at for each, at in offsets.items() if each.topic == topic}):
+                shown.append((row, offsets))
+                partitions.update(offsets)
+    ends = await _ends(client, partitions)
     return {
-        "groups": [_summary(row, committed.get(row.group_id, {}), ends) for row in rows],
+        "groups": await run_sliced(collected(_summary(row, offsets, ends) for row, offsets in shown)),
         "notes": [each.note for each in lists if each.note],
         # The page polls less often when a call has to fetch more offsets.
-        "partitions": sum(map(len, fetched.values())),
+        "partitions": fetched,
     }
 
 
@@ -92,19 +114,29 @@ async def describe(client: Client, request: GroupRequest) -> Json:
     if committed is None:
         raise Retry("the coordinator cannot read the group's offsets at the moment; try again")
     found = await members(client, address, request.group, row.group_type)
-    shown = set(committed) | (set() if row.group_type.lower() == "streams" else _assigned(found or []))
-    ends = await _ends(client, shown)
+    shown = set(committed) | (
+        set() if row.group_type.lower() == "streams" else await run_sliced(_assigned(found or []))
+    )
+    ends, ordered = await _ends(client, shown), await run_sliced(_sorted(shown))
     return {
-        **_summary(row, committed, ends),
+        **await run_sliced(_summary(row, committed, ends)),
         "members": found,
-        "partitions": [_partition(each, committed.get(each), ends.get(each)) for each in sorted(shown)],
+        "partitions": await run_sliced(
+            mapped(lambda each: _partition(each, committed.get(each), ends.get(each)), ordered, ROW_COST)
+        ),
     }
 
 
-def _assigned(found: list[Json]) -> set[TopicPartition]:
-    return {
-        TopicPartition(topic, index) for each in found for topic, indexes in each["assignment"] for index in indexes
-    }
+def _assigned(found: list[Json]) -> Steps[set[TopicPartition]]:
+    pairs = ((topic, index) for each in found for topic, indexes in each["assignment"] for index in indexes)
+    return set((yield from mapped(TopicPartition._make, pairs, 1)))
+
+
+def _sorted(partitions: set[TopicPartition]) -> Steps[Iterator[TopicPartition]]:
+    """Sort partitions topic by topic, because one sort of all would block the event loop."""
+    by_topic: dict[str, list[TopicPartition]] = {}
+    yield from mapped(lambda each: by_topic.setdefault(each.topic, []).append(each), partitions, 1)
+    return (each for topic in sorted(by_topic) for each in sorted(by_topic[topic]))
 
 
 def _partition(partition: TopicPartition, position: Position | None, end: int | None) -> Json:
@@ -149,27 +181,28 @@ async def _check_in_range(client: Client, request: Reset) -> None:
             )
 
 
-def _summary(row: Any, committed: Positions, ends: Offsets) -> Json:
+def _summary(row: Any, committed: Positions, ends: Offsets) -> Steps[Json]:
+    yield ROW_COST
     return {
         "name": row.group_id,
         "type": row.group_type.lower(),
         "state": row.group_state,
         "topics": sorted({each.topic for each in committed}),
-        "lag": _lag(committed, ends),
+        "lag": (yield from _lag(committed, ends)),
     }
 
 
-def _lag(committed: Positions, ends: Offsets) -> int | None:
+def _lag(committed: Positions, ends: Offsets) -> Steps[int | None]:
     """Return the total lag, or None unless the lag of every partition is known: a partial sum would be misleading."""
-    lags = [position.lag(ends.get(each)) for each, position in committed.items()]
+    lags = yield from mapped(lambda each: committed[each].lag(ends.get(each)), committed, 1)
     return None if not lags or None in lags else sum(max(0, lag or 0) for lag in lags)
 
 
-async def list_at(client: Client, address: Address) -> Listed:
+async def list_at(client: Client, address: Address, wanted: Wanted = None) -> Listed:
     """List the groups of one coordinator with their offsets."""
     try:
         response = await client.ask(ListGroupsRequest(), address)
-        committed = await positions(client, address, response.groups)
+        committed = await positions(client, address, response.groups, wanted)
     except Retry as error:
         return Listed([], {}, str(error))
     return Listed(response.groups, committed, codes.message(response.error_code) if response.error_code else "")
@@ -182,5 +215,7 @@ async def coordinator_of(client: Client, group: str) -> Address:
 
 
 async def _ends(client: Client, partitions: set[TopicPartition]) -> Offsets:
-    served = leaders(await client.metadata({each.topic for each in partitions}))
-    return await list_offsets(client, {each: served[each] for each in partitions & served.keys()}, LATEST)
+    served = await leaders(await client.metadata({each.topic for each in partitions}))
+    for unwanted in set(served) - partitions:
+        del served[unwanted]
+    return await list_offsets(client, served, LATEST)

@@ -3,8 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.values import Json
+from automq_broker.console.values import ROW_COST, Json
 from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.wire import codec
 from automq_broker.wire.apis.data_consumer_protocol import ConsumerProtocolAssignment
@@ -35,7 +36,12 @@ async def members(client: Client, coordinator: Address, group_id: str, group_typ
     if kind not in _DESCRIBE:
         return None
     group = checked((await client.ask(_DESCRIBE[kind](group_id), coordinator)).groups[0])
-    return [_member(each, _assignment(kind, group, each)) for each in group.members]
+    found, slicer = [], TimeSlicer()
+    for member in group.members:
+        assignment = _assignment(kind, group, member)
+        found.append(_member(member, assignment))
+        await slicer.spend(ROW_COST * (1 + len(assignment)))
+    return found
 
 
 async def by_name(client: Client, coordinator: Address, group_id: str) -> ListedGroup | None:

@@ -1,9 +1,11 @@
 """Reads and sets the committed offsets of consumer groups and the start offsets of share groups, for the web console."""
 
-from collections.abc import Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.console.kafka.client import Client, TopicPartition
+from automq_broker.console.values import ROW_COST
 from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis import k08_offset_commit as k08
@@ -11,6 +13,9 @@ from automq_broker.wire.apis import k09_offset_fetch as k09
 from automq_broker.wire.apis import k90_describe_share_group_offsets as k90
 from automq_broker.wire.apis import k91_alter_share_group_offsets as k91
 from automq_broker.wire.codes import ErrorCode
+
+_GROUPS_PER_REQUEST: Final = 500
+"""Keeps each response within the client's limits of size and time."""
 
 
 class Position(NamedTuple):
@@ -36,43 +41,54 @@ class Position(NamedTuple):
 Positions = dict[TopicPartition, Position]
 Moves = Sequence[tuple[int, int]]
 """Pairs of partition and offset."""
+Wanted = list[k09.OffsetFetchRequestTopics] | None
+"""The partitions whose committed offsets are fetched. None means all."""
 
 
-async def positions(client: Client, coordinator: Address, listed: Sequence[Any]) -> dict[str, Positions]:
-    """Return the positions of the groups in a ListGroups response, by group id. Groups with an error are omitted."""
+async def positions(
+    client: Client, coordinator: Address, listed: Sequence[Any], wanted: Wanted = None
+) -> dict[str, Positions]:
+    """Return the positions of the groups in a ListGroups response, by group id. Groups with an error are omitted.
+
+    Share groups have all their positions, whatever is `wanted`.
+    """
     found: dict[str, Positions] = {}
-    for is_share, fetch in ((False, _committed), (True, _start_offsets)):
-        if groups := [row.group_id for row in listed if (row.group_type.lower() == "share") == is_share]:
-            found |= await fetch(client, coordinator, groups)
+    for first in range(0, len(listed), _GROUPS_PER_REQUEST):
+        some = listed[first : first + _GROUPS_PER_REQUEST]
+        if groups := [row.group_id for row in some if row.group_type.lower() != "share"]:
+            found |= await _committed(client, coordinator, groups, wanted)
+        if groups := [row.group_id for row in some if row.group_type.lower() == "share"]:
+            found |= await _start_offsets(client, coordinator, groups)
     return found
 
 
-async def _committed(client: Client, coordinator: Address, groups: Sequence[str]) -> dict[str, Positions]:
-    asked = [k09.OffsetFetchRequestGroup(group_id=group, topics=None) for group in groups]
-    return {
-        group.group_id: {
-            TopicPartition(topic.name, row.partition_index): Position(row.committed_offset)
-            for topic in group.topics
-            for row in topic.partitions
-            if row.committed_offset >= 0
-        }
-        for group in (await client.ask(k09.OffsetFetchRequest(groups=asked), coordinator)).groups
-        if not group.error_code
-    }
+async def _committed(
+    client: Client, coordinator: Address, groups: Sequence[str], wanted: Wanted
+) -> dict[str, Positions]:
+    asked = [k09.OffsetFetchRequestGroup(group_id=group, topics=wanted) for group in groups]
+    response = await client.ask(k09.OffsetFetchRequest(groups=asked), coordinator)
+    return await _by_group(response, lambda topic, row: (topic.name, Position(row.committed_offset)))
 
 
 async def _start_offsets(client: Client, coordinator: Address, groups: Sequence[str]) -> dict[str, Positions]:
     asked = [k90.DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None) for group in groups]
-    return {
-        group.group_id: {
-            TopicPartition(topic.topic_name, row.partition_index): Position(row.start_offset, row.lag)
-            for topic in group.topics
-            for row in topic.partitions
-            if row.start_offset >= 0
-        }
-        for group in (await client.ask(k90.DescribeShareGroupOffsetsRequest(groups=asked), coordinator)).groups
-        if not group.error_code
-    }
+    response = await client.ask(k90.DescribeShareGroupOffsetsRequest(groups=asked), coordinator)
+    return await _by_group(response, lambda topic, row: (topic.topic_name, Position(row.start_offset, row.lag)))
+
+
+async def _by_group(response: Any, read: Callable[[Any, Any], tuple[str, Position]]) -> dict[str, Positions]:
+    """Return the positions in a response. `read` returns the topic name and the position of a topic's partition."""
+    found: dict[str, Positions] = {}
+    slicer = TimeSlicer()
+    for group in (each for each in response.groups if not each.error_code):
+        found[group.group_id] = {}
+        for topic in group.topics:
+            for row in topic.partitions:
+                name, position = read(topic, row)
+                if position.offset >= 0:
+                    found[group.group_id][TopicPartition(name, row.partition_index)] = position
+                await slicer.spend(ROW_COST)
+    return found
 
 
 async def commit(client: Client, coordinator: Address, group: str, topic: str, moves: Moves) -> None:

@@ -40,7 +40,7 @@ async def read(client: Client, asked: Read, decoding: DecodingProcess | None = N
     """Run one step of a search. Return its matches and the `ranges` that remain for the next step."""
     left = {index: (start, end) for index, start, end in asked.ranges}
     scan = Scan(asked.filter, asked.topic)
-    for address, ranges in _by_leader(await client.topic(asked.topic), asked.topic, left).items():
+    for address, ranges in _by_leader(await leaders(await client.topic(asked.topic)), asked.topic, left).items():
         if scan.is_spent:
             break
         out_of_range: dict[TopicPartition, Address] = {}
@@ -65,8 +65,7 @@ async def read(client: Client, asked: Read, decoding: DecodingProcess | None = N
     }
 
 
-def _by_leader(metadata: Any, topic: str, ranges: _Ranges) -> dict[Address, _Ranges]:
-    served = leaders(metadata)
+def _by_leader(served: Mapping[TopicPartition, Address], topic: str, ranges: _Ranges) -> dict[Address, _Ranges]:
     found: dict[Address, _Ranges] = {}
     for index, offsets in ranges.items():
         address = served.get(TopicPartition(topic, index))

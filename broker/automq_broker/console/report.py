@@ -7,12 +7,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from automq_broker.admin.utilisation import UtilisationMeter
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.console.activity import RateHistory, StatusHistory
-from automq_broker.console.values import Json
+from automq_broker.console.values import ROW_COST, Json
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.engine.engine import Engine
 from automq_broker.kernel.errors import NotMine
+from automq_broker.kernel.steps import Steps
 from automq_broker.wire.apis.k20011_describe_activity import DescribeActivityRequest
 
 
@@ -38,7 +40,8 @@ class Reporter:
             case "load":
                 return self._load(request.since_seconds)
             case "sizes":
-                return self._sizes(request.topic)
+                # The asking broker reports this one as silent after two seconds.
+                return await run_sliced(self._sizes(request.topic), Priority.URGENT)
             case "decisions":
                 return {
                     "since_ms": self.statuses.since_ms,
@@ -65,13 +68,16 @@ class Reporter:
             "history": self.rates.since(since_s),
         }
 
-    def _sizes(self, topic: str) -> Json:
+    def _sizes(self, topic: str) -> Steps[Json]:
         """Return [bytes, bytes not uploaded, bytes in, bytes out, offsets] for each topic, or for each partition of
         `topic`.
         """
         found: dict[str, list[int]] = {}
-        for each in self.engine.open_partitions.by_stream.values():
-            if topic in ("", each.topic):
+        by_stream, state = self.engine.open_partitions.by_stream, self.engine.metadata.state
+        partitions = known.partitions if (known := state.topic(topic)) else ()
+        for stream_id in [row.stream_id for row in partitions] if topic else list(by_stream):
+            yield ROW_COST
+            if (each := by_stream.get(stream_id)) is not None:
                 sums = found.setdefault(str(each.index) if topic else each.topic, [0] * 5)
                 sums[0] += self.engine.size_bytes(each)
                 sums[1] += self.engine.uploader.waiting_bytes_of(each.stream_id)

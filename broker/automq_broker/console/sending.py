@@ -33,7 +33,7 @@ async def send(client: Client, request: Send) -> Json:
     """Produce the record with acks=all and return its partition and offset."""
     metadata = await client.topic(request.topic)
     index = _partition(request, len(metadata.topics[0].partitions))
-    address = leaders(metadata).get(TopicPartition(request.topic, index))
+    address = (await leaders(metadata)).get(TopicPartition(request.topic, index))
     if address is None:
         raise Retry(f"partition {index} has no leader")
     record = Record(

@@ -28,7 +28,7 @@ async def of_topic(client: Client, request: TopicRequest) -> Json:
             raise Retry(f"the table's status cannot be read at the moment: {fault.message}") from fault
         note = f"this topic has a table, whose status needs the DESCRIBE permission on the group {tables.GROUP}"
         return {"table": None, "note": note if tables.is_enabled(configs) else ""}
-    served = leaders(metadata)
+    served = await leaders(metadata)
     starts = await list_offsets(client, served, EARLIEST)
     ends = await list_offsets(client, {each: served[each] for each in starts}, LATEST, is_stable=True)
     offsets = {index: row.committed_offset for index, row in published.items()}

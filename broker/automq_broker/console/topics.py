@@ -2,10 +2,12 @@
 
 from typing import Any, Final
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartition, leaders
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
-from automq_broker.console.values import EmptyRequest, Index, Json, Name, Offset, TopicRequest
+from automq_broker.console.values import ROW_COST, EmptyRequest, Index, Json, Name, Offset, TopicRequest
 from automq_broker.kafka_client.connection import checked, checked_topic
+from automq_broker.kernel.steps import mapped
 from automq_broker.metadata.configs import table
 from automq_broker.metadata.configs.topic import ALL_CONFIGS
 from automq_broker.metadata.configs.values import TopicConfig
@@ -58,13 +60,17 @@ class Configure(TopicRequest):
 async def listing(client: Client, _: EmptyRequest) -> Json:
     """List the topics that the user may see."""
     topics = (await client.metadata(None)).topics
-    return {"topics": [{"name": t.name, "is_internal": t.is_internal, "partitions": len(t.partitions)} for t in topics]}
+    return {"topics": await run_sliced(mapped(_summary, topics, ROW_COST))}
+
+
+def _summary(topic: Any) -> Json:
+    return {"name": topic.name, "is_internal": topic.is_internal, "partitions": len(topic.partitions)}
 
 
 async def partitions(client: Client, request: Partitions) -> Json:
     """Return the leader and offsets of each partition. Offsets are null if no leader reports them."""
     metadata = await client.topic(request.topic)
-    served = leaders(metadata)
+    served = await leaders(metadata)
     starts = await list_offsets(client, served, EARLIEST)
     ends = await list_offsets(client, {each: served[each] for each in starts}, LATEST)
     timed = {} if request.time_ms is None else await list_offsets(client, served, request.time_ms)
@@ -80,7 +86,10 @@ async def partitions(client: Client, request: Partitions) -> Json:
         }
 
     topic = metadata.topics[0]
-    return {"topic_id": str(topic.topic_id), "partitions": [described(row) for row in topic.partitions]}
+    return {
+        "topic_id": str(topic.topic_id),
+        "partitions": await run_sliced(mapped(described, topic.partitions, ROW_COST)),
+    }
 
 
 async def configs(client: Client, request: TopicRequest) -> Json:

@@ -2,16 +2,18 @@
 
 import asyncio
 import secrets
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterable
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.values import EmptyRequest, Json, Name
+from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Name
 from automq_broker.contract.admin import Question
 from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Refused
+from automq_broker.kernel.steps import mapped
 from automq_broker.security import scram
 from automq_broker.wire.apis import k29_describe_acls as k29
 from automq_broker.wire.apis import k30_create_acls as k30
@@ -114,11 +116,11 @@ async def listing(client: Client, _: EmptyRequest) -> Json:
 
 async def _credentials(client: Client) -> list[Json]:
     response = checked(await client.ask(k50.DescribeUserScramCredentialsRequest(users=None)))
-    return [
+    return await _listed(
         {"user": row.user, "mechanism": _MECHANISMS[each.mechanism].name, "iterations": each.iterations}
         for row in response.results
         for each in row.credential_infos
-    ]
+    )
 
 
 async def _acls(client: Client) -> list[Json]:
@@ -131,7 +133,7 @@ async def _acls(client: Client) -> list[Json]:
         operation=_ANY,
         permission_type=_ANY,
     )
-    return [
+    return await _listed(
         {
             "principal": acl.principal,
             "host": acl.host,
@@ -143,17 +145,21 @@ async def _acls(client: Client) -> list[Json]:
         }
         for resource in checked(await client.ask(everything)).resources
         for acl in resource.acls
-    ]
+    )
 
 
 async def _quotas(client: Client) -> list[Json]:
-    return [
+    return await _listed(
         {
             "entity": {each.entity_type: each.entity_name for each in entry.entity},
             "quotas": {each.key: each.value for each in entry.values},
         }
         for entry in checked(await client.ask(k48.DescribeClientQuotasRequest())).entries
-    ]
+    )
+
+
+async def _listed(rows: Iterable[Json]) -> list[Json]:
+    return await run_sliced(mapped(lambda row: row, rows, ROW_COST))
 
 
 async def create(client: Client, request: CreateUser) -> Json:

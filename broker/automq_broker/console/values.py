@@ -1,14 +1,21 @@
 """Types that the console's API calls share: common request models, field types and validation messages."""
 
+import json
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field, ValidationError
 
 from automq_broker.contract.admin import Question
 from automq_broker.contract.capacity import BATCH_BYTES_MIN
+from automq_broker.kernel.steps import Steps
 
 Json = dict[str, Any]
 """The response of a call. Only pages of the same release read it, so it is not part of `contract`."""
+
+ROW_COST: Final = 3
+"""The cost of converting one row of a request or response; see `kernel.steps`."""
+_ROWS_PER_STEP: Final = 100
+_compact_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 
 TopicName = Annotated[str, Field(min_length=1, max_length=249)]
 Name = Annotated[str, Field(max_length=8000)]
@@ -75,3 +82,20 @@ def validation_message(error: ValidationError) -> str:
     )
     field = " ".join(part for part in fault["loc"] if isinstance(part, str))
     return f"{field or 'body'}: {words}"
+
+
+def json_text(value: Any) -> Steps[str]:
+    """Encode a response as compact JSON, a few rows of each list at a time. Keys must be strings or integers."""
+    parts = []
+    if isinstance(value, dict):
+        for key, item in list(value.items()):
+            text = yield from json_text(item)
+            parts.append(f"{_compact_json(str(key))}:{text}")
+        return f"{{{','.join(parts)}}}"
+    if isinstance(value, list):
+        for first in range(0, len(value), _ROWS_PER_STEP):
+            rows = value[first : first + _ROWS_PER_STEP]
+            parts.append(_compact_json(rows)[1:-1])
+            yield len(rows) * ROW_COST
+        return f"[{','.join(parts)}]"
+    return _compact_json(value)

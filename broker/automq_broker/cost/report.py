@@ -12,10 +12,19 @@ from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.terms import Term, total
 from automq_broker.cost.workload import GB, MONTH, Workload, counted
+from automq_broker.kernel.steps import Steps, finish, mapped
+
+_BILL_COST = 1000
+_TOPIC_COST = 40
 
 
 def of_workload(load: Workload, prices: Prices) -> Cost:
     """Return the cost of a hypothetical workload. Every system is sized for it."""
+    return finish(of_workload_in_steps(load, prices))
+
+
+def of_workload_in_steps(load: Workload, prices: Prices) -> Steps[Cost]:
+    """See `of_workload`."""
     ours = [
         automq.wal_on_disk(load, automq.sized(load, prices), prices),
         automq.wal_in_bucket(load, automq.sized(load, prices, is_wal_in_bucket=True), prices),
@@ -25,26 +34,34 @@ def of_workload(load: Workload, prices: Prices) -> Cost:
 
 def of_cluster(usage: Usage, prices: Prices) -> Cost:
     """Return the cost of a running cluster, and of Kafka sized for the same load."""
+    return finish(of_cluster_in_steps(usage, prices))
+
+
+def of_cluster_in_steps(usage: Usage, prices: Prices) -> Steps[Cost]:
+    """See `of_cluster`."""
     load, deployment = counted(usage), automq.running(usage)
     ours = [automq.wal_on_disk(load, deployment, prices), automq.wal_in_bucket(load, deployment, prices)]
     return _cost(load, ours if usage.wal_puts_per_s is None else ours[::-1], prices, usage)
 
 
-def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage | None) -> Cost:
+def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage | None) -> Steps[Cost]:
     on_kafka = load if usage is None else counted(usage, has_relay=False)
     systems = [*ours, kafka.replicated(on_kafka, prices), kafka.tiered(on_kafka, prices)]
     traffic = None if usage is None else usage.zone_traffic
-    bills = tuple(_bill(system, load) for system in systems)
-    topics = [] if usage is None else [_topic_cost(topic, usage, systems) for topic in usage.topics]
+    bills = yield from mapped(lambda system: _bill(system, load), systems, _BILL_COST)
+    zone_bills = yield from mapped(lambda system: _bill(system, load), _zone_systems(load, prices), _BILL_COST)
+    topics: list[TopicCost] = []
+    if usage is not None:
+        topics = yield from mapped(lambda topic: _topic_cost(topic, usage, systems), usage.topics, _TOPIC_COST)
     first = systems[0].name
     return Cost(
         usage=usage,
-        bills=bills,
+        bills=tuple(bills),
         topics=tuple(sorted(topics, key=lambda topic: (-topic.per_month[first], topic.topic))),
         unallocated_per_month=max(0.0, bills[0].per_month - sum(topic.per_month[first] for topic in topics)),
         claims=claims(prices),
         notes=tuple(_notes(load, prices, usage, bills)),
-        zone_bills=tuple(_bill(system, load) for system in _zone_systems(load, prices)),
+        zone_bills=tuple(zone_bills),
         zone_topics=() if traffic is None else zones.topic_costs(traffic, prices),
         zone_clients=() if traffic is None else zones.client_costs(traffic, load, prices),
     )

@@ -77,11 +77,11 @@ class ClientMetricsReceiver:
             instance.values = values
 
     def samples(self, now: float) -> Iterator[Sample]:
-        """Yield the stored values as samples for /metrics."""
+        """Yield the stored values as samples for /metrics. Clients may push between two samples."""
         self._sweep(now)
         yield Sample(metrics.CLIENT_PUSHES_REFUSED, self.refused_total)
-        for instance_id, instance in self._instances.items():
-            for series, value in instance.values.items():
+        for instance_id, instance in self._instances.copy().items():
+            for series, value in list(instance.values.items()):
                 metric = metrics.CLIENT_COUNTER if series.is_counter else metrics.CLIENT_GAUGE
                 yield Sample(metric, value, (instance.client_id, instance_id, series.name, series.attributes))
 

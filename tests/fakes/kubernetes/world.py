@@ -16,6 +16,7 @@ from automq_broker.admin.topic_actions import TopicActions, topics
 from automq_broker.assembly.broker_configs import LiveConfigs
 from automq_broker.contract import admin
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
+from automq_broker.kernel.steps import finish
 from automq_broker.settings import load_settings, variable_name
 from automq_broker.settings.listeners import parse_addresses
 from automq_operator import kube, names
@@ -460,7 +461,7 @@ class Brokers:
             raise RefusedError("there is nothing here")
         assert call is admin.TOPICS
         self.world.read.append(call.name)
-        return model.model_validate(topics(self.world.meta.state, **query).model_dump())
+        return model.model_validate(finish(topics(self.world.meta.state, **query)).model_dump())
 
     async def figures(self, node_id: int) -> BrokerMetrics | None:
         """Return the broker's counters, which grow with time."""

@@ -24,6 +24,7 @@ from automq_broker.cost.prices import Prices
 from automq_broker.engine.bucket_client import DataStore
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata import features
 from automq_broker.settings import load_settings
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
@@ -98,7 +99,7 @@ def serving(
         {
             **api.routes(),
             ("GET", "/readyz"): lambda _: readiness,
-            ("GET", "/status"): lambda _: json_response(status()),
+            ("GET", "/status"): lambda _: finish(json_response(status())),
         },
         host=host,
         port=port,

@@ -61,7 +61,7 @@ async def report(*brokers):
     async def ask(node_id, request):
         if brokers[node_id] is None:
             await asyncio.Future()
-        return brokers[node_id].meter.describe(request)
+        return await brokers[node_id].meter.describe(request)
 
     return await ClusterCost(MetaPort(world), ask, Prices).report()
 

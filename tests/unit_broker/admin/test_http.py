@@ -9,12 +9,13 @@ from typing import Any
 import pytest
 from automq_broker.admin.http import AdminServer, Request, Response, json_response, text
 from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.steps import finish
 from fakes.processes.stalled_browser import ANSWER_BYTES, stall_until_cut_off
 
 
 async def _later(request: Request) -> Response:
     await asyncio.sleep(0)
-    return json_response({"path": request.path, "query": dict(request.query), "body": request.body.decode()})
+    return finish(json_response({"path": request.path, "query": dict(request.query), "body": request.body.decode()}))
 
 
 def _fails(_: Request) -> Response:
@@ -215,5 +216,5 @@ def test_random_bytes_do_no_harm() -> None:
 
 
 def test_values_of_any_shape_become_json() -> None:
-    answer: Any = json.loads(json_response({"a": [1, None], "b": {"c": 1.5}}).body)
+    answer: Any = json.loads(finish(json_response({"a": [1, None], "b": {"c": 1.5}})).body)
     assert answer == {"a": [1, None], "b": {"c": 1.5}}

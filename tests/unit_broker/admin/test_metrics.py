@@ -7,16 +7,18 @@ from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.bucket.metered import MeteredBucket
-from automq_broker.admin import broker_samples
-from automq_broker.admin.exposition import Metrics, families
+from automq_broker.admin import broker_samples, exposition
+from automq_broker.admin.exposition import Metrics
 from automq_broker.admin.http import Request, Response
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.pages import build_routes, plain
 from automq_broker.admin.request_meters import RequestMeters
+from automq_broker.concurrency.time_slicer import SLICE_COST, run_sliced
 from automq_broker.contract import metrics as contract
 from automq_broker.contract.histogram import SECONDS, Histogram
 from automq_broker.contract.metrics import METRICS, Kind, Metric, Sample, Total
 from automq_broker.kernel.errors import Bug
+from automq_broker.kernel.steps import Steps
 from automq_broker.network.config import ConnectionRow
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound, PartialDeleteDenied
 from fakes.protocol.network_client import HandClock
@@ -68,7 +70,7 @@ def test_every_kind_of_metric_is_written_so_that_prometheus_reads_it() -> None:
 
 def test_a_metric_outside_the_contract_is_a_bug() -> None:
     with pytest.raises(Bug, match="automq_mine"):
-        families([Sample(Metric("automq_mine", Kind.GAUGE, "Mine."), 1)])
+        Metrics().text([Sample(Metric("automq_mine", Kind.GAUGE, "Mine."), 1)])
 
 
 def test_the_page_has_the_process_too() -> None:
@@ -179,7 +181,7 @@ class _Groups:
             yield "g", "t", row, 10 * row
 
     def statistics(self) -> dict[str, int]:
-        return {"groups_stable": 1, "groups_empty": 0, "members": 3, "shards": 50}
+        return {"groups_stable": 1, "groups_empty": 0, "members": 3, "shards": 50, "offsets": self._rows}
 
 
 def test_transaction_metrics_show_states_and_consumer_wait_time() -> None:
@@ -267,3 +269,39 @@ def test_rows_of_connections_fit_into_json() -> None:
         bytes_in=1, bytes_out=2, in_flight=0, unsent_bytes=0, blocked=("unsent",),
     )  # fmt: skip
     assert plain({"connections": (row,)})["connections"][0]["blocked"] == ["unsent"]
+
+
+def test_rendering_in_steps_gives_the_text_of_prometheus_client() -> None:
+    names = ["plain", "{0} <1> %s é", 'a"b', "a\\b", "a\nb"]
+    for metric in (contract.GROUP_LAG, contract.CONNECTIONS_CLOSED):
+        samples = [
+            Sample(metric, 3**row / 2, (name, str(row), "last")[: len(metric.labels)])
+            for name in names
+            for row in range(70)
+        ]
+        assert Metrics().text(samples).startswith(exposition._text(metric, samples) + b"# HELP")
+
+
+def test_a_selection_waits_for_no_large_source_and_no_other_job() -> None:
+    def endless() -> Steps[list[Sample]]:
+        while True:
+            yield SLICE_COST
+
+    async def scenario() -> bytes:
+        metrics = Metrics()
+        metrics.add_source(lambda: [Sample(contract.READY, 1), Sample(contract.WAL_USED, 2)])
+        metrics.add_large_source(endless)
+        routes = build_routes(
+            why_unhealthy=lambda: None, why_not_ready=lambda: None, metrics=metrics, status=lambda _: {}
+        )
+
+        def scrape(**query):
+            return routes["GET", "/metrics"](Request(method="GET", path="/metrics", query=query, headers={}))
+
+        jobs = [asyncio.create_task(each) for each in (scrape(), *(run_sliced(endless()) for _ in range(8)))]
+        await asyncio.sleep(0)
+        response = await asyncio.wait_for(scrape(only="automq_ready,unknown"), 5)
+        assert not any(each.done() for each in jobs)
+        return response.body
+
+    assert asyncio.run(scenario()).splitlines()[2:] == [b"automq_ready 1.0"]

@@ -4,11 +4,14 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
+from automq_broker.console.values import ROW_COST
 from automq_broker.kafka_client.connection import Address, ClientProfile, Connection, checked_topic
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import Login, log_in
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import Retry
+from automq_broker.kernel.steps import mapped
 from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataRequestTopic
 from automq_broker.wire.frames import WireError
 from automq_broker.wire.schema import Message
@@ -78,7 +81,7 @@ class Client:
                 address = address or await self._reachable()
                 connection, until = await self._take(address)
                 try:
-                    response = await connection.ask(request)
+                    response = await connection.ask(request, Priority.FINISHING)
                 except BaseException:
                     connection.close()
                     raise
@@ -92,7 +95,9 @@ class Client:
 
     async def metadata(self, topics: Iterable[str] | None) -> Any:
         """Return metadata for the given topics, or for all visible topics if `topics` is None. Never creates a topic."""
-        named = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
+        named = None
+        if topics is not None:
+            named = await run_sliced(mapped(lambda name: MetadataRequestTopic(name=name), topics, ROW_COST))
         return await self.ask(MetadataRequest(topics=named, allow_auto_topic_creation=False))
 
     async def topic(self, name: str) -> Any:
@@ -143,12 +148,13 @@ class Client:
             self._idle.setdefault(address, []).append(_Idle(connection, until, loop.call_at(until, connection.close)))
 
 
-def leaders(metadata: Any) -> dict[TopicPartition, Address]:
+async def leaders(metadata: Any) -> dict[TopicPartition, Address]:
     """Return the leader's address for each partition that has a leader."""
     brokers = {broker.node_id: (broker.host, broker.port) for broker in metadata.brokers}
-    return {
-        TopicPartition(topic.name, row.partition_index): brokers[row.leader_id]
-        for topic in metadata.topics
-        for row in topic.partitions
-        if row.leader_id in brokers
-    }
+    found, slicer = {}, TimeSlicer()
+    for topic in metadata.topics:
+        for row in topic.partitions:
+            if row.leader_id in brokers:
+                found[TopicPartition(topic.name, row.partition_index)] = brokers[row.leader_id]
+            await slicer.spend(ROW_COST)
+    return found

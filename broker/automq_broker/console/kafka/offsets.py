@@ -2,9 +2,12 @@
 
 import asyncio
 from collections.abc import Mapping
-from typing import Final
+from itertools import chain
+from typing import Any, Final
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.console.kafka.client import Client, TopicPartition
+from automq_broker.console.values import ROW_COST
 from automq_broker.kafka_client.connection import Address
 from automq_broker.kernel.errors import Retry
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -23,27 +26,27 @@ async def list_offsets(
     Partitions are omitted if their leader does not respond or returns an error. With `is_stable`, a partition ends at
     its last stable offset.
     """
-    asked: dict[Address, dict[str, list[ListOffsetsPartition]]] = {}
-    for (topic, index), address in leaders.items():
-        row = ListOffsetsPartition(partition_index=index, timestamp=timestamp)
-        asked.setdefault(address, {}).setdefault(topic, []).append(row)
+    asked: dict[Address, dict[str, ListOffsetsTopic]] = {}
+    slicer = TimeSlicer()
+    for (name, index), address in leaders.items():
+        topics = asked.setdefault(address, {})
+        if name not in topics:
+            topics[name] = ListOffsetsTopic(name=name, partitions=[])
+        topics[name].partitions.append(ListOffsetsPartition(partition_index=index, timestamp=timestamp))
+        await slicer.spend(ROW_COST)
     answers = await asyncio.gather(*(_ask(client, address, topics, is_stable) for address, topics in asked.items()))
-    return {partition: offset for response in answers for partition, offset in response.items()}
+    offsets = {}
+    for topic in chain.from_iterable(answers):
+        for row in topic.partitions:
+            if not row.error_code:
+                offsets[TopicPartition(topic.name, row.partition_index)] = row.offset
+            await slicer.spend(ROW_COST)
+    return offsets
 
 
-async def _ask(
-    client: Client, address: Address, topics: Mapping[str, list[ListOffsetsPartition]], is_stable: bool
-) -> Offsets:
-    rows = [ListOffsetsTopic(name=name, partitions=partitions) for name, partitions in topics.items()]
+async def _ask(client: Client, address: Address, topics: Mapping[str, ListOffsetsTopic], is_stable: bool) -> Any:
+    request = ListOffsetsRequest(replica_id=-1, isolation_level=int(is_stable), topics=list(topics.values()))
     try:
-        response = await client.ask(
-            ListOffsetsRequest(replica_id=-1, isolation_level=int(is_stable), topics=rows), address
-        )
+        return (await client.ask(request, address)).topics
     except Retry:
-        return {}
-    return {
-        TopicPartition(topic.name, row.partition_index): row.offset
-        for topic in response.topics
-        for row in topic.partitions
-        if not row.error_code
-    }
+        return []

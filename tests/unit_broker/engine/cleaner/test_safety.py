@@ -8,6 +8,7 @@ from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.contract import metrics
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.steps import finish
 from automq_broker.log import checkpoint
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
@@ -90,7 +91,7 @@ def test_a_config_that_keeps_records_ends_a_running_pass(change: dict[str, str])
     async def scenario(life: Life, partition: Partition) -> None:
         await store(life, partition, b"1", b"2")
         look = await slow_round(life)
-        figures = {each.metric: each.value for each in cleaner_samples(life.running.engine.cleaner)}
+        figures = {each.metric: each.value for each in finish(cleaner_samples(life.running.engine.cleaner))}
         assert 9 < figures[metrics.CLEANER_DELAY] < 11
         assert figures[metrics.CLEANER_DIRTY] == life.control.state.stored_bytes(partition.stream_id)
         await life.control.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=change))
@@ -231,7 +232,7 @@ def test_lost_shared_object_blocks_only_the_partitions_in_it() -> None:
         cleaner = life.running.engine.cleaner
         assert await cleaner.run_once() == 2
         assert [len(await read(each)) for each in spared] == [1, 1]
-        assert metrics.Sample(metrics.CLEANER_UNCLEANABLE, 2) in cleaner_samples(cleaner)
+        assert metrics.Sample(metrics.CLEANER_UNCLEANABLE, 2) in finish(cleaner_samples(cleaner))
 
     play(scenario)
 

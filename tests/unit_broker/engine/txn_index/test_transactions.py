@@ -12,6 +12,7 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.fetch.pending_reads import READS_S
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.steps import finish
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
@@ -361,7 +362,7 @@ def test_a_transaction_stays_open_when_retention_takes_its_records(is_commit: bo
 
 def test_metric_reports_how_long_the_lso_has_been_held_even_after_a_restart() -> None:
     def held_s(engine: Engine) -> object:
-        (sample,) = stable_offset_samples(engine, engine.outside.clock.now_ms())
+        (sample,) = finish(stable_offset_samples(engine, engine.outside.clock.now_ms()))
         return sample.value
 
     async def scenario() -> None:

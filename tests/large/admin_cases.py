@@ -1,0 +1,144 @@
+"""The pages and calls of the admin server, except those about users and links."""
+
+import asyncio
+import json
+from uuid import uuid4
+
+from automq_broker.contract import admin, metrics
+from automq_broker.metadata import commands
+from automq_operator.broker_api import BrokerApi
+from large.cases import covers
+from large.large_broker import GROUPS, LINES_MAX, TOKEN, TOPICS, until
+
+_OTHER = 9
+"""The id of a broker that exists only in the metadata."""
+_FAILOVER_LINES_MAX = 250 * admin.PAGE_ROWS_MAX + 60 * len(TOPICS)
+"""One atomic metadata command finds, closes and reassigns all partitions of a failed broker."""
+
+
+@covers("GET /metrics")
+def full_scrape(large):
+    with large.measuring():
+        page = large.http("GET", "/metrics").decode()
+    assert page.count(f"\n{metrics.PARTITION_END.name}{{") >= 3 * len(TOPICS)
+    assert page.count(f"\n{metrics.GROUP_LAG.name}{{") >= 4 * len(GROUPS)
+
+
+@covers("GET /healthz", "GET /readyz", "GET /v1/cluster", "GET /v1/brokers", "GET /v1/recoveries")
+def polling_of_the_operator(large):
+    with large.measuring():
+        assert large.http("GET", "/healthz") == large.http("GET", "/readyz") == b"ok\n"
+        assert large.call(admin.CLUSTER).partitions_served >= 3 * len(TOPICS)
+        assert large.call(admin.BROKERS).brokers[0].partitions_open >= 3 * len(TOPICS)
+        assert large.call(admin.RECOVERIES).recoveries == ()
+        figures = asyncio.run(BrokerApi({1: ("127.0.0.1", large.admin_port)}, TOKEN).figures(1))
+    assert min(figures.bytes_in, figures.wal_capacity, figures.bucket_out, figures.secrets) > 0
+    assert None not in (figures.cpu_s, figures.processing_s)
+
+
+@covers("GET /", "GET /status", f"GET {admin.OPENAPI_PATH}")
+def status_with_many_connections(large):
+    clients = [large.connect(None) for _ in range(300)]
+    clients[-1].ok("Metadata", topics=[])
+    large.http("GET", admin.OPENAPI_PATH)  # pydantic builds the document in one step, once in a broker's life
+    with large.measuring():
+        assert len(json.loads(large.http("GET", "/status"))["connections"]) > 300
+        assert b"GET /status" in large.http("GET", "/")
+        assert admin.CLUSTER.path in json.loads(large.http("GET", admin.OPENAPI_PATH))["paths"]
+    for client in clients:
+        client.close()
+
+
+@covers("GET /v1/partitions", "GET /v1/topics", "GET /v1/cost")
+def full_pages(large):
+    with large.measuring():
+        assert len(large.call(admin.PARTITIONS, after=f"{TOPICS[1]}/1").partitions) == admin.PAGE_ROWS_MAX
+        assert len(large.call(admin.TOPICS).topics) == admin.PAGE_ROWS_MAX
+        assert len(large.call(admin.COST).topics) >= admin.PAGE_ROWS_MAX // 2
+
+
+@covers("POST /v1/apply-topics")
+def most_topics_in_one_request(large):
+    ids = [uuid4() for _ in range(admin.TOPICS_MAX)]
+    created = [{"name": f"applied{n}", "topic_id": each, "partitions": 3} for n, each in enumerate(ids)]
+    changed = [{"topic_id": each, "set": {"retention.ms": "1000000"}} for each in ids]
+    # A commit is applied in one step, and the controller bounds its size.
+    with large.measuring(lines_max=3 * LINES_MAX):
+        for request in ({"create": created}, {"change": changed}, {"delete": ids}):
+            assert large.call(admin.APPLY_TOPICS, **request).refused == {}
+
+
+@covers("POST /v1/configs", "POST /v1/features", "POST /v1/stop-cluster", "POST /v1/scaling", "GET /v1/decisions")
+def changes_to_the_whole_cluster(large):
+    # A broker config applies with its commit, which rebuilds all settings. This does not grow with the cluster.
+    with large.measuring(lines_max=2 * LINES_MAX):
+        assert "log.retention.ms" in large.call(admin.CONFIGS, set={"log.retention.ms": "999999999"}).configs
+        assert "log.retention.ms" not in large.call(admin.CONFIGS, unset=["log.retention.ms"]).configs
+    with large.measuring():
+        assert large.call(admin.FEATURES, levels={"link.version": 1}).levels["link.version"] == 1
+        assert large.call(admin.STOP_CLUSTER).until_ms > large.call(admin.STOP_CLUSTER, seconds=0).until_ms
+        decision = large.call(admin.SCALING, brokers_before=1, brokers_after=2, reason="more load")
+        assert decision in large.call(admin.DECISIONS).decisions
+
+
+@covers("POST /v1/sweep", "POST /v1/balance")
+def sweep_and_balance(large):
+    with large.measuring():
+        assert large.call(admin.SWEEP).deleted == 0
+        assert large.call(admin.BALANCE, is_dry_run=True).is_dry_run
+
+
+@covers("POST /v1/drain", "GET /v1/moves", "POST /v1/fence", "POST /v1/accept-wal-loss")
+def loss_of_a_draining_brokers_wal(large):
+    node, volume, streams = _start_other_broker(large)
+    with large.measuring(lines_max=_FAILOVER_LINES_MAX):
+        drained = large.call(admin.DRAIN, node_id=_OTHER)
+    with large.measuring():
+        moves = large.call(admin.MOVES)
+        large.call(admin.DRAIN, node_id=_OTHER, is_cancelled=True)
+    with large.measuring(lines_max=_FAILOVER_LINES_MAX):
+        large.call(admin.FENCE, **node)
+        lost = large.call(admin.ACCEPT_WAL_LOSS, **node, **volume)
+        _remove_other_broker(large)
+    assert drained.moves == len(moves.moves) == lost.total == len(streams)
+
+
+@covers("POST /v1/rescue", "POST /v1/adopt-done", "POST /v1/forget")
+def recovery_of_a_dead_broker(large):
+    node, _, _ = _start_other_broker(large, is_serving=False)
+    with large.measuring(lines_max=_FAILOVER_LINES_MAX):
+        large.call(admin.FENCE, **node)
+        epoch = large.call(admin.RESCUE, **node, rescue=uuid4()).broker_epoch
+        done = large.call(admin.ADOPT_DONE, node_id=_OTHER, broker_epoch=epoch)
+        _remove_other_broker(large)
+    assert done.status is admin.BrokerStatus.STOPPED
+
+
+def _start_other_broker(large, *, is_serving=True):
+    """Register a broker with a full page of partitions. Return its id and epoch, its volume, and its streams."""
+    metadata = large.pages._running.engine.metadata
+    volume = {"volume_uuid": uuid4(), "volume_handle": "other"}
+
+    async def start():
+        registered = await metadata.submit(
+            commands.RegisterNode(node_id=_OTHER, incarnation=uuid4(), wal_epoch_found=0, **volume)
+        )
+        node = {"node_id": _OTHER, "broker_epoch": registered.broker_epoch}
+        await metadata.submit(commands.ConfirmWal(**node))
+        await metadata.submit(commands.NodeRecovered(**node))
+        owners = (_OTHER,) * admin.PAGE_ROWS_MAX
+        await metadata.submit(
+            commands.CreateTopic(name="other", topic_id=uuid4(), partitions=len(owners), owners=owners)
+        )
+        streams = [metadata.state.streams[row.stream_id] for row in metadata.state.topic("other").partitions]
+        opens = [commands.OpenStream(stream_id=each.stream_id, stream_epoch=each.epoch + 1, **node) for each in streams]
+        await asyncio.gather(*map(metadata.submit, opens if is_serving else ()))
+        return node, volume, streams
+
+    return large.on_loop(start)
+
+
+def _remove_other_broker(large):
+    until(lambda: not large.call(admin.CLUSTER).partitions_moving)
+    large.root.ok("DeleteTopics", topics=[{"name": "other"}], timeout_ms=60_000)
+    large.call(admin.FORGET, node_id=_OTHER)
