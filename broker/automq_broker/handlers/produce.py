@@ -36,17 +36,21 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import starmap
 from operator import attrgetter
+from typing import TypeAlias
 
 from automq_broker.cluster.zone_traffic import Direction
+from automq_broker.concurrency.time_slicer import SLICE_COST
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.engine.produce.appender import Done
 from automq_broker.engine.txn_verification import TransactionalProducer
 from automq_broker.handlers.authorization import Operation, permitted_topic, transactional_id_named
+from automq_broker.handlers.common.request_parts import WHOLE_PARTITIONS_MAX, parts_of
 from automq_broker.handlers.context import RequestContext, has_transactions
 from automq_broker.handlers.produce_pipeline import position_of
 from automq_broker.handlers.timeouts import write_timeout_s
 from automq_broker.kernel.deferred import Deferred
 from automq_broker.kernel.errors import ClientFault, CloseConnection
+from automq_broker.kernel.steps import Steps
 from automq_broker.log.batch_validation import FieldFault
 from automq_broker.log.record_validation import RecordFaults
 from automq_broker.ports import Buffer
@@ -64,7 +68,8 @@ from automq_broker.wire.apis.k00_produce import (
 )
 from automq_broker.wire.batches import BATCH_HEADER_BYTES, COMPRESSION_MASK, MAGIC, TRANSACTIONAL
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.produce import AcceptedRows, response_row, response_topic
+from automq_broker.wire.frames import LargeResponses
+from automq_broker.wire.produce import AcceptedRows, batch_count, response_row, response_topic
 
 _ZSTD, _ZSTD_SINCE = 4, 7
 _CODECS, _CODECS_BEFORE_ZSTD = frozenset(range(_ZSTD + 1)), frozenset(range(_ZSTD))
@@ -91,6 +96,8 @@ _COORDINATOR_ERRORS = {
 _ADMIN_CLIENT_ID = "__admin_client"
 _RECORDS = attrgetter("records")
 
+_Result: TypeAlias = Deferred | ProduceResponse | None
+
 
 class _PendingResponse(Deferred):
     """A Produce response that is held back until the request's batches are durable in the write-ahead log (WAL).
@@ -115,20 +122,48 @@ class _PendingResponse(Deferred):
             self.resolve(None if self.is_silent else self.response)
 
 
-def handle(request: ProduceRequest, context: RequestContext) -> Deferred | ProduceResponse | None:
+def handle(request: ProduceRequest, context: RequestContext) -> _Result | Steps[_Result]:
     """Append each partition's batch in request order. The response waits until all batches are durable or rejected."""
     if request.acks not in (-1, 0, 1):
         return _finish(request, context, _refuse_all(request, ErrorCode.INVALID_REQUIRED_ACKS))
     if request.transactional_id is not None and _is_id_denied(request.transactional_id, request, context):
         return _finish(request, context, _refuse_all(request, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
     pending = _PendingResponse(request, context)
-    response = pending.response
-    for topic in request.topic_data:
+    topics = request.topic_data
+    if (len(topics[0].partition_data) if len(topics) == 1 else batch_count(request)) > WHOLE_PARTITIONS_MAX:
+        return _append_in_parts(request, pending)
+    _append_topics(topics, pending.response.responses, request, pending)
+    return _when_durable(request, pending)
+
+
+def _append_in_parts(request: ProduceRequest, pending: _PendingResponse) -> Steps[_Result]:
+    """Append the batches of a large request. ORDER: the connection starts no later request until these steps end."""
+    joined = pending.response.responses = LargeResponses()
+    for part in parts_of(request.topic_data, "partition_data"):
+        results: list[TopicProduceResponse] = []
+        _append_topics(part, results, request, pending)
+        for topic in results:
+            topic.partition_responses = list(topic.partition_responses)
+        if joined and results and (joined[-1].name, joined[-1].topic_id) == (results[0].name, results[0].topic_id):
+            joined[-1].partition_responses += results.pop(0).partition_responses
+        joined += results
+        yield SLICE_COST
+    return _when_durable(request, pending)
+
+
+def _append_topics(
+    topics: list[TopicProduceData],
+    results: list[TopicProduceResponse],
+    request: ProduceRequest,
+    pending: _PendingResponse,
+) -> None:
+    context = pending.context
+    for topic in topics:
         if not topic.partition_data:
             continue  # as in Kafka, a topic without partitions gets no response row
         rows: list[PartitionProduceResponse] = []
         answered = response_topic(topic, rows)
-        response.responses.append(answered)
+        results.append(answered)
         name = _permitted(topic, context)
         if context.services.zone_traffic is not None:
             size = sum(map(len, filter(None, map(_RECORDS, topic.partition_data))))  # COST: no Python code per batch
@@ -138,11 +173,14 @@ def handle(request: ProduceRequest, context: RequestContext) -> Deferred | Produ
             row = response_row(data.index)
             rows.append(row)
             _produce(name, data, row, pending, request, answered)
+
+
+def _when_durable(request: ProduceRequest, pending: _PendingResponse) -> _Result:
     if pending.has_usual:
-        context.services.engine.appender.when_durable(pending.arrived)
+        pending.context.services.engine.appender.when_durable(pending.arrived)
     else:
         pending.arrived()
-    answer = _finish(request, context, response)
+    answer = pending.response if request.acks else _finish(request, pending.context, pending.response)
     return answer if pending.is_done else pending
 
 

@@ -11,15 +11,19 @@ COST: a stream's ranges are checked with array and tuple operations, at about 0.
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from operator import ge
 from typing import NamedTuple
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.control import nodes
 from automq_broker.metadata.rows import NEVER_OPENED, NO_NODE, BlockRow, NodeRow, NodeStatus, collision_key
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import CELLS, Stream, unpack_object
+
+_ROWS_PER_STEP, _ROW_COST = 50, 10
 
 
 class Finding(NamedTuple):
@@ -29,9 +33,24 @@ class Finding(NamedTuple):
     detail: str
 
 
-def check_draft(base: State, draft: State) -> None:
-    """Raise Bug, naming the invariant, unless `draft` may be committed on top of `base`."""
-    for finding in _draft_findings(base, draft):
+def check_draft(base: State, draft: State) -> Steps[None]:
+    """Raise Bug, naming the invariant, unless `draft` may be committed on top of `base`. Neither may change meanwhile."""
+    _raise_first(_counters(draft), _counters_never_fall(base, draft))
+    for topic_id in draft.topics_by_id.touched():
+        _raise_first(_topics(draft, [topic_id]))
+        yield _ROW_COST
+    gained: Counter[int] = Counter()
+    touched = draft.streams.touched()
+    for first in range(0, len(touched), _ROWS_PER_STEP):
+        some = touched[first : first + _ROWS_PER_STEP]
+        _raise_first(_streams(draft, some), _streams_never_fall(base, draft, some))
+        _count_gained_ranges(base, draft, some, gained)
+        yield len(some) * _ROW_COST
+    _raise_first(_nodes_and_objects(base, draft), _references_follow(base, draft, gained))
+
+
+def _raise_first(*found: Iterator[Finding]) -> None:
+    for finding in chain(*found):
         raise Bug(f"metadata invariant {finding.invariant}: {finding.detail}")
 
 
@@ -51,19 +70,13 @@ def findings(state: State) -> list[Finding]:
     ]
 
 
-def _draft_findings(base: State, draft: State) -> Iterator[Finding]:
-    yield from _counters(draft)
-    yield from _counters_never_fall(base, draft)
-    yield from _topics(draft, draft.topics_by_id.touched())
-    yield from _streams(draft, draft.streams.touched())
-    yield from _streams_never_fall(base, draft)
+def _nodes_and_objects(base: State, draft: State) -> Iterator[Finding]:
     yield from _nodes(draft, draft.nodes.touched())
     yield from _forgotten_own_nothing(draft, draft.forgotten.touched())
     yield from _nodes_go_legal_ways(base, draft)
     if draft.blocks.touched():
         yield from _blocks(draft.blocks.values(), draft)
     yield from _objects(draft, [*draft.object_entries.touched(), *draft.deleting_entries.touched()])
-    yield from _references_follow(base, draft)
 
 
 def _counters(state: State) -> Iterator[Finding]:
@@ -161,8 +174,8 @@ def _wrong_opens(stream: Stream) -> str | None:
     return None
 
 
-def _streams_never_fall(base: State, draft: State) -> Iterator[Finding]:
-    for stream_id in draft.streams.touched():
+def _streams_never_fall(base: State, draft: State, stream_ids: Iterable[int]) -> Iterator[Finding]:
+    for stream_id in stream_ids:
         before, after = base.streams.get(stream_id), draft.streams.get(stream_id)
         if before is None or after is None:
             continue
@@ -261,16 +274,19 @@ def _range_counts(state: State) -> Iterator[Finding]:
         yield Finding("range counts match", str(counts))
 
 
-def _references_follow(base: State, draft: State) -> Iterator[Finding]:
-    """Check `_references` incrementally: the ranges that streams gained and lost must match the objects' range counts."""
-    change: Counter[int] = Counter()
-    for stream_id in draft.streams.touched():
+def _count_gained_ranges(base: State, draft: State, stream_ids: Iterable[int], change: Counter[int]) -> None:
+    """Add the ranges that these streams gained to `change`, by object, and subtract those that they lost."""
+    for stream_id in stream_ids:
         before, after = base.streams.get(stream_id), draft.streams.get(stream_id)
         kept = _common_front(before, after)
         if after is not None:
             change.update(after.cells[kept * CELLS :: CELLS])
         if before is not None:
             change.subtract(before.cells[kept * CELLS :: CELLS])
+
+
+def _references_follow(base: State, draft: State, change: Counter[int]) -> Iterator[Finding]:
+    """Check `_references` incrementally: the ranges that streams gained and lost must match the objects' range counts."""
     for object_id in {*change, *draft.object_entries.touched()}:
         old, new = base.object_entries.get(object_id), draft.object_entries.get(object_id)
         counted = (unpack_object(new).live_ranges if new else 0) - (unpack_object(old).live_ranges if old else 0)

@@ -9,6 +9,7 @@ touched, which are the rows that the invariants check.
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, MutableMapping, Sequence, Set
+from itertools import chain
 from struct import Struct
 from typing import Final, Generic, NamedTuple, TypeVar, cast, overload
 from uuid import UUID
@@ -116,9 +117,10 @@ class Table(MutableMapping[K, V], Generic[K, V]):
         return row is not _GONE
 
     def __iter__(self) -> Iterator[K]:
-        if self._base is not None:
-            yield from (key for key in self._base if key not in self._rows)
-        yield from (key for key, row in self._rows.items() if row is not _GONE)
+        if self._base is None:
+            return iter(self._rows)  # COST: sorting or copying the keys then runs no Python code
+        inherited = (key for key in self._base if key not in self._rows)
+        return chain(inherited, (key for key, row in self._rows.items() if row is not _GONE))
 
     def __len__(self) -> int:
         return self._count

@@ -9,7 +9,8 @@ import struct
 from collections.abc import Sequence
 from functools import lru_cache
 
-from automq_broker.wire import codec
+from automq_broker.kernel.steps import Steps
+from automq_broker.wire import codec, stepwise
 from automq_broker.wire.apis.k01_fetch import (
     AbortedTransaction,
     EpochEndOffset,
@@ -53,17 +54,20 @@ _INT16 = struct.Struct(">h")
 _HIGH_WATERMARK_UNKNOWN = 0x7FFFFFFFFFFFFFFF
 
 
-def decode_request(version: int, view: memoryview, position: int) -> FetchRequest:
-    """Decode the body of a Fetch request. Raises WireError as `codec.decode` does."""
+def decode_request(version: int, view: memoryview, position: int, items_max: int = MAX_ITEMS) -> FetchRequest:
+    """Decode the body of a Fetch request.
+
+    Raises WireError as `codec.decode` does, and for more than `items_max` topics and partitions.
+    """
     if version < _REQUEST_FROM:
-        return codec.decode(FetchRequest, version, view, position)
+        return codec.decode(FetchRequest, version, view, position, items=items_max)
     try:
         request = _new(FetchRequest)
         position = _read_head(request, version, view, position)
         if version >= _FLEXIBLE_FROM:
-            _read_flexible(request, version, view, position)
+            _read_flexible(request, version, view, position, items_max)
         else:
-            _read_plain(request, version, view, position)
+            _read_plain(request, version, view, position, items_max)
         return request
     except (struct.error, IndexError) as error:
         raise WireError(f"FetchRequest v{version} ends before its last field") from error
@@ -82,7 +86,7 @@ def _read_head(request: FetchRequest, version: int, view: memoryview, position: 
     return position + _HEAD.size
 
 
-def _read_flexible(request: FetchRequest, version: int, view: memoryview, position: int) -> None:
+def _read_flexible(request: FetchRequest, version: int, view: memoryview, position: int, items_max: int) -> None:
     items, position = compact_count(view, position, 3)
     request.topics = topics = []
     for _ in range(items):
@@ -98,7 +102,7 @@ def _read_flexible(request: FetchRequest, version: int, view: memoryview, positi
             topic.topic_id = ZERO_UUID
         count, position = compact_count(view, position, _ROW_FLEXIBLE.size + 1)
         items += count
-        if items > MAX_ITEMS:
+        if items > items_max:
             raise too_many(items)
         topic.partitions, position = _flexible_partitions(version, view, position, count)
         position = position + 1 if view[position] == 0 else read_tags(view, position)
@@ -127,7 +131,7 @@ def _flexible_partitions(version: int, view: memoryview, position: int, count: i
     return partitions, position
 
 
-def _read_plain(request: FetchRequest, version: int, view: memoryview, position: int) -> None:
+def _read_plain(request: FetchRequest, version: int, view: memoryview, position: int, items_max: int) -> None:
     """Read the rest of a request of versions 9 to 11."""
     (items,) = _INT32.unpack_from(view, position)
     position += 4
@@ -142,7 +146,7 @@ def _read_plain(request: FetchRequest, version: int, view: memoryview, position:
         position += 4
         check_count(view, position, count, _ROW_PLAIN.size)
         items += count
-        if items > MAX_ITEMS:
+        if items > items_max:
             raise too_many(items)
         start, position = position, position + count * _ROW_PLAIN.size
         topic.partitions = _plain_partitions(view[start:position])
@@ -228,6 +232,10 @@ class PlainRows:
     def __len__(self) -> int:
         return len(self.tuples)
 
+    def extend(self, more: "PlainRows") -> None:
+        """Append the rows of further partitions."""
+        self.tuples += more.tuples
+
     def __getitem__(self, place: int) -> PartitionData:
         """Return a copy of one row as a PartitionData."""
         index, high_watermark, stable, start, _, segments = self.tuples[place]
@@ -254,13 +262,32 @@ def encode_response(sink: Sink, message: FetchResponse, version: int) -> None:
         raise WireError(f"FetchResponse v{version} cannot be encoded: {error}") from error
 
 
+def encode_in_steps(sink: Sink, message: FetchResponse, version: int) -> Steps[None]:
+    """Like `encode_response`, with a step for each topic."""
+    if version < _RESPONSE_FROM or message.node_endpoints:  # neither comes with PlainRows
+        yield from stepwise.encode_into(sink, message, version)
+        return
+    sink.head += _HEAD_FLEXIBLE.pack(message.throttle_time_ms, message.error_code, message.session_id)
+    if is_flexible := version >= _FLEXIBLE_FROM:
+        write_uvarint(sink.head, len(message.responses) + 1)
+    else:
+        sink.head += _INT32.pack(len(message.responses))
+    for topic in message.responses:
+        if is_flexible:
+            _write_flexible_topic(sink, topic, version)
+        else:
+            _write_plain_topics(sink, [topic])
+        yield 2 + len(topic.partitions)
+    if is_flexible:
+        sink.head.append(0)
+
+
 def _encode_flexible(sink: Sink, message: FetchResponse, version: int) -> None:
     sink.head += _HEAD_FLEXIBLE.pack(message.throttle_time_ms, message.error_code, message.session_id)
     write_uvarint(sink.head, len(message.responses) + 1)
     for topic in message.responses:
         _write_flexible_topic(sink, topic, version)
-    write_tags = codec.struct_codec(FetchResponse, version).write_tags
-    if message.node_endpoints and write_tags:
+    if message.node_endpoints and (write_tags := codec.struct_codec(FetchResponse, version).write_tags):
         write_tags(sink, message)
     else:
         sink.head.append(0)
@@ -351,7 +378,11 @@ def _encode_plain(sink: Sink, message: FetchResponse) -> None:
     """Write a response of version 11."""
     head = (message.throttle_time_ms, message.error_code, message.session_id, len(message.responses))
     sink.head += _HEAD_PLAIN.pack(*head)
-    for topic in message.responses:
+    _write_plain_topics(sink, message.responses)
+
+
+def _write_plain_topics(sink: Sink, topics: list[FetchableTopicResponse]) -> None:
+    for topic in topics:
         name = topic.topic.encode()
         sink.head += _INT16.pack(len(name))
         sink.head += name

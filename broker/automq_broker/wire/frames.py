@@ -14,7 +14,7 @@ from typing import Any
 from automq_broker.kernel.steps import Steps
 from automq_broker.wire import codec, fetch, produce, stepwise
 from automq_broker.wire.index import ALL_APIS, request_class, response_class
-from automq_broker.wire.primitives import Buffer, Cursor, Sink, WireError
+from automq_broker.wire.primitives import MAX_ITEMS, Buffer, Cursor, Sink, WireError
 from automq_broker.wire.schema import Message
 
 _HEADER = struct.Struct(">hhih")
@@ -22,11 +22,13 @@ _RESPONSE_HEAD = struct.Struct(">4xi")
 _INT32 = struct.Struct(">i")
 _API_VERSIONS = 18
 _SMALL_REQUEST_BYTES = 512
+_TUNED_ITEMS = 2048
+"""A Produce or Fetch request with more topics and partitions is decoded in steps, by the generic codec."""
 _RESPONSE_ITEMS = 20_000_000
 """The most array items that our own clients accept in a response. The limit is high, because they trust their broker."""
 
 
-_TUNED_REQUESTS: dict[int, Callable[[int, memoryview, int], Message]] = {
+_TUNED_REQUESTS: dict[int, Callable[[int, memoryview, int, int], Message]] = {
     0: produce.decode_request,
     1: fetch.decode_request,
 }
@@ -35,6 +37,20 @@ _TUNED_RESPONSES: dict[int, Callable[[Sink, Any, int], None]] = {
     1: fetch.encode_response,
 }
 """The specialised codecs for the hot path. They give the same bytes and messages as the generic codec."""
+
+_LARGE_RESPONSES: dict[int, Callable[[Sink, Any, int], Steps[None]]] = {
+    0: stepwise.encode_into,
+    1: fetch.encode_in_steps,
+}
+
+
+class LargeResponses(list[Any]):
+    """The `responses` of a Produce or Fetch response with so many partitions that it is encoded in steps.
+
+    COST: the handler knows this already, so other responses need not be counted.
+    """
+
+    __slots__ = ()
 
 
 class UnsupportedVersion(WireError):
@@ -97,13 +113,17 @@ def decode_request(header: RequestHeader, frame: memoryview, position: int, *, i
     key, version = header.api_key, header.api_version
     _check_version(key, version)
     if key in _TUNED_REQUESTS:
-        return _TUNED_REQUESTS[key](version, frame, position)
+        try:
+            return _TUNED_REQUESTS[key](version, frame, position, _TUNED_ITEMS if in_steps else MAX_ITEMS)
+        except WireError:  # the request is large, or the generic codec refuses it too
+            if not in_steps:
+                raise
     if in_steps and len(frame) > _SMALL_REQUEST_BYTES:
         return stepwise.decode(request_class(key), version, frame, position)
     return codec.decode(request_class(key), version, frame, position)
 
 
-def encode_response(header: RequestHeader, message: Message, *, in_steps: bool = False) -> Any:
+def encode_response(header: RequestHeader, message: Any, *, in_steps: bool = False) -> Any:
     """Encode a response with its length prefix, as buffers to be written in order.
 
     With `in_steps`, the result for a response that may be large is the `Steps` that encode it.
@@ -117,6 +137,8 @@ def encode_response(header: RequestHeader, message: Message, *, in_steps: bool =
     if _has_response_tags(key, version):
         sink.head.append(0)
     if key in _TUNED_RESPONSES:
+        if in_steps and type(message.responses) is LargeResponses:
+            return _frame_after(_LARGE_RESPONSES[key](sink, message, version), sink)
         _TUNED_RESPONSES[key](sink, message, version)
     elif in_steps:
         return _frame_after(stepwise.encode_into(sink, message, version), sink)
@@ -147,6 +169,21 @@ def finish_frame(sink: Sink) -> list[Buffer]:
 
 def encode_request(key: int, version: int, correlation_id: int, client_id: str | None, message: Message) -> bytes:
     """Encode a request with its length prefix."""
+    sink = _request_head(key, version, correlation_id, client_id)
+    codec.encode_into(sink, message, version)
+    return b"".join(finish_frame(sink))
+
+
+def encode_request_in_steps(
+    key: int, version: int, correlation_id: int, client_id: str | None, message: Message
+) -> Steps[bytes]:
+    """See `encode_request`."""
+    sink = _request_head(key, version, correlation_id, client_id)
+    yield from stepwise.encode_into(sink, message, version)
+    return b"".join(finish_frame(sink))
+
+
+def _request_head(key: int, version: int, correlation_id: int, client_id: str | None) -> Sink:
     _check_version(key, version)
     sink = Sink()
     name = None if client_id is None else client_id.encode()
@@ -154,18 +191,21 @@ def encode_request(key: int, version: int, correlation_id: int, client_id: str |
     sink.head += name or b""
     if version >= ALL_APIS[key].flexible_from:
         sink.head.append(0)
-    codec.encode_into(sink, message, version)
-    return b"".join(finish_frame(sink))
+    return sink
 
 
-def decode_response(key: int, version: int, frame: memoryview) -> tuple[int, Any]:
-    """Decode a response frame without its length prefix, and return (correlation id, message)."""
+def decode_response(key: int, version: int, frame: memoryview, *, in_steps: bool = False) -> tuple[int, Any]:
+    """Decode a response frame without its length prefix, and return (correlation id, message).
+
+    With `in_steps`, the `Steps` that decode the message take its place.
+    """
     try:
         (correlation_id,) = _INT32.unpack_from(frame)
         position = _skip_tags(frame, 4) if _has_response_tags(key, version) else 4
     except (struct.error, IndexError) as error:
         raise WireError("the frame ends inside the response header") from error
-    return correlation_id, codec.decode(response_class(key), version, frame, position, items=_RESPONSE_ITEMS)
+    decode: Callable[..., Any] = stepwise.decode if in_steps else codec.decode
+    return correlation_id, decode(response_class(key), version, frame, position, items=_RESPONSE_ITEMS)
 
 
 def _has_response_tags(key: int, version: int) -> bool:
@@ -187,6 +227,7 @@ def _check_version(key: int, version: int) -> None:
 
 
 __all__ = [
+    "LargeResponses",
     "RequestHeader",
     "UnsupportedVersion",
     "WireError",
@@ -194,6 +235,7 @@ __all__ = [
     "decode_request_header",
     "decode_response",
     "encode_request",
+    "encode_request_in_steps",
     "encode_response",
     "finish_frame",
 ]

@@ -42,17 +42,20 @@ _INT32 = struct.Struct(">i")
 _TWO_INT32 = struct.Struct(">ii")
 
 
-def decode_request(version: int, view: memoryview, position: int) -> ProduceRequest:
-    """Decode the body of a Produce request. Records are views into `view`. Raises WireError as `codec.decode` does."""
+def decode_request(version: int, view: memoryview, position: int, items_max: int = MAX_ITEMS) -> ProduceRequest:
+    """Decode the body of a Produce request. Records are views into `view`.
+
+    Raises WireError as `codec.decode` does, and for more than `items_max` topics and partitions.
+    """
     try:
         if version >= _FLEXIBLE_FROM:
-            return _decode_flexible(version, view, position)
-        return _decode_plain(view, position)
+            return _decode_flexible(version, view, position, items_max)
+        return _decode_plain(view, position, items_max)
     except (struct.error, IndexError) as error:
         raise WireError(f"ProduceRequest v{version} ends before its last field") from error
 
 
-def _decode_flexible(version: int, view: memoryview, position: int) -> ProduceRequest:
+def _decode_flexible(version: int, view: memoryview, position: int, items_max: int) -> ProduceRequest:
     """Decode versions 9 to 13, which have compact lengths and tagged fields after every struct."""
     request = _new(ProduceRequest)
     if view[position]:
@@ -76,7 +79,7 @@ def _decode_flexible(version: int, view: memoryview, position: int) -> ProduceRe
             topic.topic_id = ZERO_UUID
         count, position = compact_count(view, position, 6)
         items += count
-        if items > MAX_ITEMS:
+        if items > items_max:
             raise too_many(items)
         topic.partition_data, position = _flexible_partitions(view, position, count)
         position = position + 1 if view[position] == 0 else read_tags(view, position)
@@ -111,7 +114,7 @@ def _flexible_partitions(view: memoryview, position: int, count: int) -> tuple[l
     return partitions, position
 
 
-def _decode_plain(view: memoryview, position: int) -> ProduceRequest:
+def _decode_plain(view: memoryview, position: int, items_max: int) -> ProduceRequest:
     """Decode versions 3 to 8, which have int16 and int32 lengths and name topics by name."""
     request = _new(ProduceRequest)
     request.transactional_id = None
@@ -132,7 +135,7 @@ def _decode_plain(view: memoryview, position: int) -> ProduceRequest:
         position += 4
         check_count(view, position, count, 8)
         items += count
-        if items > MAX_ITEMS:
+        if items > items_max:
             raise too_many(items)
         topic.partition_data, position = _plain_partitions(view, position, count)
     return request
@@ -249,8 +252,7 @@ def _encode_flexible(sink: Sink, message: ProduceResponse, version: int) -> None
         _write_flexible_rows(sink, topic.partition_responses, version)
         head.append(0)
     head += _INT32.pack(message.throttle_time_ms)
-    write_tags = codec.struct_codec(ProduceResponse, version).write_tags
-    if message.node_endpoints and write_tags:
+    if message.node_endpoints and (write_tags := codec.struct_codec(ProduceResponse, version).write_tags):
         write_tags(sink, message)
     else:
         head.append(0)

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamEpoch, StreamId
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.invariants import check_draft, findings
@@ -37,7 +38,7 @@ class MetaWorld:
         decision = draft.decide(command)
         for record in decision.records:
             draft.replay(record)
-        check_draft(self.state, draft)
+        finish(check_draft(self.state, draft))
         for record in decision.records:
             self.state.replay(record)
         self.records.extend(decision.records)

@@ -23,6 +23,7 @@ from fakes.coordinators.group_broker import Broker, story, told, waited
 from fakes.coordinators.group_partition import GroupPartition, GroupStream
 from fakes.engine.compacting import compact
 from fakes.engine.engine_world import Life, World
+from fakes.engine.handler_context import response_of
 from fakes.virtual_time import run_virtual
 from unit_broker.engine.cleaner.internal_support import compact_now
 from unit_broker.groups.requests_support import commit_in, marker
@@ -175,7 +176,7 @@ async def asked_by_a_tool(life: Life, groups: Any) -> int:
         log_change=lambda *_, **__: None,
         allows=lambda *_: True,
     )
-    (topic,) = (await delete_records.handle(request, context)).topics
+    (topic,) = (await response_of(delete_records.handle(request, context))).topics
     return topic.partitions[0].error_code
 
 

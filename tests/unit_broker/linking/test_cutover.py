@@ -23,6 +23,7 @@ from automq_broker.wire.apis import k37_create_partitions as k37
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 from fakes.engine.engine_world import Fate
+from fakes.engine.handler_context import response_of
 from fakes.engine.link_world import OWN_ID, run
 from fakes.engine.moves_world import one_batch
 from fakes.engine.transactions import marker, transactional
@@ -36,13 +37,17 @@ def test_every_change_of_a_linked_topic_is_refused_until_promotion():
         trim = k21.DeleteRecordsTopic(name="t", partitions=[k21.DeleteRecordsPartition(partition_index=0, offset=1)])
         end = k27.WritableTxnMarker(producer_id=1, topics=[k27.WritableTxnMarkerTopic(name="t", partition_indexes=[0])])
         ended = await write_txn_markers.handle(k27.WriteTxnMarkersRequest(markers=[end]), context)
-        trimmed = await delete_records.handle(k21.DeleteRecordsRequest(topics=[trim], timeout_ms=1000), context)
+        trimmed = await response_of(
+            delete_records.handle(k21.DeleteRecordsRequest(topics=[trim], timeout_ms=1000), context)
+        )
         return [
             (await world.send(one_batch(b"x"))).error_code,
             ended.markers[0].topics[0].partitions[0].error_code,
             trimmed.topics[0].partitions[0].error_code,
-            (await create_partitions.handle(grow, context)).results[0].error_code,
-            (await delete_topics.handle(k20.DeleteTopicsRequest(topic_names=["t"]), context)).responses[0].error_code,
+            (await response_of(create_partitions.handle(grow, context))).results[0].error_code,
+            (await response_of(delete_topics.handle(k20.DeleteTopicsRequest(topic_names=["t"]), context)))
+            .responses[0]
+            .error_code,
         ]
 
     async def scenario(world):
@@ -64,7 +69,7 @@ def test_every_change_of_a_linked_topic_is_refused_until_promotion():
         (joined,) = (await producer_apis.add_partitions(join, context)).results_by_topic_v3_and_below
         assert joined.results_by_partition[0].partition_error_code == ErrorCode.NOT_ENOUGH_REPLICAS
         wanted = [k19.CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in ("t", "t2")]
-        created = await create_topics.handle(k19.CreateTopicsRequest(topics=wanted), context)
+        created = await response_of(create_topics.handle(k19.CreateTopicsRequest(topics=wanted), context))
         assert [row.error_code for row in created.topics] == [
             ErrorCode.TOPIC_ALREADY_EXISTS,
             ErrorCode.POLICY_VIOLATION,

@@ -5,6 +5,7 @@ from uuid import UUID
 
 import pytest
 from automq_broker.kernel.errors import Bug
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata.invariants import check_draft, findings
 from automq_broker.metadata.rows import BlockRow, NodeStatus
 from automq_broker.metadata.tables import pack_object, unpack_object
@@ -190,7 +191,7 @@ def test_a_draft_that_breaks_the_state_is_not_committed(spoil):
     draft = world.state.draft()
     spoil(draft)
     with pytest.raises(Bug, match="metadata invariant"):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
     world.check()
 
 
@@ -200,7 +201,7 @@ def test_what_must_never_fall_is_compared_with_the_state_below():
         draft = world.state.draft()
         setattr(draft, name, -1)
         with pytest.raises(Bug):
-            check_draft(world.state, draft)
+            finish(check_draft(world.state, draft))
 
 
 def test_a_stream_or_node_that_goes_back_is_noticed():
@@ -212,23 +213,23 @@ def test_a_stream_or_node_that_goes_back_is_noticed():
     stream.epoch = 0
     del stream.opens[2:]
     with pytest.raises(Bug, match="epochs never fall"):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
     draft = world.state.draft()
     draft.streams.own(2).owner = 0
     with pytest.raises(Bug, match="one open owner per epoch"):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
     draft = world.state.draft()
     draft.nodes[0] = replace(draft.nodes[0], broker_epoch=1, confirmed_epoch=1)
     with pytest.raises(Bug, match="epochs never fall"):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
     draft = world.state.draft()
     draft.nodes[0] = replace(draft.nodes[0], status=NodeStatus.RESCUING)
     with pytest.raises(Bug, match="legal ways"):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
     draft = world.state.draft()
     del draft.nodes[0]
     with pytest.raises(Bug):
-        check_draft(world.state, draft)
+        finish(check_draft(world.state, draft))
 
 
 def test_wrong_indexes_are_found_in_the_whole_state():

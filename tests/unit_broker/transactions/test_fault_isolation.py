@@ -18,7 +18,7 @@ from automq_broker.wire.apis.k20007_join_transactions import Join, JoinTransacti
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.engine.transactions import transactional
 from fakes.virtual_time import LoopClock, run_virtual
 from unit_broker.handlers.transactions.transacting_support import NAME, Producer, committed_end
@@ -121,7 +121,9 @@ async def joins_behind_stuck_markers(set_back_ms: int) -> None:
 
 async def accept_loss(context: RequestContext) -> int:
     topic = k21.DeleteRecordsTopic(name=TRANSACTIONS_TOPIC, partitions=[k21.DeleteRecordsPartition(offset=-1)])
-    answer = await delete_records.handle(k21.DeleteRecordsRequest(timeout_ms=60_000, topics=[topic]), context)
+    answer = await response_of(
+        delete_records.handle(k21.DeleteRecordsRequest(timeout_ms=60_000, topics=[topic]), context)
+    )
     return answer.topics[0].partitions[0].error_code
 
 

@@ -9,6 +9,7 @@ from automq_broker.objects.keys import data_key
 from automq_broker.wire.apis import k21_delete_records as deleting
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import Life, World
+from fakes.engine.handler_context import response_of
 from fakes.virtual_time import run_virtual
 from unit_broker.engine.cleaner.internal_support import compact_now
 from unit_broker.handlers.transactions.transacting_support import Producer, joined, position, with_groups
@@ -19,7 +20,9 @@ async def accept_loss(context: RequestContext) -> E:
     """As `automq group accept-loss` asks."""
     partitions = [deleting.DeleteRecordsPartition(partition_index=0, offset=-1)]
     topics = [deleting.DeleteRecordsTopic(name=TRANSACTIONS_TOPIC, partitions=partitions)]
-    answer = await delete_records.handle(deleting.DeleteRecordsRequest(timeout_ms=60_000, topics=topics), context)
+    answer = await response_of(
+        delete_records.handle(deleting.DeleteRecordsRequest(timeout_ms=60_000, topics=topics), context)
+    )
     return E(answer.topics[0].partitions[0].error_code)
 
 

@@ -12,6 +12,7 @@ from uuid import UUID
 
 from automq_broker.cluster.rates import Rates
 from automq_broker.cluster.sessions import Load, Sessions
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.controller.active.term import CommandOutcome, Term
 from automq_broker.controller.config import (
     NOT_LOADED,
@@ -24,6 +25,7 @@ from automq_broker.controller.config import (
 from automq_broker.controller.log.image import MetadataImage
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
+from automq_broker.kernel.steps import mapped
 from automq_broker.metadata.commands import (
     AdvanceStart,
     AllocateObjectIds,
@@ -109,7 +111,8 @@ class MetadataService:
         waits = [self._enqueue(term, received, each) for each in request.commands]
         if waits:
             await asyncio.wait(waits)
-        return SubmitCommandsResponse(controller_epoch=self._process.epoch, answers=[_answer(each) for each in waits])
+        answers = await run_sliced(mapped(_answer, waits, _ANSWER_COST), Priority.URGENT)
+        return SubmitCommandsResponse(controller_epoch=self._process.epoch, answers=answers)
 
     async def heartbeat(self, request: NodeHeartbeatRequest, *, is_own: bool = False) -> NodeHeartbeatResponse:
         """Renew a broker's session, and unfence it before returning. An older epoch gets STALE_BROKER_EPOCH."""
@@ -249,6 +252,7 @@ class MetadataService:
         return TailMetadataResponse(error_code=code, error_message=message, controller_epoch=self._process.epoch)
 
 
+_ANSWER_COST = 10
 _TIMED = (AdvanceStart, AllocateObjectIds, DeleteTopic, ReplaceObjects)
 _NOT_HERE = "this broker is not the controller"
 

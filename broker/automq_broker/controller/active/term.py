@@ -14,11 +14,11 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.controller.active.leadership import ControllerLeadership
 from automq_broker.controller.config import ControllerConfig
 from automq_broker.controller.log.head_store import HeadStore, MetadataLost
-from automq_broker.controller.log.image import MetadataImage
+from automq_broker.controller.log.image import WAKES_PER_ITERATION, MetadataImage
 from automq_broker.controller.log.snapshots import SnapshotMaintenance, TermCounters
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.metadata.commands import AllocateProducerIds, Command
@@ -37,7 +37,7 @@ The metadata is read back as often: a quiet cluster may write no snapshot for we
 _READ_BACKS_APART_S = 10.0
 """COST: a broker that cannot load the metadata asks every second, and the cause may be local to that broker."""
 
-_COMMANDS_PER_BREATH = 200
+_ROWS_PER_SLICE = 128
 _ROWS_PER_BATCH = 6_000
 _REFUSALS = (ClientFault, Retry, NotMine, Fenced, Refused)
 """The errors with which `decide` refuses a command. Any other exception is a bug and ends the process."""
@@ -215,12 +215,23 @@ class Term:
             raise
         finally:
             self._batch = []
-        for waiting, answer in zip(batch, answers, strict=True):
-            _settle(waiting, CommandOutcome(self._image.seq, answer))
         self._counters.commands += len(batch)
         self._counters.last_commit_s = self._clock.monotonic() - started
         self._counters.commit_s += self._counters.last_commit_s
         self._counters.batches += 1
+        await self._respond(batch, answers)
+
+    async def _respond(self, batch: list[_PendingCommand], answers: list[object]) -> None:
+        """Complete the commands of a confirmed commit in order. If the term is cancelled, the rest complete at once."""
+        seq, slicer = self._image.seq, TimeSlicer(WAKES_PER_ITERATION, Priority.URGENT)
+        left = zip(batch, answers, strict=True)
+        try:
+            for waiting, answer in left:
+                _settle(waiting, CommandOutcome(seq, answer))
+                await slicer.spend()
+        finally:
+            for waiting, answer in left:
+                _settle(waiting, CommandOutcome(seq, answer))
 
     async def _decide(self, batch: list[_PendingCommand]) -> tuple[list[Record], list[object]]:
         """Decide commands in order on a private draft, each seeing the changes of the earlier ones.
@@ -238,7 +249,7 @@ class Term:
                 draft.replay(record)
             records.extend(decided)
 
-        slicer = TimeSlicer(_COMMANDS_PER_BREATH, Priority.URGENT)
+        slicer, touched = TimeSlicer(_ROWS_PER_SLICE, Priority.URGENT), 0
         for waiting in batch:
             if isinstance(waiting.command, AllocateProducerIds):
                 add(producer_ids.skipped_to(draft, self._began_ms))
@@ -250,10 +261,11 @@ class Term:
             else:
                 add(decision.records)
                 answers.append(decision.result)
-            if draft.touched_rows >= _ROWS_PER_BATCH:
+            before, touched = touched, draft.touched_rows
+            if touched >= _ROWS_PER_BATCH:
                 break
-            await slicer.spend()
-        check_draft(state, draft)
+            await slicer.spend(1 + touched - before)
+        await run_sliced(check_draft(state, draft), Priority.URGENT)
         return records, answers
 
     async def _commit(self, records: Sequence[Record]) -> None:

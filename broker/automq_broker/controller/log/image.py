@@ -16,6 +16,9 @@ from automq_broker.metadata.serde.record_codec import Batch
 from automq_broker.metadata.state import State
 from automq_broker.ports import OnRecords, OnReload
 
+WAKES_PER_ITERATION = 64
+"""The most senders of commands that continue in one loop iteration. One commit may complete thousands of commands."""
+
 
 class RecentBatches:
     """Caches the most recent batches of metadata records, so that lagging brokers can catch up from the controller.
@@ -132,7 +135,10 @@ class MetadataImage:
             news.set_result(None)
 
     def _wake_waiting(self) -> None:
-        while self._waiting and self._waiting[0][0] <= self.seq:
+        for _ in range(WAKES_PER_ITERATION):
+            if not self._waiting or self._waiting[0][0] > self.seq:
+                return
             _, _, reached = heapq.heappop(self._waiting)
             if not reached.done():
                 reached.set_result(None)
+        asyncio.get_running_loop().call_soon(self._wake_waiting)

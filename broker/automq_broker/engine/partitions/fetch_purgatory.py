@@ -7,7 +7,7 @@ from functools import partial
 from automq_broker.engine.partition import Partition
 
 
-class _Wait:
+class Wait:
     """A fetch that waits for more records."""
 
     __slots__ = ("future", "left", "partitions")
@@ -43,17 +43,21 @@ class FetchPurgatory:
     """
 
     def __init__(self) -> None:
-        self._waits: set[_Wait] = set()
+        self._waits: set[Wait] = set()
 
     def wait(self, partitions: Sequence[Partition], min_bytes: int, deadline: float) -> "asyncio.Future[None]":
         """Resolves after `min_bytes` became readable in these partitions together, or at `deadline` (loop time)."""
+        return self.watch(partitions, min_bytes, deadline).future
+
+    def watch(self, partitions: Sequence[Partition], min_bytes: int, deadline: float) -> Wait:
+        """Like `wait`, for a fetch that reads afterwards and then counts the bytes that it has found."""
         loop = asyncio.get_running_loop()
-        wait = _Wait(tuple(partitions), max(1, min_bytes), loop.create_future())
+        wait = Wait(tuple(partitions), min_bytes if min_bytes > 0 else 1, loop.create_future())
         for partition in partitions:
             partition.waits[wait] = None
         self._waits.add(wait)
         wait.future.add_done_callback(partial(self._forget, wait, loop.call_at(deadline, wait.wake)))
-        return wait.future
+        return wait
 
     def appended(self, partition: Partition, size_bytes: int) -> None:
         """Report newly readable bytes to the partition's waiting fetches."""
@@ -70,7 +74,7 @@ class FetchPurgatory:
         """Distinct partitions that a fetch waits for."""
         return len({partition for wait in self._waits for partition in wait.partitions})
 
-    def _forget(self, wait: _Wait, timer: asyncio.TimerHandle, _future: object) -> None:
+    def _forget(self, wait: Wait, timer: asyncio.TimerHandle, _future: object) -> None:
         """Remove a finished or cancelled wait and its timer."""
         timer.cancel()
         wait.leave()

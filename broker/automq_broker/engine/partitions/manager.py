@@ -12,11 +12,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from automq_broker.cache.tail import TailCache
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.engine.partitions.fetch_purgatory import FetchPurgatory
 from automq_broker.engine.txn_index.index import has_transactions
 from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamEpoch, StreamId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.log.batch_validation import LogSettings
 from automq_broker.log.partition import PartitionLog
 from automq_broker.log.producer_budget import ProducerBudget
@@ -29,7 +32,7 @@ from automq_broker.ports import Metadata
 _OPENS_AT_ONCE = 20_000
 """The number of streams opened concurrently. The controller batches their commands into a few commits."""
 
-_PARTITIONS_PER_ITERATION = 2_000
+_TOPIC_COST, _COMPARISON_COST, _CALLBACKS_COST = 20, 2, 5
 
 LogSettingsOf = Callable[[TopicRow], LogSettings]
 """Resolves a topic's log settings: its own configs override the broker's."""
@@ -213,7 +216,8 @@ class OpenPartitions:
             topic_ids, self._dirty = list(self._dirty), {}
             if self._all_dirty:
                 self._all_dirty = False
-                topic_ids = [topic.topic_id for topic in self._metadata.state.topics()]
+                by_name = self._metadata.state.topic_ids
+                topic_ids = [by_name[name] for name in sorted(by_name)]
             async with self._opening:
                 await self._reconcile(topic_ids)
 
@@ -280,17 +284,18 @@ class OpenPartitions:
         self._wake.set()
 
     async def _reconcile(self, topic_ids: list[uuid.UUID]) -> None:
+        missing = await run_sliced(self._compare(topic_ids), Priority.URGENT)
+        opened = await self._open(missing, {})
+        await run_sliced(mapped(self._announce, opened, _CALLBACKS_COST), Priority.URGENT)
+
+    def _compare(self, topic_ids: list[uuid.UUID]) -> Steps[list[tuple[TopicRow, int, StreamId]]]:
+        """Update the held partitions of these topics, drop all deleted partitions, and return the partitions to open."""
         missing: list[tuple[TopicRow, int, StreamId]] = []
-        seen = 0
         for topic_id in topic_ids:
-            if seen >= _PARTITIONS_PER_ITERATION:
-                seen = 0
-                await asyncio.sleep(0)
             topic = self._metadata.state.topic_by_id(topic_id)
             if topic is None:
                 continue
             settings = self._settings_of(topic)
-            seen += len(topic.partitions)
             for row in topic.partitions:
                 partition = self.by_stream.get(row.stream_id)
                 if partition is not None:
@@ -298,13 +303,15 @@ class OpenPartitions:
                     self._compare_owner(partition, row)
                 elif not self._is_stopping and self._may_open(row):
                     missing.append((topic, row.index, row.stream_id))
+            yield _TOPIC_COST + len(topic.partitions) * _COMPARISON_COST
         if self._has_deleted:
             self._has_deleted = False
             for partition in self._deleted():
-                self._drop(partition)
+                if partition.is_held:
+                    self._drop(partition)
+                yield _CALLBACKS_COST
             self._on_deleted()
-        if missing:
-            self._announce(await self._open(missing, {}))
+        return missing
 
     def _compare_owner(self, partition: Partition, row: PartitionRow) -> None:
         if row.owner == self._node_id:
@@ -329,7 +336,7 @@ class OpenPartitions:
     async def _open(
         self, rows: list[tuple[TopicRow, int, StreamId]], recovered: dict[StreamId, RecoveredStream]
     ) -> list[Partition]:
-        opened = await asyncio.gather(*(self._open_one(*row, recovered) for row in rows))
+        opened = await run_each((self._open_one(*row, recovered) for row in rows), Priority.URGENT)
         return [partition for partition in opened if partition is not None]
 
     async def _open_one(
@@ -382,25 +389,24 @@ class OpenPartitions:
 
     def announce_all(self) -> None:
         """Announce every open partition to the subscribers after the replay, and resume moves that a crash interrupted."""
-        self._announce(list(self.by_stream.values()))
-        for partition in self.by_stream.values():
+        for partition in list(self.by_stream.values()):
+            self._announce(partition)
             head = self._metadata.state.stream_head(partition.stream_id)
             if head is None or head.assigned != self._node_id:
                 self._dirty[partition.topic_id] = None
                 self._wake.set()
 
-    def _announce(self, partitions: Iterable[Partition]) -> None:
-        for partition in partitions:
-            for callback in self._opened_callbacks:
-                callback(partition)
+    def _announce(self, partition: Partition) -> None:
+        for callback in self._opened_callbacks:
+            callback(partition)
 
     def _deleted(self) -> list[Partition]:
         """Return held partitions whose stream is deleted.
 
         A creation retried after a deletion reuses the topic id, with new streams.
         """
-        streams = self._metadata.state.streams
-        return [held for held in self.by_stream.values() if held.stream_id not in streams]
+        gone = set(self.by_stream).difference(self._metadata.state.streams)
+        return [self.by_stream[stream_id] for stream_id in sorted(gone)]
 
     def _drop(self, partition: Partition) -> None:
         self.stop_serving(partition)

@@ -12,6 +12,7 @@ from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.cluster.describe_log_dirs import LOG_DIR
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.wire.apis.k34_alter_replica_log_dirs import (
     AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
@@ -20,27 +21,30 @@ from automq_broker.wire.apis.k34_alter_replica_log_dirs import (
 )
 from automq_broker.wire.codes import ErrorCode
 
+_ROW_COST = 3
 
-def handle(request: AlterReplicaLogDirsRequest, context: RequestContext) -> AlterReplicaLogDirsResponse:
+
+def handle(request: AlterReplicaLogDirsRequest, context: RequestContext) -> Steps[AlterReplicaLogDirsResponse]:
     """Report whether each partition is in the requested directory.
 
     If a partition is listed twice, the last entry counts.
     """
-    wanted = {
-        (topic.name, index): log_dir.path
-        for log_dir in request.dirs
-        for topic in log_dir.topics
-        for index in topic.partitions
-    }
+    wanted: dict[tuple[str, int], str] = {}
+    for log_dir in request.dirs:
+        for topic in log_dir.topics:
+            wanted |= {(topic.name, index): log_dir.path for index in topic.partitions}
+            yield len(topic.partitions)
     is_allowed = context.allows(Operation.ALTER, THE_CLUSTER)
     topics: dict[str, list[AlterReplicaLogDirPartitionResult]] = {}
     for (name, index), path in wanted.items():
         code = _check_log_dir(name, index, path, context) if is_allowed else ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         row = AlterReplicaLogDirPartitionResult(partition_index=index, error_code=code)
         topics.setdefault(name, []).append(row)
-    return AlterReplicaLogDirsResponse(
-        results=[AlterReplicaLogDirTopicResult(topic_name=name, partitions=rows) for name, rows in topics.items()]
+        yield _ROW_COST
+    results = yield from mapped(
+        lambda name: AlterReplicaLogDirTopicResult(topic_name=name, partitions=topics[name]), topics, _ROW_COST
     )
+    return AlterReplicaLogDirsResponse(results=results)
 
 
 def _check_log_dir(name: str, index: int, path: str, context: RequestContext) -> int:

@@ -11,6 +11,7 @@ Ignored: `is_future_key` is always false and `offset_lag` is always 0.
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.context import RequestContext
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.control.topics import is_cordoned
 from automq_broker.wire.apis.k35_describe_log_dirs import (
     DescribeLogDirsPartition,
@@ -22,9 +23,10 @@ from automq_broker.wire.apis.k35_describe_log_dirs import (
 from automq_broker.wire.codes import ErrorCode
 
 LOG_DIR = "s3"
+_ROW_COST = 5
 
 
-def handle(request: DescribeLogDirsRequest, context: RequestContext) -> DescribeLogDirsResponse:
+def handle(request: DescribeLogDirsRequest, context: RequestContext) -> Steps[DescribeLogDirsResponse]:
     """Return the sizes of the requested partitions that this broker leads. A null topic list means all topics."""
     if not context.allows(Operation.DESCRIBE, THE_CLUSTER):
         return DescribeLogDirsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
@@ -32,13 +34,17 @@ def handle(request: DescribeLogDirsRequest, context: RequestContext) -> Describe
     if request.topics is not None:
         wanted = {topic.topic: set(topic.partitions) for topic in request.topics}
     topics: dict[str, list[DescribeLogDirsPartition]] = {}
-    for partition in context.services.engine.open_partitions.by_stream.values():
-        if wanted is None or partition.index in wanted.get(partition.topic, ()):
+    for partition in list(context.services.engine.open_partitions.by_stream.values()):
+        if partition.is_held and (wanted is None or partition.index in wanted.get(partition.topic, ())):
             topics.setdefault(partition.topic, []).append(_row(partition, context))
+            yield _ROW_COST
+        else:
+            yield 1
+    described = yield from mapped(lambda name: DescribeLogDirsTopic(name=name, partitions=topics[name]), topics, cost=1)
     result = DescribeLogDirsResult(
         log_dir=LOG_DIR,
         is_cordoned=is_cordoned(context.services.metadata.state, context.services.settings.node_id),
-        topics=[DescribeLogDirsTopic(name=name, partitions=rows) for name, rows in topics.items()],
+        topics=described,
     )
     return DescribeLogDirsResponse(results=[result])
 

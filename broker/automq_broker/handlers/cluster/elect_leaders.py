@@ -14,12 +14,15 @@ Differences from Kafka:
 """
 
 import asyncio
+from collections.abc import Iterator, Sequence
 
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
-from automq_broker.handlers.common.metadata_view import NO_LEADER, partition_view
+from automq_broker.handlers.common.metadata_view import NO_LEADER, current_topics, partition_view
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.rows import NodeStatus, TopicRow
 from automq_broker.wire.apis.k43_elect_leaders import (
     ElectLeadersRequest,
@@ -30,6 +33,7 @@ from automq_broker.wire.apis.k43_elect_leaders import (
 from automq_broker.wire.codes import ErrorCode
 
 _PREFERRED, _UNCLEAN = 0, 1
+_PARTITION_COST = 10
 _NOT_NEEDED = "Leader election not needed for topic partition."
 _NOT_ELIGIBLE = "Only the WAL of the partition's broker has all acknowledged records. Recover that WAL first."
 
@@ -37,43 +41,46 @@ _NOT_ELIGIBLE = "Only the WAL of the partition's broker has all acknowledged rec
 async def handle(request: ElectLeadersRequest, context: RequestContext) -> ElectLeadersResponse:
     """Handle each partition independently, and report the results in request order."""
     if not context.allows(Operation.ALTER, THE_CLUSTER):
-        return _refused(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, None)
-    deadline = deadline_of(request.timeout_ms)
-    if request.topic_partitions is None:
-        topics = sorted(context.services.metadata.state.topics(), key=lambda topic: topic.name)
-        asked = [(topic.name, list(range(len(topic.partitions)))) for topic in topics]
-    else:
-        asked = [(topic.topic, topic.partitions) for topic in request.topic_partitions]
+        return await run_sliced(_refused(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, None))
     if request.election_type not in (_PREFERRED, _UNCLEAN):
-        return _refused(request, ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}")
-    response = ElectLeadersResponse()
-    for name, indexes in asked:
-        rows = await asyncio.gather(
-            *(_elect(name, index, request.election_type, deadline, context) for index in indexes)
+        return await run_sliced(
+            _refused(request, ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}")
         )
-        if request.topic_partitions is None:
-            rows = [row for row in rows if row.error_code != ErrorCode.ELECTION_NOT_NEEDED]
-        response.replica_election_results.append(ReplicaElectionResult(topic=name, partition_result=list(rows)))
+    deadline, slicer = deadline_of(request.timeout_ms), TimeSlicer()
+    response = ElectLeadersResponse()
+    for name, indexes in _requested(request, context):
+        rows = []
+        await slicer.spend()
+        for index in indexes:
+            row = _result_now(name, index, request.election_type, context)
+            if request.topic_partitions is not None or row.error_code != ErrorCode.ELECTION_NOT_NEEDED:
+                rows.append(row)
+            await slicer.spend(_PARTITION_COST)
+        for row in rows:
+            if row.error_code == ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE:
+                if await _wait_for_leader(name, row.partition_id, deadline, context):
+                    row.error_code, row.error_message = ErrorCode.NONE, None
+                await slicer.spend(_PARTITION_COST)
+        response.replica_election_results.append(ReplicaElectionResult(topic=name, partition_result=rows))
     return response
 
 
-def _refused(request: ElectLeadersRequest, code: ErrorCode, text: str | None) -> ElectLeadersResponse:
+def _requested(request: ElectLeadersRequest, context: RequestContext) -> Iterator[tuple[str, Sequence[int]]]:
+    if request.topic_partitions is None:
+        return ((topic.name, range(len(topic.partitions))) for topic in current_topics(context))
+    return ((topic.topic, topic.partitions) for topic in request.topic_partitions)
+
+
+def _refused(request: ElectLeadersRequest, code: ErrorCode, text: str | None) -> Steps[ElectLeadersResponse]:
     """Build a response with the error at the top level and in every requested partition, as Kafka does."""
-    return ElectLeadersResponse(
-        error_code=code,
-        replica_election_results=[
-            ReplicaElectionResult(
-                topic=topic.topic,
-                partition_result=[_result(index, code, text) for index in topic.partitions],
-            )
-            for topic in request.topic_partitions or ()
-        ],
-    )
+    response = ElectLeadersResponse(error_code=code)
+    for topic in request.topic_partitions or ():
+        rows = yield from mapped(lambda index: _result(index, code, text), topic.partitions, cost=2)
+        response.replica_election_results.append(ReplicaElectionResult(topic=topic.topic, partition_result=rows))
+    return response
 
 
-async def _elect(
-    name: str, index: int, election_type: int, deadline: float, context: RequestContext
-) -> PartitionResult:
+def _result_now(name: str, index: int, election_type: int, context: RequestContext) -> PartitionResult:
     topic = context.services.metadata.state.topic(name)
     if topic is None:
         return _result(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such topic as {name}")
@@ -84,8 +91,6 @@ async def _elect(
         return _result(index, ErrorCode.ELECTION_NOT_NEEDED, _NOT_NEEDED)
     if election_type == _UNCLEAN:
         return _result(index, ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NOT_ELIGIBLE)
-    if await _wait_for_leader(name, index, deadline, context):
-        return _result(index, ErrorCode.NONE, None)
     text = f"Broker {owner}, to which the partition is assigned, does not lead it."
     return _result(index, ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, text)
 

@@ -15,14 +15,18 @@ be cancelled.
 """
 
 import asyncio
+from collections.abc import Iterator, Sequence
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.common import replica_lists
-from automq_broker.handlers.common.metadata_view import check_replicas, first_capable
+from automq_broker.handlers.common.metadata_view import check_replicas, current_topics, first_capable
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId, StreamId
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.commands import AssignStreams
 from automq_broker.metadata.rows import PartitionRow
 from automq_broker.wire.apis.k45_alter_partition_reassignments import (
@@ -30,7 +34,6 @@ from automq_broker.wire.apis.k45_alter_partition_reassignments import (
     AlterPartitionReassignmentsResponse,
     ReassignablePartition,
     ReassignablePartitionResponse,
-    ReassignableTopic,
     ReassignableTopicResponse,
 )
 from automq_broker.wire.apis.k46_list_partition_reassignments import (
@@ -40,6 +43,10 @@ from automq_broker.wire.apis.k46_list_partition_reassignments import (
     OngoingTopicReassignment,
 )
 from automq_broker.wire.codes import ErrorCode
+
+_VALIDATION_COST, _LOOKUP_COST = 10, 3
+
+_Moves = list[tuple[ReassignablePartition, ReassignablePartitionResponse]]
 
 
 async def alter(
@@ -56,12 +63,16 @@ async def alter(
         allow_replication_factor_change=request.allow_replication_factor_change, error_message=None
     )
     wanted: dict[StreamId, tuple[NodeId, ReassignablePartitionResponse]] = {}
+    by_topic: dict[str, _Moves] = {}
+    slicer = TimeSlicer()
     for topic in request.topics:
         rows = ReassignableTopicResponse(name=topic.name)
         response.responses.append(rows)
         for want in topic.partitions:
             row = ReassignablePartitionResponse(partition_index=want.partition_index, error_message=None)
             rows.partitions.append(row)
+            by_topic.setdefault(topic.name, []).append((want, row))
+            await slicer.spend(_VALIDATION_COST)
             try:
                 stream_id, target = _validate(topic.name, want, request.allow_replication_factor_change, context)
                 wanted[stream_id] = target, row  # if a partition is listed twice, the last entry counts
@@ -70,19 +81,16 @@ async def alter(
     deadline = deadline_of(request.timeout_ms)
     for target in dict.fromkeys(target for target, _ in wanted.values()):
         await _move(target, {key: row for key, (node, row) in wanted.items() if node == target}, deadline, context)
-    for topic, rows in zip(request.topics, response.responses, strict=True):
-        await _remember_replicas(topic, rows.partitions, deadline, context)
+    await run_each(_remember_replicas(name, moves, deadline, context) for name, moves in by_topic.items())
     return response
 
 
-async def _remember_replicas(
-    topic: ReassignableTopic, rows: list[ReassignablePartitionResponse], deadline: float, context: RequestContext
-) -> None:
+async def _remember_replicas(topic: str, moves: _Moves, deadline: float, context: RequestContext) -> None:
     """Store the replica lists of the reassigned partitions, so that `kafka-reassign-partitions --verify` finds them."""
-    moved = [(want, row) for want, row in zip(topic.partitions, rows, strict=True) if not row.error_code]
+    moved = [(want, row) for want, row in moves if not row.error_code]
     lists = {want.partition_index: want.replicas or () for want, _ in moved}
     try:
-        await replica_lists.store(topic.name, lists, deadline, context)
+        await replica_lists.store(topic, lists, deadline, context)
     except ClientFault as fault:
         for _, row in moved:
             row.error_code, row.error_message = fault.code, fault.message or None
@@ -142,29 +150,32 @@ def _moving_from(row: PartitionRow, context: RequestContext) -> NodeId | None:
 
 def list_ongoing(
     request: ListPartitionReassignmentsRequest, context: RequestContext
-) -> ListPartitionReassignmentsResponse:
+) -> Steps[ListPartitionReassignmentsResponse]:
     """List the reassignments whose partition the old owner has not closed yet. A null topic list means all topics."""
     if not context.allows(Operation.DESCRIBE, THE_CLUSTER):
         return ListPartitionReassignmentsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error_message=None)
-    state = context.services.metadata.state
-    if request.topics is None:
-        wanted = [(topic, topic.partitions) for topic in sorted(state.topics(), key=lambda topic: topic.name)]
-    else:
-        asked = [(state.topic(topic.name), topic.partition_indexes) for topic in request.topics]
-        wanted = [
-            (topic, tuple(topic.partitions[each] for each in indexes if 0 <= each < len(topic.partitions)))
-            for topic, indexes in asked
-            if topic is not None
-        ]
     response = ListPartitionReassignmentsResponse(error_message=None)
-    for topic, rows in wanted:
-        found = [_ongoing(row, source) for row in rows if (source := _moving_from(row, context)) is not None]
+    for name, rows in _requested(request, context):
+        found = [each for each in (yield from mapped(lambda row: _ongoing(row, context), rows, _LOOKUP_COST)) if each]
         if found:
-            response.topics.append(OngoingTopicReassignment(name=topic.name, partitions=found))
+            response.topics.append(OngoingTopicReassignment(name=name, partitions=found))
     return response
 
 
-def _ongoing(row: PartitionRow, source: NodeId) -> OngoingPartitionReassignment:
+def _requested(
+    request: ListPartitionReassignmentsRequest, context: RequestContext
+) -> Iterator[tuple[str, Sequence[PartitionRow]]]:
+    if request.topics is None:
+        yield from ((topic.name, topic.partitions) for topic in current_topics(context))
+    for asked in request.topics or ():
+        known = context.services.metadata.state.topic(asked.name)
+        rows = known.partitions if known else ()
+        yield asked.name, [rows[index] for index in asked.partition_indexes if 0 <= index < len(rows)]
+
+
+def _ongoing(row: PartitionRow, context: RequestContext) -> OngoingPartitionReassignment | None:
+    if (source := _moving_from(row, context)) is None:
+        return None
     return OngoingPartitionReassignment(
         partition_index=row.index,
         replicas=[row.owner, source],

@@ -8,7 +8,7 @@ new or its broker is dead, has LEADER_NOT_AVAILABLE, and clients retry.
 Admin tools get lists of distinct brokers instead: see `handlers.common.replica_lists`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from automq_broker.handlers.context import RequestContext
@@ -63,6 +63,14 @@ def _broker(node: NodeRow, context: RequestContext) -> LiveBroker | None:
             host, port = context.relay_address(node.node_id) or (endpoint.host, endpoint.port)
             return LiveBroker(node.node_id, host, port, node.rack or None)
     return None
+
+
+def current_topics(context: RequestContext) -> Iterator[TopicRow]:
+    """Yield all topics by name. The metadata may change between two topics; deleted ones are then skipped."""
+    metadata = context.services.metadata
+    for name in sorted(metadata.state.topic_ids):
+        if (topic := metadata.state.topic(name)) is not None:
+            yield topic
 
 
 def partition_view(row: PartitionRow, context: RequestContext, replicas: int = 1) -> PartitionView:

@@ -1,8 +1,13 @@
 """Code that AlterConfigs and IncrementalAlterConfigs share: read a resource's configs, validate a change, commit it."""
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, check_broker_name, check_rights
@@ -17,6 +22,9 @@ from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.telemetry import subscriptions
 from automq_broker.wire.codes import ErrorCode
 
+_KEY = attrgetter("resource_type", "resource_name")
+_ROW_COST, _CHANGE_COST = 5, 100
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -28,10 +36,50 @@ class Change:
     deletes: tuple[str, ...]
 
 
-async def catch_up(resource_type: int, name: str, context: RequestContext) -> None:
-    """Authorize the client to alter the resource, then refresh the metadata (`Services.catch_up`). Raises ClientFault."""
-    check_rights(Operation.ALTER_CONFIGS, resource_type, name, context)
-    await context.services.catch_up()
+async def alter_each(
+    request: Any,
+    row_class: Callable[..., Any],
+    change_of: Callable[[Any, RequestContext], Change],
+    reads_configs: Callable[[Any], bool],
+    context: RequestContext,
+) -> list[Any]:
+    """Change each resource of a request independently, and return the response's rows.
+
+    The metadata is refreshed before the first resource whose change `reads_configs` (`Services.catch_up`). The changes
+    share commits, unless the request names a broker resource, on whose configs the other changes may depend.
+    """
+
+    async def alter(resource: Any, row: Any) -> None:
+        try:
+            await apply(change_of(resource, context), validate_only=request.validate_only, context=context)
+        except ClientFault as fault:
+            row.error_code, row.error_message = fault.code, fault.message or None
+
+    counts = Counter(map(_KEY, request.resources))
+    is_sequential = any(kind == ResourceType.BROKER for kind, _ in counts)
+    is_to_catch_up = not request.validate_only
+    rows, concurrent, slicer = [], [], TimeSlicer()
+    for resource in request.resources:
+        await slicer.spend(_CHANGE_COST if is_sequential else _ROW_COST)
+        kind, name = _KEY(resource)
+        row = row_class(resource_type=kind, resource_name=name, error_message=None)
+        rows.append(row)
+        try:
+            if counts[kind, name] > 1:
+                raise ClientFault(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
+            if is_to_catch_up and reads_configs(resource):
+                check_rights(Operation.ALTER_CONFIGS, kind, name, context)
+                await context.services.catch_up()
+                is_to_catch_up = False
+        except ClientFault as fault:
+            row.error_code, row.error_message = fault.code, fault.message or None
+            continue
+        if is_sequential:
+            await alter(resource, row)
+        else:
+            concurrent.append((resource, row))
+    await run_each(alter(resource, row) for resource, row in concurrent)
+    return rows
 
 
 def own_configs(resource_type: int, name: str, context: RequestContext) -> Mapping[str, str]:

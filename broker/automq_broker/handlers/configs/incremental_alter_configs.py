@@ -7,11 +7,14 @@ operations are 0 (set), 1 (delete), 2 (append) and 3 (subtract); the last two ne
 
 from collections import Counter
 
-from automq_broker.contract.config_rows import ConfigType
+from automq_broker.contract.config_rows import ConfigRow, ConfigType
+from automq_broker.handlers.common.config_entries import topic_config_names, topic_row
 from automq_broker.handlers.configs import config_changes
 from automq_broker.handlers.configs.describe_configs import rows_of
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.metadata.configs.topic import plain
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.apis.k44_incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -26,25 +29,12 @@ _SET, _DELETE, _APPEND, _SUBTRACT = 0, 1, 2, 3
 
 async def handle(request: IncrementalAlterConfigsRequest, context: RequestContext) -> IncrementalAlterConfigsResponse:
     """Change each resource independently: either all of its keys change or none."""
-    counts = Counter((resource.resource_type, resource.resource_name) for resource in request.resources)
-    rows = []
-    is_to_catch_up = not request.validate_only
-    for resource in request.resources:
-        row = AlterConfigsResourceResponse(
-            resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=None
-        )
-        rows.append(row)
-        try:
-            if counts[resource.resource_type, resource.resource_name] > 1:
-                raise ClientFault(ErrorCode.INVALID_REQUEST, "Each resource must appear at most once.")
-            if is_to_catch_up and any(each.config_operation != _SET for each in resource.configs):
-                await config_changes.catch_up(resource.resource_type, resource.resource_name, context)
-                is_to_catch_up = False
-            change = _change(resource, context)
-            await config_changes.apply(change, validate_only=request.validate_only, context=context)
-        except ClientFault as fault:
-            row.error_code, row.error_message = fault.code, fault.message or None
+    rows = await config_changes.alter_each(request, AlterConfigsResourceResponse, _change, _reads_configs, context)
     return IncrementalAlterConfigsResponse(responses=rows)
+
+
+def _reads_configs(resource: AlterConfigsResource) -> bool:
+    return any(each.config_operation != _SET for each in resource.configs)
 
 
 def _change(resource: AlterConfigsResource, context: RequestContext) -> config_changes.Change:
@@ -77,10 +67,10 @@ def _edited_list(resource: AlterConfigsResource, config: AlterableConfig, contex
     Order is kept and present items are not added.
     """
     verb = "append to" if config.config_operation == _APPEND else "subtract from"
-    rows = {row.name: row for row in rows_of(resource.resource_type, resource.resource_name, context)}
-    if config.name in rows and rows[config.name].type is not ConfigType.LIST:
+    row = _entry(resource, config.name, context)
+    if row is not None and row.type is not ConfigType.LIST:
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Can't {verb} key {config.name} because its type is not LIST.")
-    current = rows[config.name].value if config.name in rows else ""
+    current = "" if row is None else row.value
     words = [word for word in (current or "").split(",") if word]
     given = [word.strip() for word in str(config.value).split(",") if word.strip()]
     if config.config_operation == _APPEND:
@@ -88,3 +78,11 @@ def _edited_list(resource: AlterConfigsResource, config: AlterableConfig, contex
     else:
         words = [word for word in words if word not in given]
     return ",".join(words)
+
+
+def _entry(resource: AlterConfigsResource, key: str, context: RequestContext) -> ConfigRow | None:
+    kind, name = resource.resource_type, resource.resource_name
+    if kind == ResourceType.TOPIC:
+        own = {each: plain(each, value) for each, value in config_changes.own_configs(kind, name, context).items()}
+        return topic_row(key, own, context) if key in topic_config_names(own) else None
+    return next((row for row in rows_of(kind, name, context) if row.name == key), None)

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.common.metadata_view import live_brokers
 from automq_broker.handlers.context import RequestContext
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.wire.apis.k74_list_config_resources import (
     ConfigResource,
     ListConfigResourcesRequest,
@@ -20,7 +21,7 @@ _TOPIC, _BROKER, _LOGGER, _CLIENT_METRICS, _GROUP = 2, 4, 8, 16, 32
 _KNOWN = frozenset({_TOPIC, _BROKER, _LOGGER, _CLIENT_METRICS, _GROUP})
 
 
-def list_all(request: ListConfigResourcesRequest, context: RequestContext) -> ListConfigResourcesResponse:
+def list_all(request: ListConfigResourcesRequest, context: RequestContext) -> Steps[ListConfigResourcesResponse]:
     """Return the names of all resources of the requested types, or of every type if the request names none."""
     if not context.allows(Operation.DESCRIBE_CONFIGS, THE_CLUSTER):
         return ListConfigResourcesResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
@@ -29,17 +30,17 @@ def list_all(request: ListConfigResourcesRequest, context: RequestContext) -> Li
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
     found: list[ConfigResource] = []
     if _TOPIC in wanted:
-        found += _resources(_TOPIC, (topic.name for topic in context.services.metadata.state.topics()))
+        found += yield from _resources(_TOPIC, sorted(context.services.metadata.state.topic_ids))
     for kind in (_BROKER, _LOGGER):
         if kind in wanted:
-            found += _resources(kind, (str(broker.node_id) for broker, _ in live_brokers(context)))
+            found += yield from _resources(kind, (str(broker.node_id) for broker, _ in live_brokers(context)))
     for kind in (_CLIENT_METRICS, _GROUP):
         if kind in wanted:
-            found += _resources(
+            found += yield from _resources(
                 kind, (name for its, name in context.services.metadata.state.config_rows if its == kind)
             )
     return ListConfigResourcesResponse(config_resources=found)
 
 
-def _resources(kind: int, names: Iterable[str]) -> list[ConfigResource]:
-    return [ConfigResource(resource_name=name, resource_type=kind) for name in names]
+def _resources(kind: int, names: Iterable[str]) -> Steps[list[ConfigResource]]:
+    return mapped(lambda name: ConfigResource(resource_name=name, resource_type=kind), list(names), cost=1)

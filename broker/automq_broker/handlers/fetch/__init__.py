@@ -12,4 +12,6 @@ The path of a Fetch:
    and waits up to 3 s. The read outlives the fetch, so that a later fetch can take its result.
 5. If there is less than min_bytes, the fetch waits for new records (`long_poll`).
 6. The records go to the socket as memory views, without being joined.
+
+A request for thousands of partitions takes the same steps in `parts`, and other work runs in between.
 """

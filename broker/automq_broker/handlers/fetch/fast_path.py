@@ -9,7 +9,7 @@ response.
 
 import asyncio
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any
 
@@ -18,10 +18,12 @@ from automq_broker.engine.partition import Partition
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch.long_poll import LongPoll
 from automq_broker.handlers.fetch.partition_request import budget_of
-from automq_broker.handlers.fetch.partition_response import COPIED_BYTES_MAX, TopicNames
+from automq_broker.handlers.fetch.partition_response import COPIED_BYTES_MAX, TopicNames, permitted_names
+from automq_broker.handlers.fetch.parts import join, next_part, scan, split
 from automq_broker.log.partition import Isolation
 from automq_broker.wire.apis.k01_fetch import FetchableTopicResponse, FetchRequest, FetchResponse, FetchTopic
 from automq_broker.wire.fetch import PLAIN_ROWS_FROM, PlainRows
+from automq_broker.wire.frames import LargeResponses
 
 GeneralPath = Callable[[float, Iterable[Partition]], Any]
 """The general path, called with the long poll's deadline and the partitions that were already looked up.
@@ -58,7 +60,7 @@ def answer(
     if topics is None:
         return general(deadline, ())
     now = asyncio.get_running_loop().time()
-    pause_s = context.services.fetch_pace.pause_s(_row_count(request), now)
+    pause_s = context.services.fetch_pace.pause_s(row_count(request), now)
     poll = LongPoll(deadline)
     if pause_s and request.min_bytes > 0 and now + pause_s < deadline:
         poll.wakeup = context.services.engine.waiters.wait((), 1, now + pause_s)
@@ -72,6 +74,56 @@ def answer(
         _wait(request, topics, read, poll, context)
     context.peer.end_long_poll = poll.end
     return _poll(request, topics, poll, context, general)
+
+
+async def answer_in_parts(
+    request: FetchRequest, poll: LongPoll, context: RequestContext
+) -> FetchResponse | list[Partition]:
+    """Like `answer`, for a large request.
+
+    If the general path is needed, returns the partitions of the request's rows, or none if they were not all validated.
+    """
+    parts: list[_Topics] = []
+    partitions: list[Partition] = []
+    for part in split(request):
+        if (topics := _resolve(part, permitted_names(part, context), context)) is None:
+            return []
+        parts.append(topics)
+        partitions += _partitions(topics)
+        await next_part(context)
+    loop, waiters = asyncio.get_running_loop(), context.services.engine.waiters
+    pause_s = context.services.fetch_pace.pause_s(len(partitions), loop.time())
+    if pause_s and request.min_bytes > 0 and loop.time() + pause_s < poll.deadline:
+        await asyncio.sleep(pause_s)
+    validated: list[Partition] = []
+    while True:
+        with poll.watching(waiters, partitions, request.min_bytes) as wait:
+            if (reads := await _read_parts(request, parts, context)) is None:
+                return validated
+            if loop.time() >= poll.deadline or _missing_bytes(request, reads[-1], context) <= 0:
+                break
+            # See `_wait` for open transactions.
+            wait.appended(request.min_bytes - 1 if reads[-1].has_open_transaction else reads[-1].size_bytes)
+            validated = partitions
+            del reads  # their views would keep WAL buffers alive
+            await poll.wait()
+    last = reads.pop()
+    context.peer.reserve(last.size_bytes)
+    await scan(lambda read: _count_bytes(read, context), reads)
+    return _finished(request, last, context)
+
+
+async def _read_parts(request: FetchRequest, parts: list[_Topics], context: RequestContext) -> list[_Read] | None:
+    """Read all parts into one response. Each result lists the sizes of its part, and has the totals up to that part."""
+    reads, read = [], _Read(FetchResponse(responses=LargeResponses()), [], [])
+    for topics in parts:
+        await next_part(context, read.size_bytes)
+        read, first = replace(read, sizes=[], topic_sizes=[]), len(read.response.responses)
+        if _read(request, topics, context, read) is None:
+            return None
+        join(read.response.responses, first)
+        reads.append(read)
+    return reads
 
 
 def has_answered(response: FetchResponse) -> bool:
@@ -95,11 +147,11 @@ def _resolve(request: FetchRequest, names: TopicNames, context: RequestContext) 
     return topics or None
 
 
-def _read(request: FetchRequest, topics: _Topics, context: RequestContext) -> _Read | None:
-    """Read everything that is readable now. Returns None if some partition needs the general path."""
+def _read(request: FetchRequest, topics: _Topics, context: RequestContext, read: _Read | None = None) -> _Read | None:
+    """Read everything that is readable now, into `read` if given. Returns None if some partition needs the general path."""
     budget, views = budget_of(request, context), context.services.engine.cache.views
     is_committed = request.isolation_level == Isolation.READ_COMMITTED
-    read = _Read(FetchResponse(), [], [])
+    read = read or _Read(FetchResponse(), [], [])
     for topic, partitions in topics:
         rows, size_before = PlainRows(is_read_committed=is_committed), read.size_bytes
         read.response.responses.append(
@@ -178,16 +230,24 @@ async def _poll(
     return response if isinstance(response, FetchResponse) else await response
 
 
-def _row_count(request: FetchRequest) -> int:
-    return sum(len(topic.partitions) for topic in request.topics)
+def row_count(request: FetchRequest) -> int:
+    """Return the number of partitions that a request names."""
+    count = 0
+    for topic in request.topics:
+        count += len(topic.partitions)
+    return count
 
 
 def _finished(request: FetchRequest, read: _Read, context: RequestContext) -> FetchResponse:
     if read.size_bytes:
-        context.services.fetch_pace.count(_row_count(request), asyncio.get_running_loop().time())
+        context.services.fetch_pace.count(row_count(request), asyncio.get_running_loop().time())
+        context.services.engine.reader.tail_bytes_total += read.size_bytes
+        _count_bytes(read, context)
+    return read.response
+
+
+def _count_bytes(read: _Read, context: RequestContext) -> None:
     for partition, size in read.sizes:
         partition.bytes_out += size
     for topic, size in read.topic_sizes:
         context.count_zone_bytes(Direction.FETCH, topic, size)
-    context.services.engine.reader.tail_bytes_total += read.size_bytes
-    return read.response

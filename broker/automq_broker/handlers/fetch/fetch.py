@@ -15,6 +15,7 @@ Differences from Kafka:
 - A client on the same host with the default `min_bytes` gets at most 2 MiB per response.
 - If the broker returns less than `max_bytes`, the next response starts with another partition, as in Kafka's fetch
   sessions.
+- A fetch for more than 1,024 partitions reads a few hundred of them from storage, and the next fetch continues there.
 - Up-to-date consumers of many partitions may get their records up to 25 ms later (`handlers.fetch_pacing`).
 - A FindCoordinator on the same connection ends the long poll. A storage error ends it every 5 s.
 - A last fetched epoch that is missing from the epoch history diverges only if the next known epoch began before the
@@ -30,12 +31,15 @@ Ignored:
 import asyncio
 from collections.abc import Iterable
 from functools import partial
+from itertools import chain
+from operator import attrgetter
 from typing import Any
 
 from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.fetch.limits import RequestedRange, bucket_limits, wal_limits
-from automq_broker.engine.fetch.pending_reads import READS_S, HeldReads, wait_for_all
+from automq_broker.engine.fetch.pending_reads import READS_S, HeldReads, PendingRead, wait_for_all
 from automq_broker.engine.partition import Partition
+from automq_broker.handlers.common.request_parts import PART_PARTITIONS, WHOLE_PARTITIONS_MAX
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch import fast_path as fast_fetch
 from automq_broker.handlers.fetch.empty_batches import SINGLE_GAPS_UNTIL, with_single_gaps
@@ -51,9 +55,11 @@ from automq_broker.handlers.fetch.partition_response import (
     refuse,
     resolve,
 )
+from automq_broker.handlers.fetch.parts import join, next_part, scan, split
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis.k01_fetch import FetchRequest, FetchResponse
 from automq_broker.wire.codes import ErrorCode
+from automq_broker.wire.frames import LargeResponses
 
 _NO_SESSION = 0
 
@@ -69,12 +75,24 @@ _SLOW_READS_MAX = 128
 This limits the reads of one fetch, because other consumers' GETs queue behind them.
 """
 
+_READS_ENOUGH = 256
+"""A fetch in parts starts no reads for further parts once it has this many. Reads that share a GET all end together."""
+
+_PARTITION, _READ = attrgetter("partition"), attrgetter("read")
+
+_Parts = list[list[PartitionFetch]]
+"""A request's partitions in the order in which they share the response. Other work runs between two parts."""
+
 
 def handle(request: FetchRequest, context: RequestContext) -> Any:
     """Return the response, or an awaitable of it if the fetch has to wait."""
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     context.client_rack = request.rack_id
+    if fast_fetch.row_count(request) > WHOLE_PARTITIONS_MAX:
+        poll = LongPoll(poll_deadline(request, context))
+        context.peer.end_long_poll = poll.end
+        return _fetch_in_parts(request, poll, context)
     names = permitted_names(request, context)
     general = partial(fetch_from_anywhere, request, names, context)
     return fast_fetch.answer(request, names, context, poll_deadline(request, context), general)
@@ -99,12 +117,71 @@ def fetch_from_anywhere(
     response = FetchResponse()
     entries = _rotated(resolve(request, names, response, context, iter(partitions)), context)
     budget = budget_of(request, context)
-    is_whole = all(read_now(entries[place], budget, context) for place in left_to_read(entries))
+    is_whole = True
+    for place in left_to_read(entries):
+        if not (is_whole := read_now(entries[place], budget, context)):
+            break
     if is_whole and _is_enough(request, entries, budget):
-        return _finished(response, entries, budget, context)
+        _count_bytes(entries, context)
+        _choose_next_start(entries, budget, context)
+        return response
     poll = LongPoll(deadline)
     context.peer.end_long_poll = poll.end
     return _wait_and_read(request, response, entries, budget if is_whole else None, poll, context)
+
+
+async def _fetch_in_parts(request: FetchRequest, poll: LongPoll, context: RequestContext) -> FetchResponse:
+    """Serve a large request like any other, on the fast path if possible, but in parts (`handlers.fetch.parts`)."""
+    request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
+    fast = await fast_fetch.answer_in_parts(request, poll, context)
+    if isinstance(fast, FetchResponse):
+        return fast
+    response = FetchResponse(responses=LargeResponses())
+    entries = await _resolve_in_parts(request, response, fast, context)
+    parts = [entries[first : first + PART_PARTITIONS] for first in range(0, len(entries), PART_PARTITIONS)]
+    engine, partitions = context.services.engine, list(filter(None, map(_PARTITION, entries)))
+    with HeldReads(engine.pending_reads, f"{context.client_host}/{context.client_id}") as held:
+        while True:
+            with poll.watching(engine.waiters, partitions, request.min_bytes) as wait:
+                budget = await _read_all(request, parts, held, poll, context)
+                context.peer.reserve(budget.taken)
+                is_enough = any(await scan(partial(_is_enough, request, budget=budget), parts))
+                if is_enough or asyncio.get_running_loop().time() >= poll.deadline:
+                    break
+                if not budget.has_late_reads:
+                    is_held_back = any(await scan(_has_open_transaction, parts))  # see `_wait_for_records`
+                    wait.appended(request.min_bytes - 1 if is_held_back else budget.counted)
+                    await poll.wait()
+        for part in parts:
+            await next_part(context, budget.taken)
+            _deliver(part, response, held, context)
+            _count_bytes(part, context)
+    context.peer.reserve(budget.taken)
+    budget.is_cut = True  # always rotate, or the first parts could take every response
+    _choose_next_start(entries, budget, context)
+    return response
+
+
+async def _resolve_in_parts(
+    request: FetchRequest, response: FetchResponse, partitions: list[Partition], context: RequestContext
+) -> list[PartitionFetch]:
+    """See `resolve` and `_rotated`."""
+    entries: list[PartitionFetch] = []
+    known, start = iter(partitions), 0
+    for part in split(request):
+        await next_part(context)
+        first = len(response.responses)
+        # SAFETY: names and partitions are looked up in one step, because a name may pass to a new topic.
+        for entry in resolve(part, permitted_names(part, context), response, context, known):
+            if entry.name == context.peer.next_fetch_start:
+                start = len(entries)
+            entries.append(entry)
+        join(response.responses, first)
+    return entries[start:] + entries[:start]
+
+
+def _has_open_transaction(entries: list[PartitionFetch]) -> bool:
+    return any(entry.readable_end < entry.row.high_watermark for entry in entries)
 
 
 def _rotated(entries: list[PartitionFetch], context: RequestContext) -> list[PartitionFetch]:
@@ -120,9 +197,7 @@ def _rotated(entries: list[PartitionFetch], context: RequestContext) -> list[Par
     return entries
 
 
-def _finished(
-    response: FetchResponse, entries: list[PartitionFetch], budget: ResponseBudget, context: RequestContext
-) -> FetchResponse:
+def _count_bytes(entries: list[PartitionFetch], context: RequestContext) -> None:
     topic_sizes: dict[str, int] = {}
     for entry in entries:
         if entry.size_bytes and (partition := entry.partition) is not None:
@@ -130,9 +205,11 @@ def _finished(
             topic_sizes[partition.topic] = topic_sizes.get(partition.topic, 0) + entry.size_bytes
     for topic, size in topic_sizes.items():
         context.count_zone_bytes(Direction.FETCH, topic, size)
+
+
+def _choose_next_start(entries: list[PartitionFetch], budget: ResponseBudget, context: RequestContext) -> None:
     left_out = next((entry.name for entry in entries[1:] if entry.is_short), None) if budget.is_cut else None
     context.peer.next_fetch_start = _BEHIND if left_out is None and budget.unfilled else left_out
-    return response
 
 
 async def _wait_and_read(
@@ -151,16 +228,22 @@ async def _wait_and_read(
                 poll.wakeup = _wait_for_records(entries, request.min_bytes - read.counted, poll.deadline, context)
                 if poll.wakeup is not None:
                     await poll.wakeup
-            budget = await _read_all(request, entries, held, poll, context)
+            budget = await _read_all(request, [entries], held, poll, context)
             if _is_enough(request, entries, budget) or loop.time() >= poll.deadline:
                 break
             read = None if budget.has_late_reads else budget
-        for entry in entries:
-            if entry.read is not None and entry.size_bytes:
-                held.delivered(entry.read)
-            if entry.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # the partition moved while this fetch waited
-                point_to_leader(entry, response, context)
-    return _finished(response, entries, budget, context)
+        _deliver(entries, response, held, context)
+    _count_bytes(entries, context)
+    _choose_next_start(entries, budget, context)
+    return response
+
+
+def _deliver(entries: list[PartitionFetch], response: FetchResponse, held: HeldReads, context: RequestContext) -> None:
+    for entry in entries:
+        if entry.read is not None and entry.size_bytes:
+            held.delivered(entry.read)
+        if entry.row.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:  # the partition moved while this fetch waited
+            point_to_leader(entry, response, context)
 
 
 def _wait_for_records(
@@ -188,7 +271,7 @@ def _wait_for_records(
 
 
 async def _read_all(
-    request: FetchRequest, entries: list[PartitionFetch], held: HeldReads, poll: LongPoll, context: RequestContext
+    request: FetchRequest, parts: _Parts, held: HeldReads, poll: LongPoll, context: RequestContext
 ) -> ResponseBudget:
     """Fill the rows from memory where possible, and read all other partitions concurrently.
 
@@ -196,41 +279,74 @@ async def _read_all(
     do not crowd out the others. When the reads have ended, the response is divided again according to what they
     returned.
     """
-    promised = budget_of(request, context)
-    _start_reads(entries, promised, held, poll, context)
-    reads = [entry.read for entry in entries if entry.read is not None]
+    promised, started, is_cut = budget_of(request, context), 0, False
+    for place, part in enumerate(parts):
+        if place:
+            await _pause(promised, context)
+        if is_cut := started >= _READS_ENOUGH:
+            break
+        started += _start_reads(part, promised, held, poll, context)
+    reads = list(filter(None, map(_READ, chain.from_iterable(parts))))
     if not reads:
         return promised
     context.peer.reserve(promised.taken)
-    loop = asyncio.get_running_loop()
-    ends_at = loop.time() + READS_S
+    ends_at = asyncio.get_running_loop().time() + READS_S
     await wait_for_all([read for read in reads if not read.is_slow], ends_at)
-    budget = _distribute(request, entries, context)
-    # Wait for slow reads only while the response is insufficient, and only until another partition gets records.
-    until = min(ends_at, poll.deadline) if budget.taken else ends_at
-    is_ready = _is_enough(request, entries, budget) if budget.taken else _is_urgent(entries)
-    if not is_ready and loop.time() < until and any(read.is_running for read in reads):
-        others = [
-            entry.partition for entry in entries if entry.partition and not (entry.read and entry.read.is_running)
-        ]
-        wakeup = context.services.engine.waiters.wait(others, 1, until)
-        served = asyncio.ensure_future(wait_for_all(reads, until))
-        try:
-            await asyncio.wait([wakeup, served], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            wakeup.cancel()
-            served.cancel()
-        budget = _distribute(request, entries, context)
+    if any(read.is_running for read in reads):
+        budget = await _distribute_or_wait(request, parts, reads, ends_at, poll, context)
+    else:
+        budget = await _distribute(request, parts, context)
+    budget.has_late_reads |= is_cut and not budget.taken  # the remaining parts may have records, so read again at once
     context.peer.reserve(budget.taken)
     return budget
 
 
+async def _distribute_or_wait(
+    request: FetchRequest,
+    parts: _Parts,
+    reads: list[PendingRead],
+    ends_at: float,
+    poll: LongPoll,
+    context: RequestContext,
+) -> ResponseBudget:
+    """Wait for slow reads only while the response is insufficient, and only until another partition gets records."""
+    entries = list(chain.from_iterable(parts))
+    others = [entry.partition for entry in entries if entry.partition and not (entry.read and entry.read.is_running)]
+    # ORDER: start waiting first, because records may arrive between two parts.
+    wakeup = context.services.engine.waiters.wait(others, 1, ends_at)
+    try:
+        budget = await _distribute(request, parts, context)
+        until = min(ends_at, poll.deadline) if budget.taken else ends_at
+        is_ready = _is_enough(request, entries, budget) if budget.taken else _is_urgent(entries)
+        if is_ready or asyncio.get_running_loop().time() >= until:
+            return budget
+        served = asyncio.ensure_future(wait_for_all(reads, until))
+        try:
+            await asyncio.wait([wakeup, served], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            served.cancel()
+    finally:
+        wakeup.cancel()
+    return await _distribute(request, parts, context)
+
+
+async def _pause(budget: ResponseBudget, context: RequestContext) -> None:
+    """Let other work run between two parts, and shrink the budget if other responses have taken its memory."""
+    await next_part(context, budget.taken)
+    budget.room = context.peer.room()
+    if budget.room - budget.taken < budget.left:
+        budget.left, budget.is_cut = budget.room - budget.taken, True
+
+
 def _start_reads(
     entries: list[PartitionFetch], promised: ResponseBudget, held: HeldReads, poll: LongPoll, context: RequestContext
-) -> None:
-    """Fill the rows whose records are in memory, and start or join a read for each of the others."""
+) -> int:
+    """Fill the rows whose records are in memory, and start or join a read for each of the others.
+
+    Returns the number of these reads that are not slow.
+    """
     engine, now = context.services.engine, asyncio.get_running_loop().time()
-    least = max(1, -(-promised.left // _SLOW_READS_MAX))
+    least, started = max(1, -(-(promised.left + promised.taken) // _SLOW_READS_MAX)), 0
     unread = [entries[place] for place in left_to_read(entries)]
     interleaved = _limit_interleaved(unread, promised.left, context)
     for entry in unread:
@@ -251,6 +367,8 @@ def _start_reads(
         # A slow read's share would probably stay unused, and might leave nothing for the other partitions
         if not entry.read.is_slow:
             promised.spend(min(share, entry.read.size_bytes))
+            started += 1
+    return started
 
 
 def _limit_interleaved(
@@ -278,9 +396,18 @@ def _limit_interleaved(
     return limits
 
 
-def _distribute(request: FetchRequest, entries: list[PartitionFetch], context: RequestContext) -> ResponseBudget:
+async def _distribute(request: FetchRequest, parts: _Parts, context: RequestContext) -> ResponseBudget:
     """Fill the rows with the records that memory and the finished reads have now."""
     budget = budget_of(request, context)
+    for place, part in enumerate(parts):
+        if place:
+            await _pause(budget, context)
+        _fill_part(part, budget, context)
+    budget.is_cut |= budget.has_late_reads  # the shares of late reads stay unused, and an object may hang for ever
+    return budget
+
+
+def _fill_part(entries: list[PartitionFetch], budget: ResponseBudget, context: RequestContext) -> None:
     for place in left_to_read(entries):
         entry = entries[place]
         if read_now(entry, budget, context):
@@ -304,8 +431,6 @@ def _distribute(request: FetchRequest, entries: list[PartitionFetch], context: R
                 budget.leave_behind(entry)
             else:
                 budget.has_late_reads = True
-    budget.is_cut |= budget.has_late_reads  # the shares of late reads stay unused, and an object may hang for ever
-    return budget
 
 
 def _is_enough(request: FetchRequest, entries: list[PartitionFetch], budget: ResponseBudget) -> bool:

@@ -16,12 +16,15 @@ Ignored: replica ids, and `timeout_ms` (v10), because a lookup reads at most one
 """
 
 import asyncio
+from collections.abc import Awaitable
+from typing import NamedTuple
 
-from automq_broker.engine.fetch.offset_for_time import TimestampMatch
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.partitions.bulk_tasks import cancel_all, results_of
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps
 from automq_broker.log import epochs
 from automq_broker.log.partition import Isolation
 from automq_broker.wire.apis.k02_list_offsets import (
@@ -29,7 +32,6 @@ from automq_broker.wire.apis.k02_list_offsets import (
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
-    ListOffsetsTopic,
     ListOffsetsTopicResponse,
 )
 from automq_broker.wire.codes import ErrorCode
@@ -40,71 +42,116 @@ _SINCE_VERSION = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIES
 _TIMEOUT_S = 20.0
 """The lookup timeout in seconds. It is shorter than clients' request timeout, because later responses wait behind it."""
 
+_LOOKUPS_AT_ONCE = 64
+_NEXT_LOOKUPS_S = 0.2
+"""The next lookups of a request start after this time at the latest, so that unreadable objects do not fail them too."""
 
-async def handle(request: ListOffsetsRequest, context: RequestContext) -> ListOffsetsResponse:
-    """Look up all partitions concurrently, so that their timeouts do not add up."""
+_REQUEST_COST, _PARTITION_COST = 20, 8
+
+
+class _Lookup(NamedTuple):
+    """A requested partition and its row in the response."""
+
+    topic: str
+    requested: ListOffsetsPartition
+    row: ListOffsetsPartitionResponse
+
+
+def handle(
+    request: ListOffsetsRequest, context: RequestContext
+) -> Steps[ListOffsetsResponse | Awaitable[ListOffsetsResponse]]:
+    """Fill in the offsets that are known, and then look up those that need records or producer state."""
+    yield _REQUEST_COST
     isolation = Isolation.of(request.isolation_level)
     counts: dict[tuple[str, int], int] = {}
     for topic in request.topics:
         for requested in topic.partitions:
             counts[topic.name, requested.partition_index] = counts.get((topic.name, requested.partition_index), 0) + 1
+        yield len(topic.partitions)
+    response, slow = ListOffsetsResponse(), []
+    for topic in request.topics:
+        rows = []
+        for index, requested in {each.partition_index: each for each in topic.partitions}.items():
+            row = ListOffsetsPartitionResponse(partition_index=index, timestamp=-1, offset=-1, leader_epoch=-1)
+            rows.append(row)
+            if counts[topic.name, index] > 1:
+                row.error_code = ErrorCode.INVALID_REQUEST
+            elif not _fill_now(lookup := _Lookup(topic.name, requested, row), isolation, context):
+                slow.append(lookup)
+            yield _PARTITION_COST
+        if rows:
+            response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=rows))
+    return _look_up_all(slow, response, isolation, context) if slow else response
 
-    async def answer_topic(topic: ListOffsetsTopic) -> ListOffsetsTopicResponse:
-        rows = await asyncio.gather(
-            *(
-                _answer(topic.name, requested, counts[topic.name, requested.partition_index] > 1, isolation, context)
-                for requested in {requested.partition_index: requested for requested in topic.partitions}.values()
-            )
-        )
-        return ListOffsetsTopicResponse(name=topic.name, partitions=rows)
 
-    topics = await asyncio.gather(*(answer_topic(topic) for topic in request.topics if topic.partitions))
-    return ListOffsetsResponse(topics=topics)
+def _partition(lookup: _Lookup, context: RequestContext) -> Partition:
+    partition = context.services.engine.partition(lookup.topic, lookup.requested.partition_index)
+    epochs.check_current_epoch(lookup.requested.current_leader_epoch, partition.log.leader_epoch)
+    return partition
 
 
-async def _answer(
-    topic: str, requested: ListOffsetsPartition, is_duplicate: bool, isolation: Isolation, context: RequestContext
-) -> ListOffsetsPartitionResponse:
-    row = ListOffsetsPartitionResponse(
-        partition_index=requested.partition_index, timestamp=-1, offset=-1, leader_epoch=-1, error_code=ErrorCode.NONE
-    )
+def _fill_now(lookup: _Lookup, isolation: Isolation, context: RequestContext) -> bool:
+    """Fill a row with its offset or its error. Returns False if that needs `_look_up`."""
+    row, timestamp = lookup.row, lookup.requested.timestamp
     try:
-        if is_duplicate:
-            raise ClientFault(ErrorCode.INVALID_REQUEST, "the partition is named twice")
-        if (
-            context.api_version < _SINCE_VERSION.get(requested.timestamp, 0)
-            or requested.timestamp < EARLIEST_PENDING_UPLOAD
-        ):
+        if context.api_version < _SINCE_VERSION.get(timestamp, 0) or timestamp < EARLIEST_PENDING_UPLOAD:
             raise ClientFault(ErrorCode.UNSUPPORTED_VERSION)
-        check_topic(Operation.DESCRIBE, topic, context)
-        partition = context.services.engine.partition(topic, requested.partition_index)
-        epochs.check_current_epoch(requested.current_leader_epoch, partition.log.leader_epoch)
-        async with asyncio.timeout(_TIMEOUT_S):
-            found = await _find(partition, requested.timestamp, isolation, context)
+        check_topic(Operation.DESCRIBE, lookup.topic, context)
+        partition = _partition(lookup, context)
     except ClientFault as fault:
         row.error_code = fault.code
-        return row
+        return True
+    log = partition.log
+    if timestamp == LATEST and (log.is_stability_known or isolation is not Isolation.READ_COMMITTED):
+        row.offset, row.leader_epoch = log.readable_end(isolation), log.leader_epoch
+        return True
+    if timestamp in (EARLIEST, EARLIEST_LOCAL):
+        row.offset = log.start_offset
+        row.leader_epoch = context.services.engine.epoch_of_offset(partition, log.start_offset)
+        return True
+    return timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
+
+
+async def _look_up_all(
+    lookups: list[_Lookup], response: ListOffsetsResponse, isolation: Isolation, context: RequestContext
+) -> ListOffsetsResponse:
+    """Run some lookups at a time. They share one deadline, so that their timeouts do not add up."""
+    deadline = asyncio.get_running_loop().time() + _TIMEOUT_S
+    tasks: list[asyncio.Task[None]] = []
+    try:
+        for first in range(0, len(lookups), _LOOKUPS_AT_ONCE):
+            if tasks:
+                await asyncio.wait(tasks[-_LOOKUPS_AT_ONCE:], timeout=_NEXT_LOOKUPS_S)
+            some = lookups[first : first + _LOOKUPS_AT_ONCE]
+            tasks += [asyncio.create_task(_look_up(each, isolation, deadline, context)) for each in some]
+    except asyncio.CancelledError:
+        cancel_all(tasks)
+        raise
+    await results_of(tasks)
+    return response
+
+
+async def _look_up(lookup: _Lookup, isolation: Isolation, deadline: float, context: RequestContext) -> None:
+    row = lookup.row
+    try:
+        async with asyncio.timeout_at(deadline):
+            found = await _find(_partition(lookup, context), lookup.requested.timestamp, isolation, context)
+    except ClientFault as fault:
+        row.error_code = fault.code
     except TimeoutError:
         row.error_code = ErrorCode.REQUEST_TIMED_OUT
-        return row
-    if found is not None:
-        row.timestamp, row.offset, row.leader_epoch = found
-    return row
+    else:
+        if found is not None:
+            row.timestamp, row.offset, row.leader_epoch = found
 
 
 async def _find(
     partition: Partition, timestamp: int, isolation: Isolation, context: RequestContext
 ) -> tuple[int, int, int] | None:
     """Return (timestamp, offset, leader epoch), or None if no record matches."""
-    log, engine = partition.log, context.services.engine
-    lookup = engine.timestamps
+    lookup = context.services.engine.timestamps
     if timestamp == LATEST:
-        return -1, await _readable_end(partition, isolation, context), log.leader_epoch
-    if timestamp in (EARLIEST, EARLIEST_LOCAL):
-        return -1, log.start_offset, engine.epoch_of_offset(partition, log.start_offset)
-    if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
-        return None
-    found: TimestampMatch | None
+        return -1, await _readable_end(partition, isolation, context), partition.log.leader_epoch
     if timestamp == MAX_TIMESTAMP:
         found = await lookup.newest(partition)
     else:

@@ -9,6 +9,7 @@ Ignored: replica ids.
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps
 from automq_broker.log import epochs
 from automq_broker.wire.apis.k23_offset_for_leader_epoch import (
     EpochEndOffset,
@@ -17,8 +18,10 @@ from automq_broker.wire.apis.k23_offset_for_leader_epoch import (
     OffsetForLeaderTopicResult,
 )
 
+_PARTITION_COST = 10
 
-def handle(request: OffsetForLeaderEpochRequest, context: RequestContext) -> OffsetForLeaderEpochResponse:
+
+def handle(request: OffsetForLeaderEpochRequest, context: RequestContext) -> Steps[OffsetForLeaderEpochResponse]:
     """Return the end offset of the requested epoch for each partition."""
     engine = context.services.engine
     topics = []
@@ -34,5 +37,7 @@ def handle(request: OffsetForLeaderEpochRequest, context: RequestContext) -> Off
                 row.leader_epoch, row.end_offset = engine.end_offset_for_epoch(partition, requested.leader_epoch)
             except ClientFault as fault:
                 row.error_code = fault.code
+            yield _PARTITION_COST
         topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=rows))
+        yield 1
     return OffsetForLeaderEpochResponse(topics=topics)

@@ -30,9 +30,11 @@ from automq_broker.engine.fetch.read_replica import lag_bytes
 from automq_broker.engine.fetch.reader import ReadResult
 from automq_broker.handlers.authorization import Operation, topic_named
 from automq_broker.handlers.common.metadata_view import brokers_by_rack, read_replicas
+from automq_broker.handlers.common.request_parts import WHOLE_PARTITIONS_MAX
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch import fast_path as fast_fetch
 from automq_broker.handlers.fetch import fetch
+from automq_broker.handlers.fetch.parts import next_part
 from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.lru import LruCache
 from automq_broker.log.epochs import NO_CURRENT_EPOCH
@@ -112,8 +114,12 @@ class ReadReplicaFetch:
         return response
 
     async def _as_leader(self, request: FetchRequest, context: RequestContext) -> FetchResponse:
-        redirects = []
+        redirects, checked = [], 0
         for topic in request.topics:
+            if checked > WHOLE_PARTITIONS_MAX:
+                checked = 0
+                await next_part(context)
+            checked += len(topic.partitions)
             rows = [
                 row
                 for requested in topic.partitions

@@ -7,7 +7,11 @@ topic gets a result.
 
 import asyncio
 from collections import Counter
+from collections.abc import Awaitable
+from operator import attrgetter
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.common import replica_lists
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
@@ -17,6 +21,7 @@ from automq_broker.handlers.timeouts import deadline_of
 from automq_broker.handlers.topics.create_topics import wait_served
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import CreatePartitions
 from automq_broker.wire.apis.k37_create_partitions import (
     CreatePartitionsRequest,
@@ -29,21 +34,35 @@ from automq_broker.wire.codes import ErrorCode
 _STRICT_SINCE = 3
 """The first version whose clients understand THROTTLING_QUOTA_EXCEEDED."""
 
+_Outcome = tuple[CreatePartitionsTopicResult, int | None]
+"""A topic's result, and the index of its first new partition if it has grown."""
 
-async def handle(request: CreatePartitionsRequest, context: RequestContext) -> CreatePartitionsResponse:
+
+def handle(request: CreatePartitionsRequest, context: RequestContext) -> Steps[Awaitable[CreatePartitionsResponse]]:
     """Grow each topic independently, and respond when the new partitions have leaders or the timeout has passed."""
     deadline = deadline_of(request.timeout_ms)
-    counts = Counter(topic.name for topic in request.topics)
-    first_of = {topic.name: topic for topic in reversed(request.topics)}
-    rows = await asyncio.gather(
-        *(_grow(first_of[name], count > 1, request.validate_only, deadline, context) for name, count in counts.items())
+    counts = Counter(map(attrgetter("name"), request.topics))
+    tasks = yield from start_each(
+        _grow(topic, counts[topic.name] > 1, request.validate_only, deadline, context)
+        for topic in {topic.name: topic for topic in request.topics}.values()
     )
-    return CreatePartitionsResponse(results=list(rows))
+    return _respond(tasks, deadline, context)
+
+
+async def _respond(
+    tasks: list[asyncio.Task[_Outcome]], deadline: float, context: RequestContext
+) -> CreatePartitionsResponse:
+    outcomes, slicer = await results_of(tasks), TimeSlicer()
+    for row, first in outcomes:
+        # Wait only for the new partitions: an older one may have no leader for as long as its broker is down.
+        if first is not None:
+            await wait_served(row.name, deadline, context, first=first, slicer=slicer)
+    return CreatePartitionsResponse(results=[row for row, _ in outcomes])
 
 
 async def _grow(
     want: CreatePartitionsTopic, is_duplicate: bool, validate_only: bool, deadline: float, context: RequestContext
-) -> CreatePartitionsTopicResult:
+) -> _Outcome:
     row = CreatePartitionsTopicResult(name=want.name)
     try:
         if is_duplicate:
@@ -60,12 +79,11 @@ async def _grow(
             context.log_change("partitions added", topic=want.name, partitions=want.count)
             lists = [each.broker_ids for each in want.assignments or ()]
             await replica_lists.store(want.name, dict(enumerate(lists, want.count - len(lists))), deadline, context)
-            # Wait only for the new partitions: an older one may have no leader for as long as its broker is down.
-            await wait_served(want.name, deadline, context, first=want.count - growth)
+            return row, want.count - growth
     except ClientFault as fault:
         row.error_code = fault.code
         row.error_message = fault.message or None
-    return row
+    return row, None
 
 
 def _growth(command: CreatePartitions, context: RequestContext) -> int:

@@ -19,7 +19,11 @@ Differences from Kafka:
 
 import asyncio
 from collections import Counter
+from collections.abc import Awaitable
+from operator import attrgetter
 
+from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, topic_named
 from automq_broker.handlers.common import replica_lists
@@ -29,6 +33,7 @@ from automq_broker.handlers.common.metadata_view import check_replicas, first_li
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.control.topics import check_name
 from automq_broker.metadata.internal_topics import (
@@ -57,29 +62,63 @@ _REPLICAS_MAX = 32
 Every response about a topic lists each replica of each partition.
 """
 
+_TOPIC_COST, _PARTITION_COST, _CONFIGS_COST = 10, 10, 300
 
-async def handle(request: CreateTopicsRequest, context: RequestContext) -> CreateTopicsResponse:
+_Outcome = tuple[CreatableTopicResult, CreateTopic | None]
+"""A topic's result, and its command unless the topic was refused."""
+
+
+def handle(request: CreateTopicsRequest, context: RequestContext) -> Steps[Awaitable[CreateTopicsResponse]]:
     """Create each topic independently. An error for one topic does not affect the others."""
-    counts = Counter(topic.name for topic in request.topics)
-    total = sum(_partitions_of(topic, context) for topic in request.topics)
     deadline = deadline_of(request.timeout_ms)
-    rows = await asyncio.gather(
-        *(
-            _create(topic, counts[topic.name] > 1, total, request.validate_only, deadline, context)
-            for topic in request.topics
-        )
+    counts = Counter(map(attrgetter("name"), request.topics))
+    total = sum((yield from mapped(lambda topic: _partitions_of(topic, context), request.topics, 1)))
+    tasks = yield from start_each(
+        _create(topic, counts[topic.name] > 1, total, request.validate_only, deadline, context)
+        for topic in {topic.name: topic for topic in request.topics}.values()
     )
-    return CreateTopicsResponse(topics=_once(rows))
+    return _respond(tasks, deadline, context)
 
 
-async def wait_served(name: str, deadline: float, context: RequestContext, *, first: int = 0) -> None:
-    """Wait until the topic's partitions from index `first` on have leaders, at most until `deadline` (loop time)."""
-    loop = asyncio.get_running_loop()
+async def _respond(
+    tasks: list[asyncio.Task[_Outcome]], deadline: float, context: RequestContext
+) -> CreateTopicsResponse:
+    response, slicer = CreateTopicsResponse(), TimeSlicer()
+    described: dict[frozenset[tuple[str, str]], list[CreatableTopicConfigs]] = {}
+    for row, command in await results_of(tasks):
+        response.topics.append(row)
+        await slicer.spend(_TOPIC_COST)
+        if command is None:
+            continue
+        await wait_served(row.name, deadline, context, slicer=slicer)
+        if not context.would_allow(Operation.DESCRIBE_CONFIGS, topic_named(row.name)):
+            row.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            continue
+        if (configs := frozenset(command.configs.items())) not in described:
+            described[configs] = _config_entries(command, context)
+            await slicer.spend(_CONFIGS_COST)
+        row.num_partitions, row.replication_factor = command.partitions, command.replication_factor
+        row.configs = described[configs]
+    return response
+
+
+async def wait_served(
+    name: str, deadline: float, context: RequestContext, *, first: int = 0, slicer: TimeSlicer | None = None
+) -> None:
+    """Wait until the topic's partitions from index `first` on have leaders, at most until `deadline` (loop time).
+
+    COST: every commit wakes every waiting task, so a request waits for its topics one after the other, with one `slicer`.
+    """
+    loop, slicer = asyncio.get_running_loop(), slicer or TimeSlicer()
     while loop.time() < deadline:
         topic = context.services.metadata.state.topic(name)
-        if topic is None or is_served(topic.partitions[first:], context):
+        if topic is None or first >= len(topic.partitions):
             return
-        await context.services.engine.changes.wait(deadline - loop.time())
+        if is_served([topic.partitions[first]], context):
+            first += 1
+            await slicer.spend(_PARTITION_COST)
+        else:
+            await context.services.engine.changes.wait(deadline - loop.time())
 
 
 async def _create(
@@ -89,7 +128,7 @@ async def _create(
     validate_only: bool,
     deadline: float,
     context: RequestContext,
-) -> CreatableTopicResult:
+) -> _Outcome:
     row = CreatableTopicResult(
         name=topic.name, num_partitions=-1, replication_factor=-1, configs=[], error_message=None
     )
@@ -114,19 +153,17 @@ async def _create(
             context.log_change("topic created", topic=topic.name, partitions=command.partitions)
             lists = {each.partition_index: each.broker_ids for each in topic.assignments}
             await replica_lists.store(topic.name, lists, deadline, context)
-            await wait_served(topic.name, deadline, context)
     except ClientFault as fault:
         row.topic_id = ZERO_UUID
         row.error_code = fault.code
         row.error_message = fault.message or None
         row.configs = None if context.api_version < 5 else []
-        return row
-    if not context.would_allow(Operation.DESCRIBE_CONFIGS, topic_named(topic.name)):
-        row.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        return row
-    row.num_partitions = command.partitions
-    row.replication_factor = command.replication_factor
-    row.configs = [
+        return row, None
+    return row, command
+
+
+def _config_entries(command: CreateTopic, context: RequestContext) -> list[CreatableTopicConfigs]:
+    return [
         CreatableTopicConfigs(
             name=config.name,
             value=config.value,
@@ -136,7 +173,6 @@ async def _create(
         )
         for config in topic_rows(command.configs, context)
     ]
-    return row
 
 
 def may_create_topic(name: str, context: RequestContext) -> bool:
@@ -221,11 +257,3 @@ def _checked_replication(topic: CreatableTopic, context: RequestContext) -> int:
 def default_replicas(name: str, context: RequestContext) -> int:
     """Return the default replication factor: default.replication.factor, or 1 for an internal topic."""
     return 1 if name in INTERNAL_TOPICS else context.services.settings.default_replication_factor
-
-
-def _once(rows: list[CreatableTopicResult]) -> list[CreatableTopicResult]:
-    """Keep only the first result of a topic that the request names twice."""
-    seen: dict[str, CreatableTopicResult] = {}
-    for row in rows:
-        seen.setdefault(row.name, row)
-    return list(seen.values())

@@ -12,14 +12,18 @@ applies to `__share_group_state` and `__transaction_state`.
 """
 
 import asyncio
+from collections.abc import Awaitable
 from itertools import islice
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, Services
 from automq_broker.handlers.timeouts import write_timeout_s
 from automq_broker.kernel.errors import ClientFault, NotMine
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.wire.apis.k21_delete_records import (
     DeleteRecordsPartition,
@@ -38,23 +42,34 @@ They are an upload that is already running, this request's upload, its commit, t
 offset.
 """
 
+_PARTITIONS_AT_ONCE = 1000
+"""The most partitions of a request that run together. They share an upload, a commit and their loop iterations."""
 
-async def handle(request: DeleteRecordsRequest, context: RequestContext) -> DeleteRecordsResponse:
+
+def handle(request: DeleteRecordsRequest, context: RequestContext) -> Steps[Awaitable[DeleteRecordsResponse]]:
     """Advance the log start offset of all partitions, concurrently and independently."""
     timeout_s = write_timeout_s(request.timeout_ms / 1000, writes=_WRITES)
-    wanted = [(topic.name, want) for topic in request.topics for want in topic.partitions]
-    rows = iter(await asyncio.gather(*(_delete(name, want, timeout_s, context) for name, want in wanted)))
-    return DeleteRecordsResponse(
-        topics=[
-            DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(rows, len(topic.partitions))))
-            for topic in request.topics
-            if topic.partitions
-        ]
+    permits = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
+    deletions = (
+        _delete(topic.name, want, timeout_s, permits, context) for topic in request.topics for want in topic.partitions
     )
+    return _respond(request, (yield from start_each(deletions, _PARTITIONS_AT_ONCE)))
+
+
+async def _respond(
+    request: DeleteRecordsRequest, tasks: list[asyncio.Task[DeleteRecordsPartitionResult]]
+) -> DeleteRecordsResponse:
+    rows = iter(await results_of(tasks))
+    results = mapped(
+        lambda topic: DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(rows, len(topic.partitions)))),
+        (topic for topic in request.topics if topic.partitions),
+        cost=2,
+    )
+    return DeleteRecordsResponse(topics=await run_sliced(results))
 
 
 async def _delete(
-    topic: str, want: DeleteRecordsPartition, timeout_s: float, context: RequestContext
+    topic: str, want: DeleteRecordsPartition, timeout_s: float, permits: asyncio.Semaphore, context: RequestContext
 ) -> DeleteRecordsPartitionResult:
     row = DeleteRecordsPartitionResult(partition_index=want.partition_index, low_watermark=-1)
     engine = context.services.engine
@@ -72,7 +87,9 @@ async def _delete(
             end = partition.log.high_watermark if want.offset == _HIGH_WATERMARK else want.offset
             if end < 0:
                 raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(timeout_s), permits:
+                if not partition.is_open:
+                    raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 await engine.trimmer.advance_start(partition, end)
         # The local log of a partition that has moved is not updated
         row.low_watermark = max(end, partition.log.start_offset)

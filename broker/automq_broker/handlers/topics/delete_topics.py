@@ -12,12 +12,17 @@ One metadata commit removes the topic with its streams and configs. Its objects 
 
 import asyncio
 from collections import Counter
+from collections.abc import Awaitable
+from itertools import repeat
+from operator import attrgetter
 from uuid import UUID
 
+from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, has_group_type
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.metadata.features import SHARE_VERSION, has_had_transactions
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
@@ -26,7 +31,6 @@ from automq_broker.wire.apis.k20_delete_topics import (
     DeletableTopicResult,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
-    DeleteTopicState,
 )
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.schema import ZERO_UUID
@@ -35,20 +39,21 @@ _STRICT_SINCE = 5
 """The first version whose clients understand THROTTLING_QUOTA_EXCEEDED."""
 
 
-async def handle(request: DeleteTopicsRequest, context: RequestContext) -> DeleteTopicsResponse:
+def handle(request: DeleteTopicsRequest, context: RequestContext) -> Steps[Awaitable[DeleteTopicsResponse]]:
     """Delete all topics, concurrently and independently."""
     if context.api_version >= 6:
-        wanted = list(request.topics)
+        counts = Counter(map(attrgetter("name", "topic_id"), request.topics))
     else:
-        wanted = [DeleteTopicState(name=name, topic_id=ZERO_UUID) for name in request.topic_names]
-    counts = Counter((want.name, want.topic_id) for want in wanted)
-    rows = await asyncio.gather(
-        *(
-            _delete(name, topic_id, count > 1, request.timeout_ms / 1000, context)
-            for (name, topic_id), count in counts.items()
-        )
+        counts = Counter(zip(request.topic_names, repeat(ZERO_UUID)))
+    tasks = yield from start_each(
+        _delete(name, topic_id, count > 1, request.timeout_ms / 1000, context)
+        for (name, topic_id), count in counts.items()
     )
-    return DeleteTopicsResponse(responses=list(rows))
+    return _respond(tasks)
+
+
+async def _respond(tasks: list[asyncio.Task[DeletableTopicResult]]) -> DeleteTopicsResponse:
+    return DeleteTopicsResponse(responses=await results_of(tasks))
 
 
 async def _delete(

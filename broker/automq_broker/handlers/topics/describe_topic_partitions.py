@@ -8,13 +8,16 @@ Differences from Kafka: with a single durable copy there are no eligible leader 
 empty. The replicas are reported as distinct brokers, all in sync, although only the leader has the partition.
 """
 
+from bisect import bisect_left
+
 from automq_broker.handlers.authorization import Operation, authorized_operations, topic_named
 from automq_broker.handlers.common.metadata_view import partition_view
 from automq_broker.handlers.common.replica_lists import ReplicaLists
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.control.topics import check_name
-from automq_broker.metadata.rows import TopicRow
+from automq_broker.metadata.rows import PartitionRow, TopicRow
 from automq_broker.wire.apis.k75_describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
@@ -25,29 +28,31 @@ from automq_broker.wire.apis.k75_describe_topic_partitions import (
 from automq_broker.wire.codes import ErrorCode
 
 _PARTITIONS_MAX = 2000
+_TOPIC_COST, _OPERATIONS_COST, _PARTITION_COST = 10, 40, 15
 
 
-def handle(request: DescribeTopicPartitionsRequest, context: RequestContext) -> DescribeTopicPartitionsResponse:
+def handle(request: DescribeTopicPartitionsRequest, context: RequestContext) -> Steps[DescribeTopicPartitionsResponse]:
     """Return the topics in name order, starting at the cursor, up to the partition limit."""
     cursor = request.cursor
     asked = {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
-        rows = [_refused(topic.name, ErrorCode.INVALID_REQUEST) for topic in request.topics]
+        rows = yield from mapped(
+            lambda topic: _refused(topic.name, ErrorCode.INVALID_REQUEST), request.topics, _TOPIC_COST
+        )
         return DescribeTopicPartitionsResponse(topics=rows)
-    state = context.services.metadata.state
-    names = sorted(
-        asked
-        or {each.name for each in state.topics() if context.would_allow(Operation.DESCRIBE, topic_named(each.name))}
-    )
+    names = sorted(asked or context.services.metadata.state.topic_ids)
     if cursor is not None:
-        names = [name for name in names if name >= cursor.topic_name]
+        del names[: bisect_left(names, cursor.topic_name)]
     left = max(1, min(request.response_partition_limit, _PARTITIONS_MAX))
     response, lists = DescribeTopicPartitionsResponse(), ReplicaLists(context)
     for name in names:
+        yield _TOPIC_COST
+        known = context.services.metadata.state.topic(name)
+        if not asked and (known is None or not context.would_allow(Operation.DESCRIBE, topic_named(name))):
+            continue
         if not context.allows(Operation.DESCRIBE, topic_named(name)):
             response.topics.append(_refused(name, ErrorCode.TOPIC_AUTHORIZATION_FAILED))
             continue
-        known = state.topic(name)
         if known is None:
             response.topics.append(_unknown(name, context))
             continue
@@ -55,7 +60,7 @@ def handle(request: DescribeTopicPartitionsRequest, context: RequestContext) -> 
         if left == 0:
             response.next_cursor = DescribeTopicPartitionsResponseCursor(topic_name=name, partition_index=first)
             break
-        row = _described(known, first, left, lists, context)
+        row = yield from _described(known, first, left, lists, context)
         response.topics.append(row)
         left -= len(row.partitions)
         if first + len(row.partitions) < len(known.partitions):
@@ -82,27 +87,32 @@ def _refused(name: str | None, code: int) -> DescribeTopicPartitionsResponseTopi
 
 def _described(
     known: TopicRow, first: int, limit: int, lists: ReplicaLists, context: RequestContext
-) -> DescribeTopicPartitionsResponseTopic:
+) -> Steps[DescribeTopicPartitionsResponseTopic]:
     rows = known.partitions[first : first + limit]
-    views = [partition_view(row, context) for row in rows]
-    replicas = [lists.of(known, view.index, view.replicas[0]) for view in views]
+    partitions = yield from mapped(lambda row: _partition(known, row, lists, context), rows, _PARTITION_COST)
+    yield _OPERATIONS_COST
     return DescribeTopicPartitionsResponseTopic(
         name=known.name,
         topic_id=known.topic_id,
         is_internal=known.is_internal,
         topic_authorized_operations=authorized_operations(topic_named(known.name), context),
-        partitions=[
-            DescribeTopicPartitionsResponsePartition(
-                error_code=view.error_code,
-                partition_index=view.index,
-                leader_id=view.leader_id,
-                leader_epoch=view.leader_epoch,
-                replica_nodes=brokers,
-                isr_nodes=brokers,
-                eligible_leader_replicas=[],
-                last_known_elr=[],
-                offline_replicas=[],
-            )
-            for view, brokers in zip(views, replicas, strict=True)
-        ],
+        partitions=partitions,
+    )
+
+
+def _partition(
+    topic: TopicRow, row: PartitionRow, lists: ReplicaLists, context: RequestContext
+) -> DescribeTopicPartitionsResponsePartition:
+    view = partition_view(row, context)
+    brokers = lists.of(topic, view.index, view.replicas[0])
+    return DescribeTopicPartitionsResponsePartition(
+        error_code=view.error_code,
+        partition_index=view.index,
+        leader_id=view.leader_id,
+        leader_epoch=view.leader_epoch,
+        replica_nodes=brokers,
+        isr_nodes=brokers,
+        eligible_leader_replicas=[],
+        last_known_elr=[],
+        offline_replicas=[],
     )

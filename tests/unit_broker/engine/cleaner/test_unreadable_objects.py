@@ -16,7 +16,7 @@ from automq_broker.ports import HelperLost
 from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from automq_broker.wire.records import Record, encode_batch
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.engine.helpers import Helper
 from fakes.virtual_time import LoopClock, run_virtual
 from unit_broker.engine.cleaner.cleaner_support import HOUR_S, SMALL, opened, play, put, read, store, upload
@@ -208,7 +208,9 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
     topic = DeleteRecordsTopic(
         name="t", partitions=[DeleteRecordsPartition(partition_index=partition.index, offset=offset)]
     )
-    answer = await delete_records.handle(DeleteRecordsRequest(topics=[topic], timeout_ms=30_000), context_of(life))
+    answer = await response_of(
+        delete_records.handle(DeleteRecordsRequest(topics=[topic], timeout_ms=30_000), context_of(life))
+    )
     assert [(row.error_code, row.low_watermark) for row in answer.topics[0].partitions] == [(0, offset)]
     await configure("compact")
 

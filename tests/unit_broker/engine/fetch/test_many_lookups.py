@@ -16,7 +16,7 @@ from automq_broker.wire.codes import ErrorCode as E
 from automq_broker.wire.records import Record, encode_batch
 from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.engine.producing import batch
 from unit_broker.engine.cleaner.cleaner_support import opened, upload
 from unit_broker.engine.txn_index.transactions_support import started
@@ -38,7 +38,7 @@ async def stored(world: World) -> None:
 
 async def by_time(life: Life) -> list[int]:
     topics = [ListOffsetsTopic(name=name, partitions=[ListOffsetsPartition(timestamp=1)]) for name in NAMES]
-    answer = await list_offsets.handle(ListOffsetsRequest(topics=topics), context_of(life))
+    answer = await response_of(list_offsets.handle(ListOffsetsRequest(topics=topics), context_of(life)))
     return [topic.partitions[0].error_code for topic in answer.topics]
 
 
@@ -92,7 +92,7 @@ async def test_lookup_builds_no_rows_for_the_ranges_that_it_skips() -> None:
             for timestamp, offset in {125: 25, 140: 30, LARGEST: 30, 901: -1}.items():
                 made.clear()
                 topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=timestamp)])
-                answer = await list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life))
+                answer = await response_of(list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life)))
                 assert answer.topics[0].partitions[0].offset == offset
                 assert len(made) < 10
 
@@ -126,5 +126,5 @@ async def test_repeated_read_committed_lookup_of_an_unknown_end_is_not_delayed_a
         topics = [ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=list_offsets.LATEST)])]
         request = ListOffsetsRequest(isolation_level=1, topics=topics)
         for within_s in 10.1, 0.2, 0.2:
-            answer = await asyncio.wait_for(list_offsets.handle(request, context_of(life)), within_s)
+            answer = await asyncio.wait_for(response_of(list_offsets.handle(request, context_of(life))), within_s)
             assert answer.topics[0].partitions[0].error_code == E.REQUEST_TIMED_OUT

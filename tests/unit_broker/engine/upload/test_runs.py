@@ -7,7 +7,7 @@ from automq_broker.engine.upload.pacing import UploadPacer
 from automq_broker.handlers.fetch import list_offsets
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from fakes.engine.engine_world import ENGINE_CONFIG, World
-from fakes.engine.handler_context import context_of
+from fakes.engine.handler_context import context_of, response_of
 from fakes.engine.producing import NOW, batch, partitions
 from fakes.virtual_time import run_virtual
 from unit_broker.engine.upload.backlog_support import fill, large_world
@@ -37,7 +37,7 @@ def test_a_search_by_time_finds_a_batch_that_older_ones_follow_in_its_block():
         async with world.life() as life:
             await partitions(life)
             topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=NOW - 5)])
-            answer = await list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life))
+            answer = await response_of(list_offsets.handle(ListOffsetsRequest(topics=[topic]), context_of(life)))
             assert answer.topics[0].partitions[0].offset == 1
 
     run_virtual(scenario())

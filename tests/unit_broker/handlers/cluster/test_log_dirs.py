@@ -1,6 +1,7 @@
 """Tests of DescribeLogDirs."""
 
 from automq_broker.handlers.cluster import describe_log_dirs
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.control.topics import CORDON_CONFIG
 from automq_broker.metadata.rows import ResourceType
@@ -21,7 +22,7 @@ def test_a_drained_broker_is_reported_as_cordoned() -> None:
                     resource_type=ResourceType.BROKER, resource_name=node_id, upserts={CORDON_CONFIG: "*"}
                 )
                 await context.services.submit(cordon)
-                (row,) = describe_log_dirs.handle(DescribeLogDirsRequest(topics=[]), context).results
+                (row,) = finish(describe_log_dirs.handle(DescribeLogDirsRequest(topics=[]), context)).results
                 told.append(row.is_cordoned)
             assert told == [False, True]
 

@@ -8,6 +8,7 @@ from automq_broker.handlers.cluster import reassignments
 from automq_broker.handlers.configs import alter_configs, describe_configs, incremental_alter_configs
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.topics import create_topics, describe_topic_partitions, metadata
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata.rows import REPLICATION_CONFIG
 from automq_broker.wire.apis import k33_alter_configs as k33
 from automq_broker.wire.apis import k44_incremental_alter_configs as k44
@@ -17,7 +18,7 @@ from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataReques
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreateTopicsRequest
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of, received, received_now
+from fakes.engine.handler_context import context_of, received, received_now, response_of
 from fakes.engine.moves_world import in_cluster
 from fakes.virtual_time import run_virtual
 
@@ -27,7 +28,9 @@ TOPIC = 2
 async def created(context: RequestContext, replicas: int) -> int:
     """What the answer to the creation of a topic with two partitions tells."""
     topic = CreatableTopic(name="t", num_partitions=2, replication_factor=replicas)
-    (row,) = (await create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)).topics
+    (row,) = (
+        await response_of(create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context))
+    ).topics
     assert row.error_code == 0, row
     return int(row.replication_factor)
 
@@ -36,8 +39,10 @@ async def told(context: RequestContext) -> set[tuple[tuple[int, ...], tuple[int,
     """(replicas, those in sync) of the topic's partitions, from both APIs that describe it."""
     asked = MetadataRequest(topics=[MetadataRequestTopic(name="t")])
     (known,) = (await received(metadata.handle, asked, context)).topics
-    (described,) = describe_topic_partitions.handle(
-        k75.DescribeTopicPartitionsRequest(topics=[k75.TopicRequest(name="t")]), context
+    (described,) = finish(
+        describe_topic_partitions.handle(
+            k75.DescribeTopicPartitionsRequest(topics=[k75.TopicRequest(name="t")]), context
+        )
     ).topics
     rows = [*known.partitions, *described.partitions]
     assert len(rows) == 4
@@ -47,7 +52,7 @@ async def told(context: RequestContext) -> set[tuple[tuple[int, ...], tuple[int,
 def described_lists(context: RequestContext) -> list[list[int]]:
     """The replica lists that admin tools see."""
     request = k75.DescribeTopicPartitionsRequest(topics=[k75.TopicRequest(name="t")])
-    (topic,) = describe_topic_partitions.handle(request, context).topics
+    (topic,) = finish(describe_topic_partitions.handle(request, context)).topics
     return [row.replica_nodes for row in topic.partitions]
 
 

@@ -10,6 +10,7 @@ from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.wire.apis.k37_create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from automq_broker.wire.apis.k43_elect_leaders import ElectLeadersRequest
 from automq_broker.wire.codes import ErrorCode
+from fakes.engine.handler_context import response_of
 from fakes.engine.moves_world import Cluster, in_cluster
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.cluster.silent_broker_support import client_of, fence
@@ -26,7 +27,7 @@ def test_a_topic_grows_at_once_while_an_older_partition_has_no_leader() -> None:
             topics=[CreatePartitionsTopic(name="t", count=3, assignments=None)], timeout_ms=TIMEOUT_MS
         )
         async with asyncio.timeout(1):
-            answer = await create_partitions.handle(request, client_of(first))
+            answer = await response_of(create_partitions.handle(request, client_of(first)))
         assert answer.results[0].error_code == ErrorCode.NONE
         assert all(first.running.engine.partition("t", index).is_open for index in (1, 2))
 

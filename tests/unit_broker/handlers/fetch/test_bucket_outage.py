@@ -24,7 +24,7 @@ from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
 from automq_broker.wire.apis.k37_create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import context_of, received
+from fakes.engine.handler_context import context_of, received, response_of
 from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import run_virtual
 
@@ -92,15 +92,15 @@ def test_changes_are_answered_by_the_timeout_of_their_request() -> None:
             topic = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
             more = CreatePartitionsTopic(name="orders", count=2, assignments=None)
             seconds, created = await took(
-                create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=2000), context)
+                response_of(create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=2000), context))
             )
             assert (seconds, created.topics[0].error_code) == (2.0, E.REQUEST_TIMED_OUT)
             seconds, grown = await took(
-                create_partitions.handle(CreatePartitionsRequest(topics=[more], timeout_ms=3000), context)
+                response_of(create_partitions.handle(CreatePartitionsRequest(topics=[more], timeout_ms=3000), context))
             )
             assert (seconds, grown.results[0].error_code) == (3.0, E.REQUEST_TIMED_OUT)
             seconds, deleted = await took(
-                delete_topics.handle(DeleteTopicsRequest(topic_names=["orders"], timeout_ms=4000), context)
+                response_of(delete_topics.handle(DeleteTopicsRequest(topic_names=["orders"], timeout_ms=4000), context))
             )
             assert (seconds, deleted.responses[0].error_code) == (4.0, E.REQUEST_TIMED_OUT)
             move = k45.ReassignableTopic(

@@ -22,6 +22,7 @@ from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record
 from fakes.engine import producing
 from fakes.engine.engine_world import ENGINE_CONFIG, Life, World
+from fakes.engine.handler_context import response_of
 from fakes.engine.producing import batch
 from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import run_virtual
@@ -179,7 +180,7 @@ def test_a_search_by_time_is_answered_while_the_bucket_is_away() -> None:
             codes = []
             for want in wanted:
                 request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=[want])])
-                answer = await asyncio.wait_for(list_offsets.handle(request, context_of(life)), 25)
+                answer = await asyncio.wait_for(response_of(list_offsets.handle(request, context_of(life))), 25)
                 codes.append(answer.topics[0].partitions[0].error_code)
             assert codes == [ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NONE]
 
@@ -196,7 +197,7 @@ def test_a_search_by_time_in_a_lost_object_says_so() -> None:
             del world.store.objects[keys.data_key(span.object_id)]
             want = ListOffsetsPartition(partition_index=0, timestamp=1)
             request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=[want])])
-            answer = await list_offsets.handle(request, context_of(life))
+            answer = await response_of(list_offsets.handle(request, context_of(life)))
             assert answer.topics[0].partitions[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
 
     run_virtual(scenario())
@@ -474,11 +475,13 @@ def test_read_committed_stops_and_waits_at_the_stable_offset_for_any_source(
             assert await waiting == ([1], 2, 4)
             latest = ListOffsetsPartition(partition_index=0, timestamp=-1)
             ends = [
-                await list_offsets.handle(
-                    ListOffsetsRequest(
-                        isolation_level=isolation, topics=[ListOffsetsTopic(name="t", partitions=[latest])]
-                    ),
-                    context_of(life),
+                await response_of(
+                    list_offsets.handle(
+                        ListOffsetsRequest(
+                            isolation_level=isolation, topics=[ListOffsetsTopic(name="t", partitions=[latest])]
+                        ),
+                        context_of(life),
+                    )
                 )
                 for isolation in (0, 1)
             ]

@@ -20,6 +20,7 @@ from automq_broker.wire.apis.k21_delete_records import (
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record
 from fakes.engine.engine_world import Life, World
+from fakes.engine.handler_context import response_of
 from fakes.engine.moves_world import in_cluster
 from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import run_virtual
@@ -71,7 +72,7 @@ async def purged(
         services=services,
         peer=PEER,
     )
-    response = await delete_records.handle(request, context)
+    response = await response_of(delete_records.handle(request, context))
     for topic in response.topics:
         assert [row.partition_index for row in topic.partitions] == [index for index, _ in wanted[topic.name]]
     return {topic.name: [(row.error_code, row.low_watermark) for row in topic.partitions] for topic in response.topics}

@@ -23,7 +23,7 @@ from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableT
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.engine import handler_context
 from fakes.engine.engine_world import Life, World
-from fakes.engine.handler_context import received
+from fakes.engine.handler_context import received, response_of
 from fakes.virtual_time import run_virtual
 
 BATCH = records.encode_batch([records.Record(key=b"k", value=b"garbage")])
@@ -53,7 +53,9 @@ async def made_by_hand(context: RequestContext) -> None:
         replication_factor=-1,
         configs=[CreatableTopicConfig(name="retention.ms", value="1")],
     )
-    (row,) = (await create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)).topics
+    (row,) = (
+        await response_of(create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=5000), context))
+    ).topics
     assert (row.error_code, row.num_partitions) == (0, PARTITIONS)
 
 
@@ -150,8 +152,8 @@ def test_the_partition_count_of_the_offsets_topic_cannot_change() -> None:
             context = context_of(life)
             await made_by_metadata(context)
             wanted = k37.CreatePartitionsTopic(name=GROUPS_TOPIC, count=PARTITIONS + 1, assignments=None)
-            answer = await create_partitions.handle(
-                k37.CreatePartitionsRequest(topics=[wanted], timeout_ms=99), context
+            answer = await response_of(
+                create_partitions.handle(k37.CreatePartitionsRequest(topics=[wanted], timeout_ms=99), context)
             )
             assert answer.results[0].error_code == E.INVALID_PARTITIONS
 
@@ -181,7 +183,9 @@ def test_the_quorums_log_is_no_topic() -> None:
                 0
             ].error_code == E.UNKNOWN_TOPIC_OR_PARTITION
             topic = CreatableTopic(name="__cluster_metadata", num_partitions=1, replication_factor=1)
-            (row,) = (await create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=99), context)).topics
+            (row,) = (
+                await response_of(create_topics.handle(CreateTopicsRequest(topics=[topic], timeout_ms=99), context))
+            ).topics
             assert (row.error_code, row.error_message) == (
                 E.INVALID_REQUEST,
                 "Creation of internal topic __cluster_metadata is prohibited.",

@@ -11,7 +11,7 @@ from automq_broker.wire.apis import k32_describe_configs as k32
 from automq_broker.wire.apis import k44_incremental_alter_configs as k44
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.engine_world import World
-from fakes.engine.handler_context import context_of, received_now
+from fakes.engine.handler_context import context_of, received_now, response_of
 from fakes.virtual_time import run_virtual
 
 PREFIX = "automq.table.topic."
@@ -45,7 +45,9 @@ def test_a_table_config_is_described_only_while_it_is_set():
             configs = [k19.CreatableTopicConfig(name=f"{PREFIX}enable", value="true")]
             topic = k19.CreatableTopic(name="t", num_partitions=1, replication_factor=1, configs=configs)
             (created,) = (
-                await create_topics.handle(k19.CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)
+                await response_of(
+                    create_topics.handle(k19.CreateTopicsRequest(topics=[topic], timeout_ms=5000), context)
+                )
             ).topics
             assert beyond_kafkas(created.configs) == described(context) == {"enable": "true"}
             assert await altered(context, "namespace", " sales ") == 0
