@@ -372,10 +372,12 @@ def local_ids_from(state: StateTables, row: LinkedTopic) -> int:
 
 
 def linked_topics(state: StateTables, link_name: str | None = None) -> list[tuple[TopicRow, LinkedTopic]]:
-    """Return the topics of one link, or of all links, by name. This scans all topics."""
+    """Return the topics of one link, or of all links, by name. This scans all resources that have configs."""
     if not has_links(state):
         return []
-    rows = ((topic, linked(topic.configs)) for topic in state.topics())
+    resources = state.config_rows.items()
+    names = sorted(name for (kind, name), own in resources if LINK_CONFIG in own and kind == ResourceType.TOPIC)
+    rows = ((topic, linked(topic.configs)) for topic in map(state.topic, names) if topic is not None)
     return [(topic, row) for topic, row in rows if row is not None and link_name in (None, row.link)]
 
 
