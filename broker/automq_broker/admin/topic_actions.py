@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from uuid import UUID
 
+from automq_broker.concurrency.bulk_tasks import run_each
 from automq_broker.contract import admin
 from automq_broker.contract.admin.links import LINKED_PREFIX
-from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import Bug, ClientFault, Refused
 from automq_broker.kernel.steps import Steps, mapped

@@ -6,7 +6,7 @@ from itertools import count
 from types import GeneratorType, SimpleNamespace
 
 import pytest
-from automq_broker.engine.partitions.bulk_tasks import run_each
+from automq_broker.concurrency.bulk_tasks import run_each
 from automq_broker.handlers import produce
 from automq_broker.handlers.common import request_parts
 from automq_broker.handlers.configs import alter_configs

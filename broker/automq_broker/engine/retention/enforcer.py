@@ -14,10 +14,10 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from itertools import chain, filterfalse
 from typing import NamedTuple
 
+from automq_broker.concurrency.bulk_tasks import run_each
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.engine.upload.uploader import Uploader

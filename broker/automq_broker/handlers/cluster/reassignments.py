@@ -17,8 +17,8 @@ be cancelled.
 import asyncio
 from collections.abc import Iterator, Sequence
 
+from automq_broker.concurrency.bulk_tasks import run_each
 from automq_broker.concurrency.time_slicer import TimeSlicer
-from automq_broker.engine.partitions.bulk_tasks import run_each
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation
 from automq_broker.handlers.common import replica_lists
 from automq_broker.handlers.common.metadata_view import check_replicas, current_topics, first_capable

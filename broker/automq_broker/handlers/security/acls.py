@@ -16,8 +16,8 @@ from typing import Final
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.handlers.authorization import THE_CLUSTER, EverythingAllowed, Operation
 from automq_broker.handlers.context import RequestContext
-from automq_broker.handlers.security.sorting import in_order
 from automq_broker.kernel.errors import ClientFault, CloseConnection
+from automq_broker.kernel.sorting import in_order
 from automq_broker.kernel.steps import Steps, collected, mapped
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType

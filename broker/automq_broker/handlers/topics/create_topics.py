@@ -22,8 +22,8 @@ from collections import Counter
 from collections.abc import Awaitable
 from operator import attrgetter
 
+from automq_broker.concurrency.bulk_tasks import results_of, start_each
 from automq_broker.concurrency.time_slicer import TimeSlicer
-from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, topic_named
 from automq_broker.handlers.common import replica_lists

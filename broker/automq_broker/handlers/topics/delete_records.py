@@ -15,9 +15,9 @@ import asyncio
 from collections.abc import Awaitable
 from itertools import islice
 
+from automq_broker.concurrency.bulk_tasks import results_of, start_each
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.engine.partition import Partition
-from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, Services

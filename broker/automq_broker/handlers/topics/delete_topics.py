@@ -17,7 +17,7 @@ from itertools import repeat
 from operator import attrgetter
 from uuid import UUID
 
-from automq_broker.engine.partitions.bulk_tasks import results_of, start_each
+from automq_broker.concurrency.bulk_tasks import results_of, start_each
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.context import RequestContext, has_group_type
