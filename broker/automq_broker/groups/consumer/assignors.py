@@ -5,7 +5,7 @@ every topic, so that co-partitioned topics are read together. `racks` then impro
 """
 
 import heapq
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, KeysView, Mapping, Sequence
 from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -131,7 +131,7 @@ class _Balance:
         yield from self._level_all(order)
         found: dict[str, Partitions] = {}
         for each, has in zip(self._candidates, self._has, strict=True):
-            found[each.member_id] = {topic_id: frozenset(indexes) for topic_id, indexes in has.items() if indexes}
+            found[each.member_id] = {topic_id: frozenset(indexes) for topic_id, indexes in has.items()}
             yield len(has)
         return found
 
@@ -155,15 +155,19 @@ class _Balance:
         return taken
 
     def _level_all(self, order: list[UUID]) -> Steps[None]:
+        # COST: topics with the same subscribers are balanced together, so their number does not add to the effort.
+        pools: dict[tuple[int, ...], dict[UUID, None]] = {}
+        for topic_id in order:
+            pools.setdefault(tuple(self._readers[topic_id]), {})[topic_id] = None
+            yield 1 + len(self._readers[topic_id]) // 100
         has_moved = True
         while has_moved:  # a move may have made room for another one
             has_moved = False
-            for topic_id in order:
-                self._effort += len(self._readers[topic_id])
+            for readers, topics in pools.items():
+                self._effort += len(readers)
                 if self._effort > _EFFORT_MAX:
                     return
-                has_moved |= self._level(topic_id)
-                yield TOPIC_COST + len(self._readers[topic_id])
+                has_moved |= yield from self._level(readers, topics.keys())
 
     def _deal(self, topic_id: UUID, free: list[int]) -> None:
         if not free:
@@ -176,21 +180,33 @@ class _Balance:
             self._load[number] = load + 1
             heapq.heapreplace(heap, (load + 1, number))
 
-    def _level(self, topic_id: UUID) -> bool:
-        """Move a topic's partitions from its most to its least loaded subscribers; return whether any moved."""
-        readers = sorted(self._readers[topic_id])
-        poor = [(self._load[number], number) for number in readers]
-        heapq.heapify(poor)
+    def _level(self, readers: Sequence[int], topics: KeysView[UUID]) -> Steps[bool]:
+        """Move the topics' partitions from their most to their least loaded subscribers; return whether any moved."""
+        # A member either gives or takes, so only one of the two heaps needs its current load.
+        takers = sorted((self._load[number], number) for number in readers)
+        givers = sorted((-load, number) for load, number in takers)
+        yield TOPIC_COST + len(readers)
+        held: dict[int, list[UUID]] = {}
         has_moved = False
-        for number in sorted(readers, key=lambda number: -self._load[number]):
-            here = self._has[number].get(topic_id, set())
-            while here and self._load[number] - poor[0][0] > 1:
-                other = poor[0][1]
-                self._has[other].setdefault(topic_id, set()).add(here.pop())
-                self._load[other] += 1
-                self._load[number] -= 1
-                heapq.heapreplace(poor, (self._load[other], other))
-                has_moved = True
+        while givers and -givers[0][0] - takers[0][0] > 1:
+            giver, taker = givers[0][1], takers[0][1]
+            has = self._has[giver]
+            if giver not in held:
+                held[giver] = list(has.keys() & topics)
+                yield min(len(has), len(topics))
+            if not held[giver]:
+                heapq.heappop(givers)
+                continue
+            topic_id = held[giver][-1]
+            self._has[taker].setdefault(topic_id, set()).add(has[topic_id].pop())
+            if not has[topic_id]:
+                del has[held[giver].pop()]
+            self._load[giver] -= 1
+            self._load[taker] += 1
+            heapq.heapreplace(givers, (-self._load[giver], giver))
+            heapq.heapreplace(takers, (self._load[taker], taker))
+            has_moved = True
+            yield TOPIC_COST
         return has_moved
 
 

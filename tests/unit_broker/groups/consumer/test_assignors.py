@@ -72,6 +72,16 @@ def test_different_subscriptions_are_evened_out_as_far_as_they_allow() -> None:
     assert [len(places(each)) for each in found.values()] == [4, 4]
 
 
+@pytest.mark.parametrize("first", [1, 250, 498])
+def test_a_large_group_with_two_subscriptions_is_balanced_after_it_grows(first: int) -> None:
+    ids = [UUID(int=number) for number in range(3000)]
+    sizes, topics = dict.fromkeys(ids, 3), [frozenset(ids[::2]), frozenset(ids[1::2])] * 250
+    before = finish(assign_uniformly(members(*topics[:first]), sizes))
+    after = finish(assign_uniformly(members(*topics, former=before), sizes))
+    assert {len(places(each)) for each in after.values()} == {18}
+    assert all(places(after[name]) <= places(before[name]) for name in before), "only new members gain partitions"
+
+
 NAMES = ["a", "ab", "abc", "orders", "orders-1", "orders-11", "t.1", "t.2", "aa", "b", "x", "Orders", "_x"]
 
 
