@@ -114,8 +114,8 @@ class _Scheduler:
     """
 
     def __init__(self) -> None:
-        self._running: deque[asyncio.Future[None]] = deque()
-        self._queued: deque[asyncio.Future[None]] = deque()
+        self._running: deque[tuple[asyncio.Future[None], Priority]] = deque()
+        self._queued: deque[tuple[asyncio.Future[None], Priority]] = deque()
         self._current: asyncio.Task[Any] | None = None
         asyncio.get_running_loop().call_soon(self._count_down, _ITERATIONS_PER_SLICE, context=Context())
 
@@ -123,9 +123,13 @@ class _Scheduler:
         """Wait until the current task may run a slice."""
         task, turn = asyncio.current_task(), asyncio.get_running_loop().create_future()
         is_running = task is self._current or priority is Priority.FINISHING
-        (self._running if is_running else self._queued).append(turn)
+        (self._running if is_running else self._queued).append((turn, priority))
         await turn
         self._current = task
+
+    def _has_room(self) -> bool:
+        """Whether a queued job may start. FINISHING jobs skip the queue, so they alone must never block it."""
+        return len(self._running) < _RUNNING_MAX or all(each is Priority.FINISHING for _, each in self._running)
 
     def _count_down(self, iterations: int) -> None:
         loop = asyncio.get_running_loop()
@@ -133,12 +137,13 @@ class _Scheduler:
             loop.call_soon(self._count_down, iterations - 1)
             return
         self._current = None
-        while self._queued and len(self._running) < _RUNNING_MAX:
+        while self._queued and self._has_room():
             self._running.append(self._queued.popleft())
         if not self._running:
             del _SCHEDULERS[loop]
             return
-        if not (turn := self._running.popleft()).cancelled():
+        turn, _ = self._running.popleft()
+        if not turn.cancelled():
             turn.set_result(None)
         loop.call_soon(self._count_down, _ITERATIONS_PER_SLICE)
 

@@ -12,6 +12,9 @@ SHARE_FETCH, SHARE_ACKNOWLEDGE = 78, 79
 _OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT = 8, 68, 76, 88
 _MEMBERSHIP = (JOIN_GROUP, SYNC_GROUP, _OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT)
 """The requests that keep a member in its group. A heartbeat waits behind a commit on the same connection."""
+_METADATA, _DESCRIBE_CONFIGS, _DESCRIBE_LOG_DIRS, _DESCRIBE_TOPIC_PARTITIONS = 3, 32, 35, 75
+_LARGE_READS = (_METADATA, _DESCRIBE_CONFIGS, _DESCRIBE_LOG_DIRS, _DESCRIBE_TOPIC_PARTITIONS)
+"""The requests that may describe all topics. If they outlived a client's timeout, its retries would queue behind them."""
 
 
 class TlsContext(Protocol):
@@ -120,7 +123,7 @@ class Limits:
     urgent: frozenset[int] = frozenset({PRODUCE, FETCH, SHARE_FETCH, SHARE_ACKNOWLEDGE, *_MEMBERSHIP})
     """The APIs whose large requests do not queue behind other long work; see `concurrency.time_slicer`."""
 
-    cancelled_when_lost: frozenset[int] = frozenset({FETCH, SHARE_FETCH, SASL_AUTHENTICATE})
+    cancelled_when_lost: frozenset[int] = frozenset({FETCH, SHARE_FETCH, SASL_AUTHENTICATE, *_LARGE_READS})
     """The APIs whose handlers are cancelled when the client disconnects."""
 
 

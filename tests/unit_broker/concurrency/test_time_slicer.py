@@ -73,3 +73,16 @@ def test_jobs_that_are_cancelled_or_wait_for_something_else_block_no_other():
         return await run_sliced(job("last", 3, []))
 
     assert run_virtual(scenario()) == "last"
+
+
+def test_a_steady_stream_of_finishing_jobs_does_not_block_the_queue():
+    async def encode_responses():
+        for _ in range(50):
+            await run_sliced(job("response", 3, []), Priority.FINISHING)
+
+    async def scenario():
+        clients = [asyncio.create_task(encode_responses()) for _ in range(8)]
+        await run_sliced(job("queued", 3, []))
+        return any(each.done() for each in clients)
+
+    assert not run_virtual(scenario())

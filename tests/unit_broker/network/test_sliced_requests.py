@@ -15,7 +15,7 @@ from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
 from automq_broker.wire.frames import encode_request
 from fakes.protocol.network_client import running_server
 
-METADATA, HEARTBEAT = 3, 12
+METADATA, HEARTBEAT, ALTER_CONFIGS = 3, 12, 44
 NAMES = [f"topic{n}" for n in range(2000)]
 LARGE = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in NAMES])
 
@@ -27,20 +27,21 @@ def deferred(response):
 
 
 class Handlers:
-    """Answers Metadata in steps that go on while `is_held`, and a heartbeat at once."""
+    """Answers a heartbeat at once, and other requests in steps that go on while `is_held`."""
 
     def __init__(self, wrap=lambda response: response):
         self.events, self.is_held, self._wrap = [], True, wrap
 
     def __call__(self, header, request, _view):
         self.events.append(header.client_id)
-        return self._steps(request) if header.api_key == METADATA else HeartbeatResponse()
+        return self._steps(request) if header.api_key != HEARTBEAT else HeartbeatResponse()
 
     def _steps(self, request):
         while self.is_held:
             yield SLICE_COST
         self.events.append("done")
-        return self._wrap(MetadataResponse(topics=[MetadataResponseTopic(name=each.name) for each in request.topics]))
+        topics = getattr(request, "topics", ())
+        return self._wrap(MetadataResponse(topics=[MetadataResponseTopic(name=each.name) for each in topics]))
 
 
 @pytest.mark.parametrize(
@@ -79,17 +80,32 @@ def test_an_error_in_a_late_slice_closes_the_connection_before_its_next_request(
     asyncio.run(scenario())
 
 
-def test_the_memory_of_a_client_that_left_is_released_when_the_steps_end():
+def test_the_memory_of_a_client_that_left_is_released_when_its_change_ends():
     async def scenario():
         handlers = Handlers()
         async with running_server(handlers) as running:
             client, budget = await running.client(), running.server._shared.budget
-            client.send(METADATA, 12, LARGE)
+            client.send(ALTER_CONFIGS, 1)
             await running.until(lambda: handlers.events)
             await client.close()
             await running.until(lambda: running.meters.closed)
             assert budget.used > 0
             handlers.is_held = False
             await running.until(lambda: budget.used == 0)
+            assert handlers.events[-1] == "done"
+
+    asyncio.run(scenario())
+
+
+def test_metadata_requests_of_clients_that_left_do_not_delay_their_retries():
+    async def scenario():
+        handlers = Handlers()
+        async with running_server(handlers) as running:
+            for attempt in range(1, 7):
+                client = await running.client()
+                client.send(METADATA, 12, LARGE)
+                await running.until(lambda count=attempt: len(handlers.events) == count)
+                await client.close()
+            await running.until(lambda: running.server._shared.budget.used == 0)
 
     asyncio.run(scenario())
