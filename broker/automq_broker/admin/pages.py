@@ -37,7 +37,7 @@ def build_routes(
         ("GET", "/healthz"): lambda _: _verdict(why_unhealthy()),
         ("GET", "/readyz"): lambda _: _verdict(why_not_ready(), warning() or readiness.OK),
         ("GET", "/metrics"): _metrics_page(metrics),
-        ("GET", "/status"): lambda request: run_sliced(_status_page(status(request)), Priority.FINISHING),
+        ("GET", "/status"): lambda request: run_sliced(_status_page(status(request)), Priority.HIGH),
         **(more or {}),
     }
     listing = "\n".join(f"{method} {path}" for method, path in sorted(routes, key=lambda route: route[1]))

@@ -12,6 +12,7 @@ from functools import partial
 from uuid import UUID
 
 from automq_broker.concurrency.bulk_tasks import run_each
+from automq_broker.concurrency.time_slicer import Priority
 from automq_broker.contract import admin
 from automq_broker.contract.admin.links import LINKED_PREFIX
 from automq_broker.handlers.context import BrokerConfigs
@@ -83,7 +84,7 @@ class TopicActions:
             partitions_left -= added
             change = partial(self._create, each) if isinstance(each, admin.NewTopic) else partial(self._change, each)
             work.append((each.topic_id, change))
-        found = await run_each(_outcome(topic_id, change) for topic_id, change in work)
+        found = await run_each((_outcome(topic_id, change) for topic_id, change in work), Priority.URGENT)
         return admin.TopicsChanged(refused=refused | {topic_id: why for topic_id, why in found if why})
 
     def _added(self, wanted: admin.NewTopic | admin.TopicChange) -> int:

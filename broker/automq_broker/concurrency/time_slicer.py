@@ -34,11 +34,11 @@ class Priority(Enum):
     URGENT = auto()
     """One loop iteration. This is for work that records or heartbeats wait for."""
 
-    FINISHING = auto()
-    """Until the running jobs have had their turn. This is for a job that frees memory when it ends."""
+    HIGH = auto()
+    """Until the running jobs have had their turn. This is for applications, and for a job that holds much memory."""
 
     NORMAL = auto()
-    """Like FINISHING, but the job first waits until it is one of the few running jobs."""
+    """Like HIGH, but the job first waits until it is one of the few running jobs."""
 
 
 class TimeSlicer:
@@ -122,14 +122,14 @@ class _Scheduler:
     async def wait(self, priority: Priority) -> None:
         """Wait until the current task may run a slice."""
         task, turn = asyncio.current_task(), asyncio.get_running_loop().create_future()
-        is_running = task is self._current or priority is Priority.FINISHING
+        is_running = task is self._current or priority is Priority.HIGH
         (self._running if is_running else self._queued).append((turn, priority))
         await turn
         self._current = task
 
     def _has_room(self) -> bool:
-        """Whether a queued job may start. FINISHING jobs skip the queue, so they alone must never block it."""
-        return len(self._running) < _RUNNING_MAX or all(each is Priority.FINISHING for _, each in self._running)
+        """Whether a queued job may start. HIGH jobs skip the queue, so they alone must never block it."""
+        return len(self._running) < _RUNNING_MAX or all(each is Priority.HIGH for _, each in self._running)
 
     def _count_down(self, iterations: int) -> None:
         loop = asyncio.get_running_loop()

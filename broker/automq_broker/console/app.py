@@ -79,7 +79,7 @@ class Console:
     async def _respond(self, name: str, request: Request) -> Response:
         try:
             with self._counted(_KINDS.get(name, "calls")):
-                body = await run_sliced(json_text(await self._answer(name, request)), Priority.FINISHING)
+                body = await run_sliced(json_text(await self._answer(name, request)), Priority.HIGH)
         except ValidationError as error:
             return problem(HTTPStatus.BAD_REQUEST, validation_message(error))
         except ClientFault as fault:

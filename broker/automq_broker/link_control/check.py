@@ -110,7 +110,7 @@ async def _read_configs(
     context: Context, source: Source, names: Sequence[str], survey: _Survey
 ) -> dict[str, tuple[str, ...]]:
     """Note which topics are compacted, and return the configs of each that would not be copied."""
-    dropped, slicer = {}, TimeSlicer(priority=Priority.FINISHING)
+    dropped, slicer = {}, TimeSlicer(priority=Priority.HIGH)
     for start in range(0, len(names), TOPICS_PER_STEP):
         for name, configs in (await source.topic_configs(names[start : start + TOPICS_PER_STEP])).items():
             if configs.error:

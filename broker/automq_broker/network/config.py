@@ -9,8 +9,9 @@ KIB, MIB = 1 << 10, 1 << 20
 
 PRODUCE, FETCH, JOIN_GROUP, SYNC_GROUP, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 0, 1, 11, 14, 17, 18, 36
 SHARE_FETCH, SHARE_ACKNOWLEDGE = 78, 79
-_OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT = 8, 68, 76, 88
-_MEMBERSHIP = (JOIN_GROUP, SYNC_GROUP, _OFFSET_COMMIT, _CONSUMER_HEARTBEAT, _SHARE_HEARTBEAT, _STREAMS_HEARTBEAT)
+_OFFSET_COMMIT, _ADD_PARTITIONS_TO_TXN, _TXN_OFFSET_COMMIT = 8, 24, 28
+_HEARTBEATS = (12, 68, 76, 88)
+_MEMBERSHIP = (JOIN_GROUP, SYNC_GROUP, _OFFSET_COMMIT, _TXN_OFFSET_COMMIT, *_HEARTBEATS)
 """The requests that keep a member in its group. A heartbeat waits behind a commit on the same connection."""
 _METADATA, _DESCRIBE_CONFIGS, _DESCRIBE_LOG_DIRS, _DESCRIBE_TOPIC_PARTITIONS = 3, 32, 35, 75
 _LARGE_READS = (_METADATA, _DESCRIBE_CONFIGS, _DESCRIBE_LOG_DIRS, _DESCRIBE_TOPIC_PARTITIONS)
@@ -120,8 +121,14 @@ class Limits:
     They are never logged as slow, and are abandoned first at shutdown.
     """
 
-    urgent: frozenset[int] = frozenset({PRODUCE, FETCH, SHARE_FETCH, SHARE_ACKNOWLEDGE, *_MEMBERSHIP})
-    """The APIs whose large requests do not queue behind other long work; see `concurrency.time_slicer`."""
+    urgent: frozenset[int] = frozenset(
+        {PRODUCE, _ADD_PARTITIONS_TO_TXN, FETCH, SHARE_FETCH, SHARE_ACKNOWLEDGE, *_MEMBERSHIP}
+    )
+    """The APIs whose large requests go before other long work; see `concurrency.time_slicer`.
+
+    A connection that has used one of them skips the queue of long jobs with its other requests too, because its records and
+    heartbeats wait behind those.
+    """
 
     cancelled_when_lost: frozenset[int] = frozenset({FETCH, SHARE_FETCH, SASL_AUTHENTICATE, *_LARGE_READS})
     """The APIs whose handlers are cancelled when the client disconnects."""

@@ -53,11 +53,11 @@ def test_small_urgent_and_finishing_jobs_overtake_the_queue():
     async def scenario():
         log = []
         jobs = [run_sliced(job("long", 20, log)) for _ in range(8)]
-        jobs += [run_sliced(job(each.name, 10, log), each) for each in (Priority.FINISHING, Priority.URGENT)]
+        jobs += [run_sliced(job(each.name, 10, log), each) for each in (Priority.HIGH, Priority.URGENT)]
         jobs.append(run_sliced(job("small", 0, log)))
         return [await each for each in asyncio.as_completed(map(asyncio.create_task, jobs))]
 
-    assert run_virtual(scenario()) == ["small", "URGENT", "FINISHING", *["long"] * 8]
+    assert run_virtual(scenario()) == ["small", "URGENT", "HIGH", *["long"] * 8]
 
 
 def test_jobs_that_are_cancelled_or_wait_for_something_else_block_no_other():
@@ -78,7 +78,7 @@ def test_jobs_that_are_cancelled_or_wait_for_something_else_block_no_other():
 def test_a_steady_stream_of_finishing_jobs_does_not_block_the_queue():
     async def encode_responses():
         for _ in range(50):
-            await run_sliced(job("response", 3, []), Priority.FINISHING)
+            await run_sliced(job("response", 3, []), Priority.HIGH)
 
     async def scenario():
         clients = [asyncio.create_task(encode_responses()) for _ in range(8)]

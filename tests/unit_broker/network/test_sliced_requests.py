@@ -109,3 +109,21 @@ def test_metadata_requests_of_clients_that_left_do_not_delay_their_retries():
             await running.until(lambda: running.server._shared.budget.used == 0)
 
     asyncio.run(scenario())
+
+
+def test_a_large_request_of_a_group_member_does_not_queue_behind_those_of_tools():
+    async def scenario():
+        tools, member = Handlers(), Handlers()
+        member.is_held = False
+        async with running_server(lambda h, *rest: (tools if h.client_id == "tool" else member)(h, *rest)) as running:
+            for _ in range(6):
+                (await running.client()).send(METADATA, 12, client_id="tool")
+            await running.until(lambda: len(tools.events) == 6)
+            client = await running.client()
+            client.send(HEARTBEAT, 4)
+            client.send(METADATA, 12, LARGE)
+            await client.answer(HEARTBEAT, 4)
+            assert len((await client.answer(METADATA, 12))[1].topics) == len(NAMES)
+            tools.is_held = False
+
+    asyncio.run(scenario())

@@ -81,7 +81,7 @@ class Client:
                 address = address or await self._reachable()
                 connection, until = await self._take(address)
                 try:
-                    response = await connection.ask(request, Priority.FINISHING)
+                    response = await connection.ask(request, Priority.HIGH)
                 except BaseException:
                     connection.close()
                     raise

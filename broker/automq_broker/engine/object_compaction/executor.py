@@ -305,7 +305,7 @@ class PlanExecutor:
     ) -> ObjectRow:
         slices = [await self._slice(one, pieces) for one in planned.slices]
         header = self._header(planned.kind, object_id)
-        encoded = await run_sliced(self._encode_in_steps(header, slices), Priority.FINISHING)
+        encoded = await run_sliced(self._encode_in_steps(header, slices), Priority.HIGH)
         while True:
             try:
                 return await self._put(header, encoded, _TRIES_MAX)
@@ -341,7 +341,7 @@ class PlanExecutor:
     async def _put(self, header: encoder.ObjectHeader, encoded: encoder.EncodedObject, tries_max: int) -> ObjectRow:
         key, is_hedged = keys.data_key(header.object_id), encoded.size < HEDGED_BYTES_MAX
         await self._store.put_new(key, encoded, is_hedged=is_hedged, tries_max=tries_max)
-        return await run_sliced(object_row(header, encoded), Priority.FINISHING)
+        return await run_sliced(object_row(header, encoded), Priority.HIGH)
 
     async def _slice(self, planned: PlannedSlice, pieces: InputData) -> encoder.StreamSlice:
         await self._reads.check_boundary_before(planned, self._broker_epoch)

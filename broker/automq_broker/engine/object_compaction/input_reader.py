@@ -155,7 +155,7 @@ class InputReader:
         """Read all input data of a group. This takes as much memory as the group's outputs are long."""
         streams = {one.stream_id for output in group.outputs for one in output.slices}
         needs_all_checkpoints = has_transactions(self._metadata.state) or bool(
-            await run_sliced(self._compacted.among(streams), Priority.FINISHING)
+            await run_sliced(self._compacted.among(streams), Priority.HIGH)
         )
         reads = await self._workers.run(self._planned, group.outputs, needs_all_checkpoints)
         lost: dict[ObjectId, str] = {}
@@ -191,7 +191,7 @@ class InputReader:
         return found
 
     async def _index_of(self, streams: Iterable[StreamId], row: ObjectRow) -> Index:
-        index, slicer = {}, TimeSlicer(priority=Priority.FINISHING)
+        index, slicer = {}, TimeSlicer(priority=Priority.HIGH)
         for each in streams:
             index[each] = await self._cold.entries(row, each)
             await slicer.spend(5)

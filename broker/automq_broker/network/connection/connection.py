@@ -235,6 +235,8 @@ class Connection(ResponseWriter):
         if type(request) is GeneratorType:
             return self._decode_and_dispatch(header, request)
         shared = self._shared
+        if not self._is_application:
+            self._is_application = header.api_key in shared.limits.urgent
         if header.api_key == PRODUCE:
             shared.intake.count_batches(batch_count(request))
             if request.acks == 0:

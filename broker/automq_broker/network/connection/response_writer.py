@@ -64,6 +64,7 @@ class ResponseWriter(RequestReader):
     __slots__ = (
         "_exclusive",
         "_in_flight_kinds",
+        "_is_application",
         "_is_backed_up",
         "_is_dirty",
         "_is_kept_long",
@@ -101,6 +102,8 @@ class ResponseWriter(RequestReader):
         self._in_flight_kinds = 0
         # The number of requests that are running in slices.
         self._sliced = 0
+        # Whether the client has used one of `Limits.urgent`.
+        self._is_application = False
         view.response_memory, view.quotas = shared.response_memory, shared.quotas
         # The version of the quotas under which the client was throttled.
         self._throttled_by = 0
@@ -122,7 +125,7 @@ class ResponseWriter(RequestReader):
     def _respond(self, slot: RequestSlot, response: Any) -> None:
         """Send a handler's result, or queue the request if the result is an awaitable or earlier responses are outstanding."""
         if type(response) is GeneratorType:
-            response = self._begin(slot, response, Priority.NORMAL)
+            response = self._begin(slot, response, Priority.HIGH if self._is_application else Priority.NORMAL)
         if isinstance(response, AWAITED):
             self._slots.append(slot)
             self._in_flight_kinds |= KINDS[slot.header.api_key]
@@ -214,7 +217,7 @@ class ResponseWriter(RequestReader):
             return response
         segments = _encoded(slot, response)
         if type(segments) is GeneratorType:
-            return self._begin(slot, self._encode_in_steps(slot, response, segments), Priority.FINISHING)
+            return self._begin(slot, self._encode_in_steps(slot, response, segments), Priority.HIGH)
         if self._shared.quotas.is_on and self._charge(slot, response, segments):
             return _encoded(slot, response)
         return segments
