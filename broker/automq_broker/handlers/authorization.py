@@ -43,6 +43,10 @@ class EverythingAllowed:
         """See Authorizer."""
         return True
 
+    def is_super_user(self, _principal: str) -> bool:
+        """See Authorizer."""
+        return True
+
     def acls(self) -> AclIndex:
         """See Authorizer."""
         return AclIndex()

@@ -65,6 +65,9 @@ class Authorizer(Protocol):
     def allows_any(self, principal: str, host: str, operation: Operation, kind: Kind) -> bool:
         """Whether the principal may perform the operation on at least one possible resource of this kind."""
 
+    def is_super_user(self, principal: str) -> bool:
+        """Whether the principal may do everything, so that a request for thousands of topics need not check each."""
+
     def acls(self) -> AclIndex:
         """Return the current ACLs. Raises ValueError if one of them is unreadable."""
 

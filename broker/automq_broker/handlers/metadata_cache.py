@@ -30,8 +30,13 @@ class MetadataCache:
         # The next leader is reported from the moment that a partition closes here, which is before its commit.
         engine.open_partitions.on_closed(lambda partition: self._drop(partition.topic_id))
 
+    def row(self, topic_id: UUID, form: Hashable) -> bytes | None:
+        """Return a topic's row in one form, if it is cached."""
+        forms = self._rows.get(topic_id)
+        return None if forms is None else forms.get(form)
+
     def forms_of(self, topic_id: UUID) -> dict[Hashable, bytes]:
-        """Return an existing topic's rows by their form, for the caller to read and add to.
+        """Return an existing topic's rows by their form, for the caller to add to.
 
         A change of the topic detaches the result. So take it before building a row, which may take several slices.
         """

@@ -274,6 +274,10 @@ class AclAuthorizer:
             self._decisions_by_kind[asked] = not self._unreadable and self._decide_any(*asked)
         return self._decisions_by_kind[asked]
 
+    def is_super_user(self, principal: str) -> bool:
+        """Whether the principal is exempt from all ACLs."""
+        return principal in self._super_users
+
     def acls(self) -> AclIndex:
         """Return the current ACLs. Raises ValueError if one of them is unreadable."""
         self.refresh()

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from automq_broker.wire import primitives
 from automq_broker.wire.primitives import MAX_ITEMS, MAX_TAGS, Buffer, Cursor, Reader, Sink, WireError, Writer
 from automq_broker.wire.schema import Array, EncodedRows, Field, Message, NewDefault, Versions
+from automq_broker.wire.topic_lists import ReadMany, topic_list_reader
 
 M = TypeVar("M", bound=Message)
 
@@ -53,6 +54,8 @@ class Codec(NamedTuple):
     """For a struct with only fixed-width fields: packs all items of an array without a Python call for each item."""
     layout: "StructLayout | ArrayLayout | None" = None
     """The parts that `stepwise` visits, if the type is or contains an array that takes a Python call for each item."""
+    read_many: ReadMany | None = None
+    """For a topic with partition indexes: reads several items of an array in one call."""
 
 
 class NestedField(NamedTuple):
@@ -152,7 +155,8 @@ def _compile(message_class: type[Message], version: int) -> Codec:
             nested = NestedField(field.name, codecs[field.name])
             layout.read_steps[len(absent) + place] = layout.write_steps[place] = nested
     pack_all = _packer(plain, is_flexible) if is_flat else None
-    return Codec(read, write, size_min, known_tags, write_tags, pack_all, layout)
+    read_many = None if absent else topic_list_reader(message_class, is_flexible, read)
+    return Codec(read, write, size_min, known_tags, write_tags, pack_all, layout, read_many)
 
 
 def _packer(fields: list[Field], is_flexible: bool) -> Callable[[Iterable[Message]], bytes]:

@@ -71,8 +71,8 @@ def _read_items(item: Codec, cursor: Cursor, count: int) -> Steps[list[Any]]:
     while len(values) < count:
         if item.layout is None:
             some = min(_ITEMS_PER_STEP, count - len(values))
-            values += map(item.read, (cursor,) * some)
-            yield some * _ITEM_COST
+            values += item.read_many(cursor, some) if item.read_many else map(item.read, (cursor,) * some)
+            yield some if item.read_many else some * _ITEM_COST
         else:
             values.append((yield from _read(item, cursor)))
     return values

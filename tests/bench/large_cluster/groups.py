@@ -36,13 +36,24 @@ async def classic_group(large: LargeCluster) -> None:
     names = b"".join(len(name).to_bytes(2) + name.encode() for name in topics)
     protocols = [{"name": "range", "metadata": struct.pack(">hi", 0, len(topics)) + names + bytes(4)}]
     timeouts = {"session_timeout_ms": 45_000, "rebalance_timeout_ms": _REBALANCE_MS}
-    join = request("JoinGroup", 3, group_id=group, protocol_type="consumer", protocols=protocols, **timeouts)
+    join = {"group_id": group, "protocol_type": "consumer", "protocols": protocols, **timeouts}
+    complete: set[int] = set()  # the generation that has all members
 
     async def member(connection: Connection) -> tuple[str, int]:
-        joined = await connection.ok(join)
-        own = {"group_id": group, "generation_id": joined.generation_id, "member_id": joined.member_id}
-        empty = [{"member_id": each.member_id, "assignment": bytes(10)} for each in joined.members]
-        return joined.member_id, (await connection.ask(request("SyncGroup", 3, assignments=empty, **own))).error_code
+        member_id = ""
+        while True:
+            joined = await connection.ok(request("JoinGroup", 3, member_id=member_id, **join))
+            member_id = joined.member_id
+            if len(joined.members) == len(connections):
+                complete.add(joined.generation_id)
+            own = {"group_id": group, "generation_id": joined.generation_id, "member_id": member_id}
+            empty = [{"member_id": each.member_id, "assignment": bytes(10)} for each in joined.members]
+            code = (await connection.ask(request("SyncGroup", 3, assignments=empty, **own))).error_code
+            if joined.generation_id in complete:
+                return member_id, code
+            while not code:
+                await asyncio.sleep(1)
+                code = (await connection.ask(request("Heartbeat", 3, **own))).error_code
 
     async with large.measuring(f"{len(connections)} classic members with {len(topics)} topics each") as notes:
         codes = dict(await asyncio.gather(*map(member, connections)))

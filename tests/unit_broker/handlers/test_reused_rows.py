@@ -24,7 +24,7 @@ from unit_broker.handlers.cluster.silent_broker_support import client_of, fence
 NAMES = ["a", "b", "c"]
 USERS = ["User:root", "User:one", "User:two"]
 CONFIGS = ["retention.ms", "retention.bytes", "max.message.bytes"]
-NO_CACHE = SimpleNamespace(broker_changes=0, forms_of=lambda _: {})
+NO_CACHE = SimpleNamespace(broker_changes=0, row=lambda *_: None, forms_of=lambda _: {})
 
 
 def authorizer_of(cluster):

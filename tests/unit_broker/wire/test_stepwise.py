@@ -6,6 +6,7 @@ import pytest
 from automq_broker.kernel.steps import finish
 from automq_broker.wire import codec, stepwise
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from automq_broker.wire.index import ALL_APIS, request_class, response_class
 from automq_broker.wire.primitives import WireError
 from automq_broker.wire.schema import EncodedRows
@@ -38,3 +39,28 @@ def test_a_long_array_takes_many_steps_at_any_depth(topics, partitions):
         assert max(costs) < sum(costs) / 10
     request.topics = EncodedRows(codec.encode(each, 7) for each in request.topics)
     assert finish(stepwise.encode(request, 7)) == codec.encode(request, 7) == data
+
+
+def outcome(decode, *arguments, **options):
+    try:
+        return decode(*arguments, **options)
+    except WireError:
+        return WireError
+
+
+@pytest.mark.parametrize("version", [4, 7])
+def test_topic_lists_of_all_lengths_with_and_without_damage(version):
+    chance, sizes = random.Random(version), [0, 1, 3, 3, 126, 127, 128, 300]
+    for _ in range(1000):
+        topics = [
+            OffsetFetchRequestTopic(
+                name="t" * chance.choice(sizes), partition_indexes=list(range(chance.choice(sizes)))
+            )
+            for _ in range(2)
+        ]
+        data = bytearray(codec.encode(OffsetFetchRequest(topics=topics), version))
+        if chance.random() < 0.7:
+            data[chance.randrange(min(len(data), 30))] = chance.choice([0, 1, 0x7F, 0x80, 0xFF])
+        arguments, items = (OffsetFetchRequest, version, memoryview(data)), chance.choice([7, 8, 10_000])
+        expected = outcome(codec.decode, *arguments, items=items)
+        assert outcome(finish, stepwise.decode(*arguments, items=items)) == expected

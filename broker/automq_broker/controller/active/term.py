@@ -229,6 +229,8 @@ class Term:
             for waiting, answer in left:
                 _settle(waiting, CommandOutcome(seq, answer))
                 await slicer.spend()
+            if len(batch) > WAKES_PER_ITERATION:
+                await asyncio.sleep(0)  # COST: the last senders' next commands would need a commit of their own
         finally:
             for waiting, answer in left:
                 _settle(waiting, CommandOutcome(seq, answer))

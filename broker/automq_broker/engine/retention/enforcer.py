@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from itertools import chain, filterfalse
 from typing import NamedTuple
 
-from automq_broker.concurrency.bulk_tasks import run_each
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
@@ -206,8 +205,8 @@ class Retention:
         return self._age_reads[is_small] <= _AGE_READS_MAX
 
     async def _move(self, due: Sequence[_Due]) -> int:
-        """Advance these start offsets, in a few commits, and return how many advanced."""
-        return sum(await run_each(map(self._move_one, due)))
+        """Advance these start offsets, in one commit unless other commands intervene, and return how many advanced."""
+        return sum(await asyncio.gather(*(self._move_one(each) for each in due)))
 
     async def _move_one(self, due: _Due) -> bool:
         partition = due.partition

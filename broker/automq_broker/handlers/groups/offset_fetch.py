@@ -155,6 +155,7 @@ def _named_topics(
 ) -> Steps[list[bytes]]:
     """Return the rows in request order, with those of unauthorized topics and unknown topic ids last."""
     is_by_id, unstable = context.api_version >= TOPIC_IDS_FROM, _unstable_by_topic(answer)
+    is_super_user = context.services.authorizer.is_super_user(context.principal)
     rows, error_rows = [], []
     empty: dict[tuple[int, ...], bytes] = {}
     for number, topic in enumerate(topics):
@@ -162,7 +163,7 @@ def _named_topics(
         head = encoder.topic(name, topic.topic_id if is_by_id else NO_TOPIC_ID)
         if is_by_id and not name:
             error_rows.append(head + (yield from encoder.without_offsets(indexes, ErrorCode.UNKNOWN_TOPIC_ID)))
-        elif not context.allows(Operation.DESCRIBE, topic_named(name)):
+        elif not (is_super_user or context.allows(Operation.DESCRIBE, topic_named(name))):
             code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             error_rows.append(head + (yield from encoder.without_offsets(indexes, code)))
         elif name in answer.offsets or name in unstable:
@@ -170,11 +171,11 @@ def _named_topics(
             offsets = answer.offsets.get(name, {})
             rows.append(head + (yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))))
         else:
-            if indexes not in empty:
-                empty[indexes] = yield from encoder.without_offsets(indexes, ErrorCode.NONE)
-            rows.append(head + empty[indexes])
+            if (partitions := empty.get(indexes)) is None:
+                partitions = empty[indexes] = yield from encoder.without_offsets(indexes, ErrorCode.NONE)
+            rows.append(head + partitions)
         if not (number + 1) % _TOPICS_PER_STEP:
-            yield _TOPICS_PER_STEP * _TOPIC_COST
+            yield _TOPICS_PER_STEP * (1 if is_super_user else _TOPIC_COST)
     return error_rows if answer.error else rows + error_rows
 
 

@@ -105,9 +105,11 @@ def _is_all(request: MetadataRequest, context: RequestContext) -> bool:
 
 def _visible(context: RequestContext) -> Steps[list[_Found]]:
     metadata = context.services.metadata
+    is_super_user = context.services.authorizer.is_super_user(context.principal)
     found: list[_Found] = []
     for name in sorted(metadata.state.topic_ids):
-        if context.would_allow(Operation.DESCRIBE, topic_named(name)) and (known := metadata.state.topic(name)):
+        is_visible = is_super_user or context.would_allow(Operation.DESCRIBE, topic_named(name))
+        if is_visible and (known := metadata.state.topic(name)):
             found.append(known)
         yield _LOOKUP_COST
     return found
@@ -190,13 +192,13 @@ def _rows(topics: list[_Found], request: MetadataRequest, context: RequestContex
         if request.include_topic_authorized_operations:
             operations = authorized_operations(topic_named(found.name), context)
             yield _OPERATIONS_COST
-        # A topic that was deleted since its lookup is reported without leaders, so clients ask again.
-        current = services.metadata.state.topic_by_id(found.topic_id)
-        forms = {} if current is None else services.metadata_cache.forms_of(found.topic_id)
         form = (version, operations, listener)
-        if form not in forms:
-            forms[form] = yield from _encoded(current or found, operations, context)
-        rows.append(forms[form])
+        if (row := services.metadata_cache.row(found.topic_id, form)) is None:
+            # A topic that was deleted since its lookup is reported without leaders, so clients ask again.
+            current = services.metadata.state.topic_by_id(found.topic_id)
+            forms = {} if current is None else services.metadata_cache.forms_of(found.topic_id)
+            row = forms[form] = yield from _encoded(current or found, operations, context)
+        rows.append(row)
     return rows
 
 

@@ -85,6 +85,9 @@ class Guard:
         """See Authorizer."""
         return self._allows(operation, resource.name)
 
+    def is_super_user(self, _principal: str) -> bool:
+        return False
+
     def allows_any(self, *_: Any) -> bool:
         """See Authorizer."""
         return True

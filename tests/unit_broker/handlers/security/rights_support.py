@@ -145,6 +145,9 @@ class Strict:
         """See Authorizer."""
         return self.allows_any("", "", operation, resource.kind)
 
+    def is_super_user(self, _principal: str) -> bool:
+        return False
+
     def allows_any(self, _principal: str, _host: str, operation: Operation, kind: Kind) -> bool:
         """See Authorizer."""
         if (operation, kind) in self.refused:
