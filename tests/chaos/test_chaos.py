@@ -13,7 +13,7 @@ _SEEDS = {False: 2, True: 3}
 
 @pytest.mark.thorough
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("has_s3", [False, True], ids=["directory", "s3"])
+@pytest.mark.parametrize("has_s3", [pytest.param(False, marks=pytest.mark.nightly), True], ids=["directory", "s3"])
 def test_clients_see_one_log_and_the_cluster_recovers_after_each_fault(tmp_path: Path, has_s3: bool) -> None:
     explores = bool(os.environ.get("TEST_EXPLORE"))
     seed = secrets.randbelow(1 << 32) if explores else _SEEDS[has_s3]

@@ -1,6 +1,6 @@
 """kill -9 under load, again and again: every acked record is read back exactly once.
 
-KILL_LOOP_KILLS sets how often (default 50). The same loop runs against real Kafka with BROKER_UNDER_TEST=kafka
+KILL_LOOP_KILLS sets how often in the nightly case (default 50). The same loop runs against real Kafka with BROKER_UNDER_TEST=kafka
 (a start of Kafka after a crash takes 12 s, so give it few).
 """
 
@@ -34,7 +34,8 @@ def _server(directory: Path) -> BrokerProcess | KafkaPeer:
 
 @pytest.mark.thorough
 @pytest.mark.timeout(600)
-def test_every_acked_record_survives_kill_9_under_load_exactly_once(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kills", [15, pytest.param(_KILLS, marks=pytest.mark.nightly)])
+def test_every_acked_record_survives_kill_9_under_load_exactly_once(tmp_path: Path, kills: int) -> None:
     chance = random.Random(_SEED)
     server = _server(tmp_path / "server")
     server.start()
@@ -43,7 +44,7 @@ def test_every_acked_record_survives_kill_9_under_load_exactly_once(tmp_path: Pa
     load.start()
     recoveries_s: list[float] = []
     try:
-        for _ in range(_KILLS):
+        for _ in range(kills):
             load.wait_acked_beyond(len(load.acked) + 100, timeout_s=30)
             time.sleep(chance.uniform(0.05, 1.5))
             server.kill()
@@ -59,6 +60,6 @@ def test_every_acked_record_survives_kill_9_under_load_exactly_once(tmp_path: Pa
         server.stop()
     recoveries_s.sort()
     print(
-        f"{_KILLS} kills, {len(load.acked)} of {load.sent} records acked and read back; exec to first new ack: "
+        f"{kills} kills, {len(load.acked)} of {load.sent} records acked and read back; exec to first new ack: "
         f"median {recoveries_s[len(recoveries_s) // 2]:.2f} s, worst {recoveries_s[-1]:.2f} s"
     )

@@ -47,16 +47,17 @@ def automq(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.thorough
 @pytest.mark.timeout(300)
-def test_every_acked_record_survives_kill_9_under_load_exactly_once(store, tmp_path, capsys):
+@pytest.mark.parametrize("kills", [4, pytest.param(KILLS, marks=pytest.mark.nightly)])
+def test_every_acked_record_survives_kill_9_under_load_exactly_once(store, tmp_path, capsys, kills):
     chance = random.Random(20)
-    broker = BrokerProcess(tmp_path, bucket=store.uri(prefix="loop"), settings={**SETTINGS, **DISKLESS})
+    broker = BrokerProcess(tmp_path, bucket=store.uri(prefix=f"loop{kills}"), settings={**SETTINGS, **DISKLESS})
     broker.start()
     create_topic(broker.bootstrap, "killed", partitions=4)
     load = Load(bootstrap=broker.bootstrap, topic="killed", partitions=4, records_per_second=RECORDS_PER_SECOND)
     load.start()
     recoveries_s: list[float] = []
     try:
-        for _ in range(KILLS):
+        for _ in range(kills):
             load.wait_acked_beyond(len(load.acked) + 100, timeout_s=30)
             time.sleep(chance.uniform(0.05, 3))
             broker.kill()
@@ -74,7 +75,7 @@ def test_every_acked_record_survives_kill_9_under_load_exactly_once(store, tmp_p
     recoveries_s.sort()
     with capsys.disabled():
         print(
-            f"\n{KILLS} kills, {len(load.acked)} of {load.sent} records acked and read back; exec to first new ack: "
+            f"\n{kills} kills, {len(load.acked)} of {load.sent} records acked and read back; exec to first new ack: "
             f"median {recoveries_s[len(recoveries_s) // 2]:.2f} s, worst {recoveries_s[-1]:.2f} s"
         )
 
@@ -97,6 +98,7 @@ def brokers(store, tmp_path):
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_takeover_of_a_wal_in_the_bucket_needs_no_volume(store, brokers, tmp_path, capsys):
     create_topic(brokers[0].bootstrap, "load", partitions=PARTITIONS)
     dead, survivor = brokers[1], brokers[0]

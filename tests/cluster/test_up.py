@@ -76,7 +76,9 @@ def read_all(bootstrap: str, count: int) -> list[bytes]:
     return found
 
 
-@pytest.mark.parametrize("cluster", [(), ("s3.wal.path=s3",)], ids=["file", "s3"], indirect=True)
+@pytest.mark.parametrize(
+    "cluster", [pytest.param((), marks=pytest.mark.nightly), ("s3.wal.path=s3",)], ids=["file", "s3"], indirect=True
+)
 def test_killed_broker_is_taken_over_without_losing_or_duplicating_records(
     cluster: UpProcess,
 ) -> None:

@@ -143,6 +143,7 @@ def test_rescue_from_objects_alone_brings_every_topic_and_record_back(left: Path
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_rescue_brings_back_what_only_the_wal_of_a_killed_broker_holds(left: Path) -> None:
     broker = started(left)
     produce(broker, "orders", ["late 0", "late 1"], partition=0)

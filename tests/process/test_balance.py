@@ -83,6 +83,7 @@ def numbers(bootstrap: str, topic: str, partition: int, count: int) -> list[int]
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_a_fourth_broker_gets_its_share_of_the_load_of_three_and_nothing_is_lost(tmp_path: Path) -> None:
     *brokers, fourth = cluster_processes(tmp_path, 4, settings=SETTINGS)
     for broker in brokers:

@@ -42,6 +42,7 @@ def test_invariants_hold_when_brokers_evict_producers(seed: int, brokers: int, w
 @pytest.mark.slow
 @pytest.mark.thorough
 @pytest.mark.timeout(300)
+@pytest.mark.nightly
 def test_long_load_from_a_zero_latency_bucket_is_not_a_busy_loop() -> None:
     (outcome,) = run_many([1798511358], 1.0, jobs=1)
     assert outcome.violation is None, "\n".join(failure_of(outcome))

@@ -295,6 +295,7 @@ def test_brokers_are_configured_one_by_one_and_all_at_once(tool: Tool) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.nightly
 def test_the_cluster_and_its_logs_are_the_same_seen_from_any_broker(
     tool: Tool, brokers: list[BrokerProcess], fresh: Fresh
 ) -> None:

@@ -217,13 +217,13 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
 
 @pytest.mark.sampled(0, ci=3)
 @pytest.mark.parametrize("how", ["missing", "damaged"])
-@pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.thorough), 2], ids=["its own", "shared"])
+@pytest.mark.parametrize("count", [1, 2], ids=["its own", "shared"])
 @pytest.mark.parametrize(
     "lost",
     [
         pytest.param((1,), id="a tombstone"),
-        pytest.param((1, 3), id="two objects", marks=pytest.mark.thorough),
-        pytest.param((5,), id="the last", marks=pytest.mark.thorough),
+        pytest.param((1, 3), id="two objects"),
+        pytest.param((5,), id="the last"),
     ],
 )
 def test_compaction_resumes_once_records_below_the_logged_offset_are_deleted(

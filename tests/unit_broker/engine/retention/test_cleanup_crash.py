@@ -202,8 +202,8 @@ def test_crash_points_cover_all_side_effects() -> None:
     assert 80 < effects_of_a_whole_life() <= EFFECTS
 
 
-@pytest.mark.sampled(2)
-@pytest.mark.parametrize("applied", [pytest.param(False, marks=pytest.mark.thorough), True], ids=["before", "after"])
+@pytest.mark.sampled(2, ci=30)
+@pytest.mark.parametrize("applied", [False, True], ids=["before", "after"])
 @pytest.mark.parametrize("dies_at", range(1, EFFECTS + 1))
 def test_needed_data_is_kept_and_everything_else_is_deleted(dies_at: int, applied: bool) -> None:
     async def scenario() -> None:
