@@ -1,6 +1,7 @@
 """Two hundred single-broker seeds keep all invariants. `make test` runs the first few."""
 
 import pytest
+from automq_broker.concurrency import time_slicer
 
 from sim.command import run_many
 from sim.report import failure_of
@@ -45,4 +46,15 @@ def test_invariants_hold_when_brokers_evict_producers(seed: int, brokers: int, w
 @pytest.mark.nightly
 def test_long_load_from_a_zero_latency_bucket_is_not_a_busy_loop() -> None:
     (outcome,) = run_many([1798511358], 1.0, jobs=1)
+    assert outcome.violation is None, "\n".join(failure_of(outcome))
+
+
+@pytest.mark.slow
+@pytest.mark.sampled(0, ci=2)
+@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize(("brokers", "workload"), [(1, "plain"), (3, "plain"), (3, "transactions"), (3, "groups")])
+def test_invariants_hold_when_every_step_ends_a_slice(seed, brokers, workload, monkeypatch):
+    """Simulated clusters are so small that most work would otherwise fit into its first slice."""
+    monkeypatch.setattr(time_slicer, "SLICE_COST", 1)
+    (outcome,) = run_many([seed], MINUTES, jobs=1, brokers=brokers, workload=workload)
     assert outcome.violation is None, "\n".join(failure_of(outcome))

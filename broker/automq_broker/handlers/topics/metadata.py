@@ -10,7 +10,7 @@ error, whether it exists or not.
 Automatic topic creation needs both the request's flag and the broker's setting, and never happens for "all topics". The
 error is LEADER_NOT_AVAILABLE while the topic is being created or its partitions are opening.
 
-Topic rows come from `handlers.metadata_cache`. Every request is authorized anew, and a row with authorized operations is
+Topic rows come from `handlers.metadata_cache`. Every request is authorized again, and a row with authorized operations is
 reused only for a client that has the same ones.
 """
 
