@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import math
 import mmap
 import time
 from typing import Final
@@ -15,6 +16,37 @@ _INTERVAL_PER_PAUSE: Final = 2000
 
 In between, only the young generations are collected.
 """
+_LONG_PAUSE_S: Final = 0.025
+_FROZEN_S: Final = 3600.0
+
+
+class CycleCollector:
+    """Frees reference cycles without examining a large cluster's metadata, partitions and groups every time.
+
+    The objects that survive a long collection are frozen, so later collections skip them. Reference counting still frees
+    them, but a cycle among them waits for the collection of all objects, an hour later.
+    """
+
+    def __init__(self) -> None:
+        self._collect_at = 0.0
+        self._unfreeze_at = math.inf
+
+    def collect(self, now: float) -> None:
+        """Collect as much as is due at this monotonic time."""
+        if now < self._collect_at:
+            gc.collect(1)
+            return
+        if now >= self._unfreeze_at:
+            self._unfreeze_at = math.inf
+            gc.unfreeze()
+        began_s = time.thread_time()
+        gc.collect()
+        pause_s = time.thread_time() - began_s
+        if pause_s > _LONG_PAUSE_S:
+            gc.freeze()
+            self._unfreeze_at = min(self._unfreeze_at, now + _FROZEN_S)
+        else:
+            self._collect_at = now + _INTERVAL_PER_PAUSE * pause_s
 
 
 async def trim_memory_periodically(slabs: SlabPool, interval_s: float = _INTERVAL_S) -> None:
@@ -24,15 +56,10 @@ async def trim_memory_periodically(slabs: SlabPool, interval_s: float = _INTERVA
     objects, but its frames may hold a whole upload. A broker would reach its memory limit long before a collection is
     due.
     """
-    collect_at = 0.0
+    cycles = CycleCollector()
     while True:
         await asyncio.sleep(interval_s)
-        if time.monotonic() >= collect_at:
-            began_s = time.thread_time()
-            gc.collect()
-            collect_at = time.monotonic() + _INTERVAL_PER_PAUSE * (time.thread_time() - began_s)
-        else:
-            gc.collect(1)
+        cycles.collect(time.monotonic())
         await asyncio.to_thread(_release, slabs.remove_idle(), is_enough=False)
 
 

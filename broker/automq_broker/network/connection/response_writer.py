@@ -12,7 +12,7 @@ from typing import Any
 
 from automq_broker.concurrency.time_slicer import Priority, run_slice, run_sliced
 from automq_broker.kernel.steps import Steps
-from automq_broker.network.config import API_VERSIONS, PRODUCE, SASL_AUTHENTICATE
+from automq_broker.network.config import API_VERSIONS, JOIN_GROUP, PRODUCE, SASL_AUTHENTICATE, SYNC_GROUP
 from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.connection.inflight_request import AWAITED, RequestSlot, resolved
 from automq_broker.network.connection.request_ordering import KINDS, SLICED, WAITS_FOR
@@ -36,6 +36,12 @@ kafka-python drops a response that it reads together with the end of the stream.
 
 BARE_TOKEN = RequestHeader(SASL_AUTHENTICATE, 0, 0, None)
 """The placeholder header for a raw SASL token, which has none."""
+
+_WAIT_FOR_OTHER_CLIENTS = (JOIN_GROUP, SYNC_GROUP)
+"""The APIs of which one request per connection gives up its request memory while it waits.
+
+A large group would otherwise fill that memory, and neither its other members nor any heartbeat could be read.
+"""
 
 _JOINED_BYTES_MAX = 16 * 1024
 """Responses up to this total size are joined into one buffer, which costs less than writing the pieces."""
@@ -134,6 +140,8 @@ class ResponseWriter(RequestReader):
                 self._exclusive = slot
             if len(self._slots) >= limits.in_flight_requests or (self._shared.quotas.is_on and self._is_over_quota()):
                 self._stop_reading(PauseReason.IN_FLIGHT)
+            if slot.header.api_key in _WAIT_FOR_OTHER_CLIENTS and len(self._slots) == 1:
+                slot.release()
             slot.follow(response)
         elif self._slots:
             self._slots.append(slot)

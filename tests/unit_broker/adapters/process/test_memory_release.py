@@ -85,3 +85,20 @@ def test_idle_memory_is_released_to_make_room_for_a_read(monkeypatch, wanted, le
     asyncio.run(scenario())
     assert (len(mappings), slabs.pooled_bytes, bool(trims)) == (left, left * 4096, is_heap_trimmed)
     assert [bytes(each) for each in held] == [bytes(4096)] * 2
+
+
+class Cycle:
+    def __init__(self):
+        self.itself = self
+
+
+def test_survivors_of_a_long_collection_are_skipped_for_an_hour(monkeypatch):
+    monkeypatch.setattr(memory_trim, "_LONG_PAUSE_S", -1.0)
+    cycles, survivor = memory_trim.CycleCollector(), Cycle()
+    cycles.collect(0.0)
+    old, new = weakref.ref(survivor), weakref.ref(Cycle())
+    del survivor
+    cycles.collect(3590.0)
+    assert (old() is None, new() is None) == (False, True)
+    cycles.collect(3600.0)
+    assert old() is None
