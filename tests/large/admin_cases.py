@@ -62,8 +62,8 @@ def most_topics_in_one_request(large):
     ids = [uuid4() for _ in range(admin.TOPICS_MAX)]
     created = [{"name": f"applied{n}", "topic_id": each, "partitions": 3} for n, each in enumerate(ids)]
     changed = [{"topic_id": each, "set": {"retention.ms": "1000000"}} for each in ids]
-    # A commit is applied in one step, and the controller bounds its size.
-    with large.measuring(lines_max=3 * LINES_MAX):
+    # A commit is applied in one step, and all topics of the request may share one.
+    with large.measuring(lines_max=LINES_MAX + 400 * len(ids)):
         for request in ({"create": created}, {"change": changed}, {"delete": ids}):
             assert large.call(admin.APPLY_TOPICS, **request).refused == {}
 

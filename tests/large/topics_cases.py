@@ -75,7 +75,8 @@ def engine_of(large):
 
 @covers("Produce", "Fetch")
 def producer_and_consumer_of_all_topics(large):
-    with large.measuring():
+    # The batches that the WAL confirms together are acknowledged in one step. With a slow disk that can be all of them.
+    with large.measuring(lines_max=80 * 3 * len(TOPICS)):
         written = produce(large.tool, TOPICS, b"first")
     for version in 10, 12:  # the general path and the fast path
         read = {}
