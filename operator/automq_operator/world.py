@@ -425,42 +425,42 @@ class World:
     """The shortest static retention of any broker; 0 if it is unknown."""
     partitions: int = 0
     partitions_moving: int = 0
-    stale: tuple[StaleObject, ...] = ()
+    stale_objects: tuple[StaleObject, ...] = ()
     """The objects to apply or delete, in order."""
-    places: tuple[Slot, ...] = ()
+    existing_slots: tuple[Slot, ...] = ()
     """The replicas that exist, desired or not. A replica is removed last, from the highest node id of its zone down."""
-    lingering: tuple[int, ...] = ()
+    orphaned_brokers: tuple[int, ...] = ()
     """The brokers whose replica is gone but whose pod the platform does not stop by itself."""
-    first_to_go: int | None = None
+    next_to_remove: int | None = None
     """The broker that the next scale-in would remove; None if the platform does not say."""
-    unplaced: tuple[tuple[int, str], ...] = ()
+    unschedulable: tuple[tuple[int, str], ...] = ()
     """The brokers whose pod is unschedulable or cannot be created, with the platform's message, reason first."""
     stateful_sets: tuple[StatefulSet, ...] | None = None
     """The brokers' StatefulSets; None on a platform that starts and stops brokers itself."""
     pods: tuple[Pod, ...] = ()
-    coming: frozenset[int] = frozenset()
+    starting_brokers: frozenset[int] = frozenset()
     """The brokers that are created and unready, for no longer than a new node, a volume and an image pull take."""
-    unaddressed: frozenset[int] = frozenset()
+    brokers_without_address: frozenset[int] = frozenset()
     """The brokers that get no pod until all addresses are known, while one address is late and may never come."""
-    waits: str = ""
+    waiting_for: str = ""
     """A description of what the platform waits for before brokers can start or be reached."""
     listener_problem: str = ""
     """Why a listener for clients outside is not set up as the resource asks, as "Reason: message"."""
     table_worker_problem: str | None = None
     """Why the table worker does not run, as "Reason: message"; "" if it runs; None if the cluster has none."""
-    held: str = ""
+    pause_reason: str = ""
     """Why nothing may be changed: the cluster is paused, or its bucket belongs to another resource."""
-    is_ending: bool = False
+    is_deleting: bool = False
     """Whether the cluster is being deleted."""
     rolls_downwards: bool = False
     """Whether rolling restarts go through a zone from the highest node id down."""
-    refused: str = ""
+    autoscaler_range_problem: str = ""
     """Why an external autoscaler's range of broker counts is not allowed, or ""."""
-    unseen: tuple[str, ...] = ()
+    unreadable_kinds: tuple[str, ...] = ()
     """The kinds of objects that the operator has no permission to read."""
     rotation_wait: str = ""
     """What holds up a rotation of the brokers' secrets, as "Reason: message"."""
-    mismatch: str = ""
+    cluster_mismatch: str = ""
     """The evidence that the bucket does not hold the expected cluster, as "Reason: message"."""
     memory: Memory = field(default_factory=Memory)
 

@@ -27,7 +27,7 @@ def test_a_stuck_adopter_is_named_and_not_the_pod_that_waits_behind_it(fault, re
         key=key, uid="a", granted_epoch=2, beside=2, host="n2", state=AdopterState.PENDING, since=0, **fault
     )
     unplaced = ((0, "Unschedulable: the volume is in use"), (1, "Unschedulable: no room"))
-    world, planned = World(slots=(), adopters=(adopter,), unplaced=unplaced), Plan(memory=Memory())
+    world, planned = World(slots=(), adopters=(adopter,), unschedulable=unplaced), Plan(memory=Memory())
     reported, message = why_not(world, planned, [0], 0)
     assert reported == reason
     assert "its adopter" in message

@@ -40,7 +40,7 @@ async def _delete(action: DeletePod, context: StepContext) -> None:
 
 async def _patch(name: str, path: str, value: object, context: StepContext) -> None:
     """Set one field of a StatefulSet, provided that it has not changed since the snapshot."""
-    metadata = next(each["metadata"] for each in context.look.stateful_sets if each["metadata"]["name"] == name)
+    metadata = next(each["metadata"] for each in context.snapshot.stateful_sets if each["metadata"]["name"] == name)
     tests = [
         {"op": "test", "path": f"/metadata/{each}", "value": metadata[each]} for each in ("uid", "resourceVersion")
     ]

@@ -40,7 +40,7 @@ async def renew_authority(context: StepContext) -> None:
     """Take the next step in the CA's lifecycle: create it, add a successor, switch to that, or drop an expired CA."""
     name = names.authority_secret(context.cluster.name)
     secret = await _present(name, context)
-    asked = context.look.annotation(names.ROTATE_CA)
+    asked = context.snapshot.annotation(names.ROTATE_CA)
     if secret is None:
         # The manifest may still request a switch for an earlier cluster. A first CA is as new as a successor.
         first = _new(context) | ({names.ROTATION_KEY: asked.encode()} if asked == "switch" else {})
@@ -94,7 +94,7 @@ def _takes_authority_along(context: StepContext) -> bool:
 
     It is kept after --cascade=orphan, which leaves StatefulSets ownerless.
     """
-    is_cascading = all(each["metadata"].get("ownerReferences") for each in context.look.stateful_sets)
+    is_cascading = all(each["metadata"].get("ownerReferences") for each in context.snapshot.stateful_sets)
     return context.cluster.spec.deletion_policy == "Delete" and is_cascading
 
 

@@ -37,7 +37,7 @@ class StepContext:
     """The API clients, observed Kubernetes objects and desired state with which one reconcile carries out its actions."""
 
     api: KubeApi
-    look: Snapshot
+    snapshot: Snapshot
     cluster: Cluster
     world: World
     wanted: list[Manifest]
@@ -50,4 +50,4 @@ class StepContext:
 
     def pod(self, uid: str) -> Object | None:
         """Return the observed pod with this uid."""
-        return next((each for each in self.look.pods if each["metadata"]["uid"] == uid), None)
+        return next((each for each in self.snapshot.pods if each["metadata"]["uid"] == uid), None)

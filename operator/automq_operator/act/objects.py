@@ -48,11 +48,11 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
         case "PersistentVolumeClaim":
             await _grow_or_label(step, context)
         case "Pod":
-            await _update_pod_finalizer(_seen(context.look.pods, step), context)
+            await _update_pod_finalizer(_seen(context.snapshot.pods, step), context)
         case "PersistentVolume":
-            await _keep_volume(_seen(context.look.volumes or [], step), context)
-        case "StatefulSet" if context.world.is_ending:
-            same = {"op": "test", "path": "/metadata/uid", "value": sets_to_stop(context.look)[step.name]}
+            await _keep_volume(_seen(context.snapshot.volumes or [], step), context)
+        case "StatefulSet" if context.world.is_deleting:
+            same = {"op": "test", "path": "/metadata/uid", "value": sets_to_stop(context.snapshot)[step.name]}
             stop = {"op": "add", "path": "/spec/replicas", "value": 0}
             await context.api.patch(kube.STATEFUL_SET, context.cluster.namespace, step.name, [same, stop])
         case _:
@@ -61,17 +61,17 @@ async def apply(step: ApplyObject, context: StepContext) -> None:
             )
             if wanted is None:
                 raise StepFailedError("it is not wanted any more")
-            if step.kind == "Service" and step.name in context.look.taken:
-                rival = f"AutoMQCluster {context.look.taken[step.name]}"
+            if step.kind == "Service" and step.name in context.snapshot.taken:
+                rival = f"AutoMQCluster {context.snapshot.taken[step.name]}"
                 raise StepFailedError(f"it belongs to {rival}: rename a listener or one of the clusters")
             context.admitted[step.kind, step.name] = outcome(wanted, await _store(wanted, context))
 
 
 async def _grow_or_label(step: ApplyObject, context: StepContext) -> None:
     """Protect, expand or label a PVC. A PVC that the snapshot lacks is read directly, because the watch may lag."""
-    cluster, zone = context.cluster, unseen_claims(context.look, context.cluster).get(step.name)
+    cluster, zone = context.cluster, unseen_claims(context.snapshot, context.cluster).get(step.name)
     if zone is None:
-        claim = _seen(context.look.claims, step)
+        claim = _seen(context.snapshot.claims, step)
         change: Object = {"op": "replace", "path": "/spec/resources/requests/storage", "value": cluster.spec.wal.size}
         if is_unprotected(claim):
             # ORDER: first and alone, since a StorageClass may refuse the expansion for ever.
@@ -147,7 +147,7 @@ async def _store(wanted: Object, context: StepContext) -> Object:
         raise
     except InvalidError as error:
         await _scale_up_anyway(wanted, context)
-        if kind is not kube.SERVICE or not (changes := _renumbering(wanted, context.look.objects)):
+        if kind is not kube.SERVICE or not (changes := _renumbering(wanted, context.snapshot.objects)):
             raise InvalidError(f"{error}{_what_to_undo(wanted, context)}") from error
     await context.api.patch(kind, context.cluster.namespace, wanted["metadata"]["name"], changes)
     return await context.api.apply(kind, marked(wanted))
@@ -156,10 +156,10 @@ async def _store(wanted: Object, context: StepContext) -> Object:
 async def _scale_up_anyway(wanted: Object, context: StepContext) -> None:
     """Scale up a StatefulSet whose new pod template is rejected. New pods get the old template, as during a rollout."""
     name = wanted["metadata"]["name"]
-    live = next((each for each in context.look.stateful_sets if each["metadata"]["name"] == name), None)
+    live = next((each for each in context.snapshot.stateful_sets if each["metadata"]["name"] == name), None)
     if wanted["kind"] != "StatefulSet" or live is None or live["spec"].get("replicas", 0) >= wanted["spec"]["replicas"]:
         return
-    if is_left_behind(live, context.look.resource):
+    if is_left_behind(live, context.snapshot.resource):
         return
     change = {"op": "add", "path": "/spec/replicas", "value": wanted["spec"]["replicas"]}
     with suppress(kube.KubeError):  # report the first error; the next reconcile retries both writes
@@ -168,7 +168,7 @@ async def _scale_up_anyway(wanted: Object, context: StepContext) -> None:
 
 def _what_to_undo(wanted: Object, context: StepContext) -> str:
     """Return a hint for a rejected apply: fields that others added stay, and may conflict with the operator's fields."""
-    live = (*context.look.objects, *context.look.stateful_sets)
+    live = (*context.snapshot.objects, *context.snapshot.stateful_sets)
     if not any(
         (each["kind"], each["metadata"]["name"]) == (wanted["kind"], wanted["metadata"]["name"]) for each in live
     ):
@@ -196,32 +196,32 @@ async def _secret(name: str, context: StepContext) -> None:
         await certificates.renew_authority(context)
     elif name == names.certificate_secret(cluster):
         await certificates.renew_certificate(context)
-    elif context.look.secret is None:
+    elif context.snapshot.secret is None:
         await _make_secret(context)
-    elif unusable_keys(context.look.secret):
-        await _repair_secret(context.look.secret, context)
+    elif unusable_keys(context.snapshot.secret):
+        await _repair_secret(context.snapshot.secret, context)
     else:
-        await _rotate_secret(context.look.secret, context)
+        await _rotate_secret(context.snapshot.secret, context)
 
 
 async def _repair_secret(secret: Object, context: StepContext) -> None:
     """Restore unusable keys with the values that running brokers have, if this operator saw them; else generate new ones."""
     data = {key: value(secret, key) for key in secret.get("data") or {}}
     for key in unusable_keys(secret):
-        data[key] = value(context.look.lost_secret or {}, key) or secrets.token_urlsafe(_SECRET_BYTES).encode()
+        data[key] = value(context.snapshot.lost_secret or {}, key) or secrets.token_urlsafe(_SECRET_BYTES).encode()
     await certificates.write_secret(secret, data, context)
 
 
 async def _rotate_secret(secret: Object, context: StepContext) -> None:
     """Take the next step of the rotation that observe.secrets.rotation describes."""
     data = {key: value(secret, key) for key in secret["data"]}
-    if has_previous(context.look):
+    if has_previous(context.snapshot):
         del data[names.PREVIOUS_SECRET_KEY]
         data.pop(names.PREVIOUS_TOKEN_KEY, None)
     else:
         data[names.PREVIOUS_SECRET_KEY] = data[names.SECRET_KEY]
         data[names.SECRET_KEY] = secrets.token_urlsafe(_SECRET_BYTES).encode()
-        asked = requests(context.look)
+        asked = requests(context.snapshot)
         if names.TOKEN_ROTATION_KEY in asked:
             data[names.PREVIOUS_TOKEN_KEY] = data[names.TOKEN_KEY]
             data[names.TOKEN_KEY] = secrets.token_urlsafe(_SECRET_BYTES).encode()
@@ -232,9 +232,9 @@ async def _rotate_secret(secret: Object, context: StepContext) -> None:
 async def _make_secret(context: StepContext) -> None:
     """Create the internal Secret, with its old values if it was deleted. Never overwrite it: running brokers use it."""
     made = internal_secret(context.cluster, secrets.token_urlsafe(_SECRET_BYTES), secrets.token_urlsafe(_SECRET_BYTES))
-    if context.look.lost_secret is not None:
+    if context.snapshot.lost_secret is not None:
         del made["stringData"]
-        made["data"] = context.look.lost_secret["data"]
+        made["data"] = context.snapshot.lost_secret["data"]
     try:
         await context.api.create(kube.SECRET, made)
     except ConflictError:
@@ -262,8 +262,8 @@ async def delete_volume(step: DeleteVolume, context: StepContext) -> None:
 
     SAFETY: the uid identifies the PVC that was observed to be clean. Another PVC of the same name stays.
     """
-    claim = next((each for each in context.look.claims if each["metadata"]["uid"] == step.uid), None)
-    for volume in context.look.volumes or ():
+    claim = next((each for each in context.snapshot.claims if each["metadata"]["uid"] == step.uid), None)
+    for volume in context.snapshot.volumes or ():
         before = volume["metadata"].get("annotations", {}).get(names.RECLAIM)
         if _is_bound_to(volume, claim, step.uid) and before not in (None, "Retain"):
             policy = {"op": "add", "path": "/spec/persistentVolumeReclaimPolicy", "value": before}
@@ -296,8 +296,8 @@ async def _update_pod_finalizer(pod: Object, context: StepContext) -> None:
 
 async def _initialize_resource(context: StepContext) -> None:
     """Record the zones' node id ranges in the status, then add the finalizer that lets a deletion proceed in order."""
-    resource, metadata = context.look.resource, context.look.resource["metadata"]
-    zones = [{"name": each, "base": base} for each, base in bases_of(context.look, context.cluster.spec).items()]
+    resource, metadata = context.snapshot.resource, context.snapshot.resource["metadata"]
+    zones = [{"name": each, "base": base} for each, base in bases_of(context.snapshot, context.cluster.spec).items()]
     change = {"op": "add", "path": "/status", "value": (resource.get("status") or {}) | {"zones": zones}}
     namespace, name = metadata["namespace"], metadata["name"]
     resource = await context.api.patch(kube.CLUSTER, namespace, name, [*_same(resource), change], "status")
@@ -312,10 +312,10 @@ async def remove_finalizers(context: StepContext) -> None:
 
     ORDER: node taints and pod finalizers are removed first, because no later reconcile would handle them.
     """
-    if names.FINALIZER in context.look.resource["metadata"].get("finalizers", []):
+    if names.FINALIZER in context.snapshot.resource["metadata"].get("finalizers", []):
         await pods.untaint_all(context)
         await certificates.apply_ca_deletion_policy(context)
-    await free_pods(context.api, context.cluster.namespace, context.look.left)
+    await free_pods(context.api, context.cluster.namespace, context.snapshot.left)
     resource = await context.api.get(kube.CLUSTER, context.cluster.namespace, context.cluster.name)
     metadata = resource["metadata"]
     left = [each for each in metadata.get("finalizers", []) if each != names.FINALIZER]
@@ -334,7 +334,7 @@ async def free_pods(api: KubeApi, namespace: str, found: list[Object]) -> None:
 
 def _served(kind: str, context: StepContext) -> kube.Kind:
     """Returns the kind of this name in the version that the API server serves."""
-    route = context.look.route_kind
+    route = context.snapshot.route_kind
     return route if route is not None and route.kind == kind else KINDS[kind]
 
 

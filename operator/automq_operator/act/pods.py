@@ -51,7 +51,7 @@ async def _create_adopter(step: CreateAdopter, context: StepContext, *, is_modes
     zone = context.cluster.zone_of(node_id)
     manifest = adopter(context.cluster, step, beside=preferred, hosts=hosts, is_modest=is_modest)
     # Check only the operator's volumes: no API server has validated the user's volumes in the manifest yet.
-    if missing := missing_settings(context.look, context.cluster, [{"volumes": volumes(context.cluster)}]):
+    if missing := missing_settings(context.snapshot, context.cluster, [{"volumes": volumes(context.cluster)}]):
         # The adopter could not start, and would keep the volume from the broker, whose old revision still can.
         raise StepFailedError(f"its ConfigMap {missing[0]} is missing")
     if zone and context.cluster.has_volumes:
@@ -113,14 +113,14 @@ async def verify_still_dead(step: GrantRescue, context: StepContext) -> None:
             raise StepFailedError("its next pod has started")
         return
     nodes = await _nodes(instance.host, context)
-    now = explained(now, context.look.claims, context.look.complaints)
-    again = seen_pods.instance(now, step.key.node_id, nodes, context.look.proofs)
+    now = explained(now, context.snapshot.claims, context.snapshot.complaints)
+    again = seen_pods.instance(now, step.key.node_id, nodes, context.snapshot.proofs)
     if again is None or again.proof is not step.proof:
         raise StepFailedError("it has come back")
 
 
 async def _nodes(host: str, context: StepContext) -> dict[str, Object] | None:
-    if context.look.nodes is None:
+    if context.snapshot.nodes is None:
         return None
     try:
         return {host: await context.api.get(kube.NODE, "", host)} if host else {}
@@ -135,7 +135,9 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
     SAFETY: force is used only with proof that the node is dead, and never on a Ready node.
     """
     pod = context.pod(step.holder)
-    attachment = next((each for each in context.look.attachments or () if each["metadata"]["uid"] == step.holder), None)
+    attachment = next(
+        (each for each in context.snapshot.attachments or () if each["metadata"]["uid"] == step.holder), None
+    )
     if pod is not None and step.proof in PROOFS_ABOUT_HOSTS:
         await take_from_dead_host(kube.POD, pod, step.proof, context)
     elif pod is not None:
@@ -207,7 +209,7 @@ async def untaint_all(context: StepContext) -> None:
                 with suppress(NotFoundError):
                     await _untaint(node, context)
             except (ForbiddenError, InvalidError, UnavailableError) as error:
-                if isinstance(error, UnavailableError) and not context.look.is_end_overdue:
+                if isinstance(error, UnavailableError) and not context.snapshot.is_end_overdue:
                     raise
                 _LOG.warning("node %s keeps the taint %s: %s", node["metadata"]["name"], names.OUT_OF_SERVICE, error)
 

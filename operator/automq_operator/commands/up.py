@@ -347,7 +347,7 @@ async def _run(layout: Layout) -> int:
         say("stopping the table worker, which commits the rows that it has read")
     # ORDER: the worker needs the brokers to publish its last offsets.
     await writing.stop(forced)
-    shutdown = ClusterShutdown(layout, fleet, await platform.look_last(), forced)
+    shutdown = ClusterShutdown(layout, fleet, await platform.final_brokers(), forced)
     _, unflushed = await asyncio.gather(relaying.stop(), shutdown.run(api))
     _warn_of_unflushed(unflushed, layout.data)
     return 1 if unflushed else 0

@@ -43,10 +43,12 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
 
 
 def _plan(world: World, now: float, policy: Policy) -> Plan:
-    if world.held:
-        return Plan(deferrals=(Deferral(subject="cluster", gate="held", reason=world.held),), memory=world.memory)
+    if world.pause_reason:
+        return Plan(
+            deferrals=(Deferral(subject="cluster", gate="held", reason=world.pause_reason),), memory=world.memory
+        )
     objects, hosts = plan_objects(world), plan_hosts(world)
-    if world.is_ending:
+    if world.is_deleting:
         end = plan_end(world, is_deleting_volumes=policy.ends_with_volumes)
         return merge((objects, hosts, end), end.memory)
     failover = plan_failover(world, now, policy.failover, policy.paused)
@@ -107,7 +109,7 @@ def _why_busy(world: World, failover: Plan, overdue: set[int]) -> str | None:
     A broker that only waits for a node or an address blocks nothing, because a scale-in may make room for it. Nor does
     an overdue broker: the others carry its load and may need a scale-out.
     """
-    waits = {node_id for node_id, _ in world.unplaced} | world.unaddressed | overdue
+    waits = {node_id for node_id, _ in world.unschedulable} | world.brokers_without_address | overdue
     under_way = [
         each
         for each in failover.memory.recoveries

@@ -18,13 +18,13 @@ def is_held(pod: Object) -> bool:
     return names.POD_FINALIZER in pod["metadata"].get("finalizers", ())
 
 
-def held_pods(look: Snapshot, cluster: Cluster) -> tuple[StaleObject, ...]:
+def held_pods(snapshot: Snapshot, cluster: Cluster) -> tuple[StaleObject, ...]:
     """Return the pods whose finalizer can be removed, or else those that need it before any broker is stopped."""
-    brokers = [each for each in look.pods if node_id_of(each) is not None]
+    brokers = [each for each in snapshot.pods if node_id_of(each) is not None]
     ended = [each for each in brokers if is_held(each) and _is_over(each)]
     if ended:
         return tuple(_stale(each, "its exit status is recorded") for each in ended)
-    if not look.may_hold_pods or look.is_end_overdue:
+    if not snapshot.may_hold_pods or snapshot.is_end_overdue:
         return ()
     if not cluster.has_volumes or cluster.spec.deletion_policy != "Delete":
         return ()
@@ -32,31 +32,33 @@ def held_pods(look: Snapshot, cluster: Cluster) -> tuple[StaleObject, ...]:
     return tuple(_stale(each, "its exit status must be observed") for each in alive if not is_held(each))
 
 
-def abandoned_pods(look: Snapshot) -> tuple[StaleObject, ...]:
+def abandoned_pods(snapshot: Snapshot) -> tuple[StaleObject, ...]:
     """Return the finished pods that an earlier, force-deleted cluster of this name left.
 
     They block this cluster's pod names.
     """
-    found = (each for each in look.pods if is_held(each) and _is_over(each))
+    found = (each for each in snapshot.pods if is_held(each) and _is_over(each))
     return tuple(_stale(each, "it was held for a cluster that is gone") for each in found)
 
 
-def running_sets(look: Snapshot) -> tuple[StaleObject, ...]:
+def running_sets(snapshot: Snapshot) -> tuple[StaleObject, ...]:
     """Return the StatefulSets to scale to zero.
 
     Nothing else is applied during deletion, as admission may reject the template.
     """
-    return tuple(StaleObject(kind="StatefulSet", name=each, why="its brokers must stop") for each in sets_to_stop(look))
+    return tuple(
+        StaleObject(kind="StatefulSet", name=each, why="its brokers must stop") for each in sets_to_stop(snapshot)
+    )
 
 
-def sets_to_stop(look: Snapshot) -> dict[str, str]:
+def sets_to_stop(snapshot: Snapshot) -> dict[str, str]:
     """Return the uids of the StatefulSets that still have replicas, by name.
 
     One that lost a label is found through its pods.
     """
-    seen = {each["metadata"]["name"]: each for each in look.stateful_sets}
+    seen = {each["metadata"]["name"]: each for each in snapshot.stateful_sets}
     staying = (
-        each for each in look.pods if node_id_of(each) is not None and "deletionTimestamp" not in each["metadata"]
+        each for each in snapshot.pods if node_id_of(each) is not None and "deletionTimestamp" not in each["metadata"]
     )
     owners = (owner for each in staying for owner in each["metadata"].get("ownerReferences") or ())
     unseen = {
@@ -65,9 +67,9 @@ def sets_to_stop(look: Snapshot) -> dict[str, str]:
     return unseen | {name: each["metadata"]["uid"] for name, each in seen.items() if each["spec"].get("replicas")}
 
 
-def orphaned_pods(look: Snapshot) -> tuple[StaleObject, ...]:
+def orphaned_pods(snapshot: Snapshot) -> tuple[StaleObject, ...]:
     """Return the broker pods whose StatefulSet was deleted with --cascade=orphan. Nothing else would stop them."""
-    brokers = (each["metadata"] for each in look.pods if node_id_of(each) is not None)
+    brokers = (each["metadata"] for each in snapshot.pods if node_id_of(each) is not None)
     found = (each for each in brokers if not each.get("ownerReferences") and "deletionTimestamp" not in each)
     return tuple(
         StaleObject(kind="Pod", name=each["name"], why="it has no StatefulSet", uid=each["uid"]) for each in found
@@ -85,10 +87,10 @@ def _stale(pod: Object, why: str) -> StaleObject:
     return StaleObject(kind="Pod", name=pod["metadata"]["name"], why=why)
 
 
-def disks(look: Snapshot, clean: tuple[str, ...]) -> tuple[Disk, ...]:
+def disks(snapshot: Snapshot, clean: tuple[str, ...]) -> tuple[Disk, ...]:
     """Return the PVs of the PVCs that are known to be clean, even if those PVCs are gone."""
     found = []
-    for each in look.volumes or ():
+    for each in snapshot.volumes or ():
         claim = each["spec"].get("claimRef") or {}
         before = each["metadata"].get("annotations", {}).get(names.RECLAIM)
         if claim.get("uid") in clean and before not in (None, "Retain"):

@@ -78,18 +78,18 @@ def _without(value: Any, place: tuple[int | str, ...]) -> Object | None:
     return rest if inner is None else rest | {str(place[0]): inner}
 
 
-def bases_of(look: Snapshot, spec: AutoMQClusterSpec) -> dict[str, int]:
+def bases_of(snapshot: Snapshot, spec: AutoMQClusterSpec) -> dict[str, int]:
     """Return the first node id of each zone: from the status, with the next free ranges for new zones.
 
     A restored backup or a recreated resource has no status. The ranges then follow from the PVCs and StatefulSets.
     """
-    known = {each["name"]: each["base"] for each in look.resource.get("status", {}).get("zones") or ()}
+    known = {each["name"]: each["base"] for each in snapshot.resource.get("status", {}).get("zones") or ()}
     if not known:
-        numbers = ((zone_of(each), each["metadata"]["name"].rpartition("-")[2]) for each in look.claims)
+        numbers = ((zone_of(each), each["metadata"]["name"].rpartition("-")[2]) for each in snapshot.claims)
         known = {zone: names.first_node_id(int(number)) for zone, number in numbers if number.isdigit()}
-        known |= {zone_of(each): each["spec"]["ordinals"]["start"] for each in look.stateful_sets}
+        known |= {zone_of(each): each["spec"]["ordinals"]["start"] for each in snapshot.stateful_sets}
     found = zones.bases(spec.zones, known)
-    for node_id, rack in look.unflushed.items():
+    for node_id, rack in snapshot.unflushed.items():
         # With the WAL in a bucket, only the metadata may still know a range. Such a WAL can be recovered in any zone.
         if (base := names.first_node_id(node_id)) not in found.values():
             found.setdefault("" if rack in found else rack, base)
@@ -104,23 +104,23 @@ def wanted_count(spec: AutoMQClusterSpec, memory: Memory) -> int:
     return min(max(count, scaling.min_replicas), scaling.max_replicas)
 
 
-def with_desired(look: Snapshot, memory: Memory) -> Memory:
+def with_desired(snapshot: Snapshot, memory: Memory) -> Memory:
     """Return the memory with the autoscaler's broker count. If that was lost with the status, count the existing brokers.
 
     Raises UnreadableError.
     """
-    spec = spec_of(look.resource)
+    spec = spec_of(snapshot.resource)
     if spec.autoscaling.mode != "Watermark" or memory.scaling.desired is not None:
         return memory
     # A paused resource persists no memory, but its status has the count. A status without one is from mode External.
-    reported = look.resource.get("status", {}).get("scaling")
-    desired = _count_found(look, spec) if reported is None else reported.get("desired")
+    reported = snapshot.resource.get("status", {}).get("scaling")
+    desired = _count_found(snapshot, spec) if reported is None else reported.get("desired")
     return replace(memory, scaling=replace(memory.scaling, desired=desired))
 
 
-def _count_found(look: Snapshot, spec: AutoMQClusterSpec) -> int | None:
+def _count_found(snapshot: Snapshot, spec: AutoMQClusterSpec) -> int | None:
     """Count the existing brokers; None if there are none, or only those of the first zones of a cluster being created."""
-    places = _places(look, bases_of(look, spec))
+    places = _places(snapshot, bases_of(snapshot, spec))
     at_first = zones.spread(wanted_count(spec, Memory()), spec.zones)
     return None if places.items() <= at_first.items() else sum(places.values()) or None
 
@@ -130,21 +130,21 @@ def is_ending(resource: Object) -> bool:
     return "deletionTimestamp" in resource["metadata"]
 
 
-def cluster_of(look: Snapshot, installation: Installation, memory: Memory) -> Cluster:
+def cluster_of(snapshot: Snapshot, installation: Installation, memory: Memory) -> Cluster:
     """Return the desired state of the cluster. Raises UnreadableError.
 
     SAFETY: this never removes existing brokers. A zone shrinks only by the step that stops a drained broker.
     """
-    resource = look.resource
+    resource = snapshot.resource
     spec, metadata = spec_of(resource), resource["metadata"]
-    first = bases_of(look, spec)
+    first = bases_of(snapshot, spec)
     wanted = zones.wanted_node_ids(wanted_count(spec, memory), spec.zones, first)
-    alive = _places(look, first)
+    alive = _places(snapshot, first)
     found, former = [], []
     for zone, base in first.items():
         count = sum(each == zone for each in wanted.values())
         needed = max(
-            [alive.get(zone, 0), *(each - base + 1 for each in look.unflushed if names.first_node_id(each) == base)]
+            [alive.get(zone, 0), *(each - base + 1 for each in snapshot.unflushed if names.first_node_id(each) == base)]
         )
         if zone in (spec.zones or [""]) or needed:
             replicas = 0 if is_ending(resource) else max(count, needed)
@@ -160,43 +160,43 @@ def cluster_of(look: Snapshot, installation: Installation, memory: Memory) -> Cl
         former=tuple(former),
         installation=replace(installation, version=_default_version(resource, installation)),
         restart=metadata.get("annotations", {}).get(names.RESTART, ""),
-        addresses=_addresses(look.objects, spec, metadata["name"]),
-        is_ipv6=installation.is_ipv6 or _has_ipv6_pods(look),
-        route_api_version=look.route_kind.api_version if look.route_kind else "",
-        authorities=trusted_by_clients(look.authority) or _published(look, metadata["name"]),
+        addresses=_addresses(snapshot.objects, spec, metadata["name"]),
+        is_ipv6=installation.is_ipv6 or _has_ipv6_pods(snapshot),
+        route_api_version=snapshot.route_kind.api_version if snapshot.route_kind else "",
+        authorities=trusted_by_clients(snapshot.authority) or _published(snapshot, metadata["name"]),
         needed_millicores=millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0,
-        has_relay_pods=any(relay.is_in(each["spec"]) for each in look.pods),
-        served_ports=frozenset(common_ports(look.pods)),
+        has_relay_pods=any(relay.is_in(each["spec"]) for each in snapshot.pods),
+        served_ports=frozenset(common_ports(snapshot.pods)),
     )
-    cluster = _as_it_runs(replace(cluster, is_relay_withheld=is_relay_withheld(look, cluster)), look)
-    return replace(cluster, cluster_id=configured_id(look, cluster))
+    cluster = _as_it_runs(replace(cluster, is_relay_withheld=is_relay_withheld(snapshot, cluster)), snapshot)
+    return replace(cluster, cluster_id=configured_id(snapshot, cluster))
 
 
-def _has_ipv6_pods(look: Snapshot) -> bool:
+def _has_ipv6_pods(snapshot: Snapshot) -> bool:
     """Whether a pod's primary address is or was IPv6, which on dual-stack nodes can differ from the Services' family.
 
     The configuration in use remembers the answer while pods have no address.
     """
-    addresses = (each.get("status", {}).get("podIP", "") for each in look.pods)
-    return any(":" in each for each in addresses) or any(map(config.has_ipv6_admin, _configurations(look)))
+    addresses = (each.get("status", {}).get("podIP", "") for each in snapshot.pods)
+    return any(":" in each for each in addresses) or any(map(config.has_ipv6_admin, _configurations(snapshot)))
 
 
-def _places(look: Snapshot, bases: Mapping[str, int]) -> dict[str, int]:
+def _places(snapshot: Snapshot, bases: Mapping[str, int]) -> dict[str, int]:
     """Return the current replica count of each zone.
 
     Pods are counted for a zone without a StatefulSet, as after `kubectl delete --cascade=orphan`. The next StatefulSet
     adopts them and would stop those beyond its replicas; without a next one, nothing could stop them.
     """
     found: dict[str, int] = {}
-    for pod in look.pods:
+    for pod in snapshot.pods:
         zone, node_id = zone_of(pod), node_id_of(pod)
         is_staying = "deletionTimestamp" not in pod["metadata"]
         if is_staying and node_id is not None and names.first_node_id(node_id) == bases.get(zone):
             found[zone] = max(found.get(zone, 0), node_id - bases[zone] + 1)
-    return found | {zone_of(each): int(each["spec"].get("replicas", 0)) for each in look.stateful_sets}
+    return found | {zone_of(each): int(each["spec"].get("replicas", 0)) for each in snapshot.stateful_sets}
 
 
-def _as_it_runs(cluster: Cluster, look: Snapshot) -> Cluster:
+def _as_it_runs(cluster: Cluster, snapshot: Snapshot) -> Cluster:
     """Return the variant of the cluster that keeps the running revision, because an operator upgrade must restart no
     broker.
 
@@ -204,13 +204,13 @@ def _as_it_runs(cluster: Cluster, look: Snapshot) -> Cluster:
     with another cause. A changed ServiceAccount is such a cause. Older pod templates do not record it, so the
     StatefulSets do.
     """
-    unnoted = _configured(cluster, look)
+    unnoted = _configured(cluster, snapshot)
     current = replace(unnoted, account=account_digest(cluster))
     zones = {each.name for each in cluster.zones}
-    in_use = [each for each in look.stateful_sets if zone_of(each) in zones]
+    in_use = [each for each in snapshot.stateful_sets if zone_of(each) in zones]
     if any(_annotations(each).get(names.ACCOUNT, current.account) != current.account for each in in_use):
         return current
-    budgeted = _configured(replace(cluster, counts_cleaner=False, has_fixed_grace=True), look)
+    budgeted = _configured(replace(cluster, counts_cleaner=False, has_fixed_grace=True), snapshot)
     earlier = [budgeted] if config.common(budgeted) != config.common(current) else []
     earlier += [replace(unnoted, has_fixed_grace=True)] if grace_s(current) != GRACE_S else []
     earlier += [unnoted] if current.account else []
@@ -220,9 +220,11 @@ def _as_it_runs(cluster: Cluster, look: Snapshot) -> Cluster:
     return next((each for each in earlier if revisions == {revision(each)}), current)
 
 
-def _published(look: Snapshot, cluster: str) -> str:
+def _published(snapshot: Snapshot, cluster: str) -> str:
     """Return the published CAs. They stay while the CA's Secret is unreadable, as brokers keep using its certificates."""
-    maps = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
+    maps = {
+        each["metadata"]["name"]: each.get("data") or {} for each in snapshot.objects if each["kind"] == "ConfigMap"
+    }
     return str(maps.get(names.authorities(cluster), {}).get(names.CA_KEY, ""))
 
 
@@ -231,9 +233,9 @@ def _annotations(obj: Object) -> Mapping[str, str]:
     return found
 
 
-def _configured(cluster: Cluster, look: Snapshot) -> Cluster:
-    cluster = replace(cluster, configuration=config.kept(cluster, _configurations(look)))
-    mounted = [config.mounted(each["spec"]["template"]["spec"]) for each in look.stateful_sets]
+def _configured(cluster: Cluster, snapshot: Snapshot) -> Cluster:
+    cluster = replace(cluster, configuration=config.kept(cluster, _configurations(snapshot)))
+    mounted = [config.mounted(each["spec"]["template"]["spec"]) for each in snapshot.stateful_sets]
     return replace(cluster, config_parts=config.parts_of(cluster, mounted))
 
 
@@ -249,35 +251,35 @@ def _default_version(resource: Object, installation: Installation) -> str:
     return kept or installation.version
 
 
-def _configurations(look: Snapshot) -> Iterator[str]:
+def _configurations(snapshot: Snapshot) -> Iterator[str]:
     """Yield the shared configs that the StatefulSets' pods mount, if their ConfigMaps exist."""
-    texts = {each["metadata"]["name"]: each.get("data", {}).get(names.COMMON_KEY) for each in look.objects}
-    for each in look.stateful_sets:
+    texts = {each["metadata"]["name"]: each.get("data", {}).get(names.COMMON_KEY) for each in snapshot.objects}
+    for each in snapshot.stateful_sets:
         for name in config.mounted(each["spec"]["template"]["spec"]):
             text = texts.get(name)
             if text is not None:
                 yield text
 
 
-def existing_of(look: Snapshot, cluster: Cluster) -> dict[str, RetainedFields]:
+def existing_of(snapshot: Snapshot, cluster: Cluster) -> dict[str, RetainedFields]:
     """Return what an apply must carry over, by zone: the PVC template's size and the state of a rollout."""
     wanted = revision(cluster)
     found = {}
-    for each in look.stateful_sets:
+    for each in snapshot.stateful_sets:
         claims = each["spec"].get("volumeClaimTemplates") or ()
         size = claims[0]["spec"]["resources"]["requests"]["storage"] if claims else None
         found[zone_of(each)] = RetainedFields(
-            strategy=_strategy(look, each, wanted), claim_size=size, former_placement=former_placement(each, wanted)
+            strategy=_strategy(snapshot, each, wanted), claim_size=size, former_placement=former_placement(each, wanted)
         )
     return found
 
 
-def _strategy(look: Snapshot, obj: Object, wanted: str) -> Manifest:
+def _strategy(snapshot: Snapshot, obj: Object, wanted: str) -> Manifest:
     """Return the update strategy to apply: the present one while the restart policy needs it, else the default."""
-    if is_left_behind(obj, look.resource):
+    if is_left_behind(obj, snapshot.resource):
         return brokers.rolling(0)
-    stateful_set = stateful_set_of(look, obj)
-    if not keeps_strategy(stateful_set, broker_pods(look, zone_of(obj)), wanted):
+    stateful_set = stateful_set_of(snapshot, obj)
+    if not keeps_strategy(stateful_set, broker_pods(snapshot, zone_of(obj)), wanted):
         return brokers.rolling()
     return brokers.ON_DELETE if stateful_set.is_on_delete else brokers.rolling(stateful_set.partition or 0)
 

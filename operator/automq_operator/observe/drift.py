@@ -25,105 +25,105 @@ from automq_operator.quantity import size_bytes
 from automq_operator.world import StaleObject
 
 
-def wanted_objects(look: Snapshot, cluster: Cluster) -> list[Manifest]:
+def wanted_objects(snapshot: Snapshot, cluster: Cluster) -> list[Manifest]:
     """Return all desired objects; none during deletion. StatefulSets are left out until every broker's address is known."""
-    if is_ending(look.resource):
+    if is_ending(snapshot.resource):
         return []
-    found = with_former_ports(manifests(cluster, existing_of(look, cluster)), look, cluster)
+    found = with_former_ports(manifests(cluster, existing_of(snapshot, cluster)), snapshot, cluster)
     # SAFETY: a route to a Service that belongs to another cluster would expose that cluster.
-    found = [each for each in found if each["kind"] != "TLSRoute" or each["metadata"]["name"] not in look.taken]
-    found = without_premature(with_existing_classes(found, look), look, cluster)
-    found = guarded(found, look, cluster) + older_configurations(look, cluster, _used(look))
+    found = [each for each in found if each["kind"] != "TLSRoute" or each["metadata"]["name"] not in snapshot.taken]
+    found = without_premature(with_existing_classes(found, snapshot), snapshot, cluster)
+    found = guarded(found, snapshot, cluster) + older_configurations(snapshot, cluster, _used(snapshot))
     if unknown_addresses(cluster):
-        return [_with_last_files(each, look) for each in found if each["kind"] != "StatefulSet"]
+        return [_with_last_files(each, snapshot) for each in found if each["kind"] != "StatefulSet"]
     return found
 
 
-def _with_last_files(manifest: Manifest, look: Snapshot) -> Manifest:
+def _with_last_files(manifest: Manifest, snapshot: Snapshot) -> Manifest:
     """Keep the existing config file of a broker whose address is pending.
 
     Without one, neither it nor its adopter could start.
     """
     key = manifest["kind"], manifest["metadata"]["name"]
-    live: Object = next((each for each in look.objects if (each["kind"], each["metadata"]["name"]) == key), {})
+    live: Object = next((each for each in snapshot.objects if (each["kind"], each["metadata"]["name"]) == key), {})
     return manifest | {"data": live["data"] | manifest["data"]} if live.get("data") else manifest
 
 
-def _used(look: Snapshot) -> set[str]:
+def _used(snapshot: Snapshot) -> set[str]:
     """Return the ConfigMaps that a pod mounts, or may mount when it is recreated."""
-    return {name for spec in pod_specs(look) for name in config.mounted(spec)}
+    return {name for spec in pod_specs(snapshot) for name in config.mounted(spec)}
 
 
-def pod_specs(look: Snapshot) -> list[Manifest]:
+def pod_specs(snapshot: Snapshot) -> list[Manifest]:
     """Return the specs that pods have or may be recreated with: the StatefulSet's template, or their old spec before their
     turn.
     """
-    absent = missing(look.stateful_sets, look.pods)
-    specs = [each["spec"] for each in look.pods]
-    specs += [each["spec"] for each in look.departed if each["metadata"]["name"] in absent]
-    return specs + [each["spec"]["template"]["spec"] for each in look.stateful_sets]
+    absent = missing(snapshot.stateful_sets, snapshot.pods)
+    specs = [each["spec"] for each in snapshot.pods]
+    specs += [each["spec"] for each in snapshot.departed if each["metadata"]["name"] in absent]
+    return specs + [each["spec"]["template"]["spec"] for each in snapshot.stateful_sets]
 
 
-def missing_settings(look: Snapshot, cluster: Cluster, specs: list[Manifest]) -> list[str]:
+def missing_settings(snapshot: Snapshot, cluster: Cluster, specs: list[Manifest]) -> list[str]:
     """Return the ConfigMaps of the desired configuration that these pod specs mount but that are missing, as under a full
     quota.
     """
     first = names.config_map(cluster.name, config.digest(config.common(cluster)))
     mounted = {name for spec in specs for name in config.mounted(spec) if name.startswith(first)}
-    return sorted(mounted - {each["metadata"]["name"] for each in look.objects if each["kind"] == "ConfigMap"})
+    return sorted(mounted - {each["metadata"]["name"] for each in snapshot.objects if each["kind"] == "ConfigMap"})
 
 
-def stale_objects(look: Snapshot, cluster: Cluster, wanted: list[Manifest], now: float) -> tuple[StaleObject, ...]:
+def stale_objects(snapshot: Snapshot, cluster: Cluster, wanted: list[Manifest], now: float) -> tuple[StaleObject, ...]:
     """Return the objects to apply, then those to delete, then the volumes to patch.
 
     ORDER: the resource itself comes first and alone. No broker may exist before its zone's node ids are recorded and
     the finalizer is set. During deletion, pods come first and alone: none is stopped before it has its finalizer.
     """
-    if is_ending(look.resource):
-        return held_pods(look, cluster) or (*running_sets(look), *orphaned_pods(look))
-    unclaimed = _unclaimed(look, cluster)
+    if is_ending(snapshot.resource):
+        return held_pods(snapshot, cluster) or (*running_sets(snapshot), *orphaned_pods(snapshot))
+    unclaimed = _unclaimed(snapshot, cluster)
     if unclaimed:
         return (StaleObject(kind="AutoMQCluster", name=cluster.name, why=unclaimed),)
-    live = {(each["kind"], each["metadata"]["name"]): each for each in (*look.objects, *look.stateful_sets)}
+    live = {(each["kind"], each["metadata"]["name"]): each for each in (*snapshot.objects, *snapshot.stateful_sets)}
     found = []
-    if why := _why_internal_secret(look):
+    if why := _why_internal_secret(snapshot):
         found.append(StaleObject(kind="Secret", name=names.internal_secret(cluster.name), why=why))
     if cluster.has_authority:
-        found += stale_certificates(look, cluster, now)
+        found += stale_certificates(snapshot, cluster, now)
     for manifest in wanted:
         key = manifest["kind"], manifest["metadata"]["name"]
         where = difference(manifest, live[key]) if key in live else "it is missing"
-        if where and not (key in live and look.admitted.get(key) == outcome(manifest, live[key])):
+        if where and not (key in live and snapshot.admitted.get(key) == outcome(manifest, live[key])):
             why = where if key not in live else f"{where} differs"
             found.append(StaleObject(kind=key[0], name=key[1], why=why))
-    return (*found, *abandoned_pods(look), *_superfluous(look, cluster, wanted), *_volumes(look, cluster))
+    return (*found, *abandoned_pods(snapshot), *_superfluous(snapshot, cluster, wanted), *_volumes(snapshot, cluster))
 
 
-def _why_internal_secret(look: Snapshot) -> str:
-    if look.secret is None:
+def _why_internal_secret(snapshot: Snapshot) -> str:
+    if snapshot.secret is None:
         return "it is missing"
-    if keys := unusable_keys(look.secret):
+    if keys := unusable_keys(snapshot.secret):
         return f"brokers cannot use its {' and '.join(keys)}"
-    return rotation.why_due(look)
+    return rotation.why_due(snapshot)
 
 
-def _unclaimed(look: Snapshot, cluster: Cluster) -> str:
-    metadata = look.resource["metadata"]
+def _unclaimed(snapshot: Snapshot, cluster: Cluster) -> str:
+    metadata = snapshot.resource["metadata"]
     if names.FINALIZER not in metadata.get("finalizers", []):
         return "it is new"
-    known = {each["name"] for each in look.resource.get("status", {}).get("zones") or ()}
+    known = {each["name"] for each in snapshot.resource.get("status", {}).get("zones") or ()}
     new = sorted(each.name for each in cluster.zones if each.name not in known)
     return f"zone {new[0] or 'of all nodes'} is new" if new else ""
 
 
-def _superfluous(look: Snapshot, cluster: Cluster, wanted: list[Manifest]) -> list[StaleObject]:
+def _superfluous(snapshot: Snapshot, cluster: Cluster, wanted: list[Manifest]) -> list[StaleObject]:
     kept = {(each["kind"], each["metadata"]["name"]) for each in wanted}
-    used = _used(look)
-    if names.certificate_secret(cluster.name) in certificate_secrets(look.pods):
+    used = _used(snapshot)
+    if names.certificate_secret(cluster.name) in certificate_secrets(snapshot.pods):
         # Clients mount the CA ConfigMap, and need it until the last broker has a certificate from another CA.
         used.add(names.authorities(cluster.name))
     found = []
-    for each in look.objects:
+    for each in snapshot.objects:
         key = each["kind"], each["metadata"]["name"]
         if key not in kept and not (key[0] == "ConfigMap" and key[1] in used):
             why = "it is no longer part of the cluster"
@@ -131,12 +131,12 @@ def _superfluous(look: Snapshot, cluster: Cluster, wanted: list[Manifest]) -> li
     return found
 
 
-def _volumes(look: Snapshot, cluster: Cluster) -> list[StaleObject]:
+def _volumes(snapshot: Snapshot, cluster: Cluster) -> list[StaleObject]:
     """Return the PVCs to label, annotate or expand, and the PVs that would be deleted with their PVC."""
-    persistent = {each["metadata"]["name"]: each for each in look.volumes or ()}
+    persistent = {each["metadata"]["name"]: each for each in snapshot.volumes or ()}
     why = "a broker uses it, and it lacks the cluster's labels"
-    found = [StaleObject(kind="PersistentVolumeClaim", name=each, why=why) for each in unseen_claims(look, cluster)]
-    for claim in look.claims:
+    found = [StaleObject(kind="PersistentVolumeClaim", name=each, why=why) for each in unseen_claims(snapshot, cluster)]
+    for claim in snapshot.claims:
         name, spec = claim["metadata"]["name"], claim["spec"]
         if "deletionTimestamp" in claim["metadata"]:
             continue
@@ -159,13 +159,13 @@ def is_unprotected(claim: Object) -> bool:
     return bool(claim["spec"].get("volumeName")) and names.may_be_pruned(claim)
 
 
-def unseen_claims(look: Snapshot, cluster: Cluster) -> dict[str, str]:
+def unseen_claims(snapshot: Snapshot, cluster: Cluster) -> dict[str, str]:
     """Return the zones, by PVC name, of the PVCs that scheduled pods use but that lack the cluster's labels.
 
     A StatefulSet uses a PVC that a person created, for example to restore a volume, but does not label it.
     """
-    placed = (node_id_of(each) for each in look.pods if node_name(each)) if cluster.has_volumes else ()
+    placed = (node_id_of(each) for each in snapshot.pods if node_name(each)) if cluster.has_volumes else ()
     zones = {each: cluster.zone_of(each) for each in placed if each is not None}
     used = {names.claim(cluster.name, zone, node_id): zone for node_id, zone in zones.items()}
-    seen = {each["metadata"]["name"] for each in look.claims}
+    seen = {each["metadata"]["name"] for each in snapshot.claims}
     return {name: zone for name, zone in used.items() if name not in seen}

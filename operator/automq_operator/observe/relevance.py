@@ -18,14 +18,14 @@ class UsedObjects:
         self._hosts: frozenset[str] = frozenset()
         self._volumes: frozenset[str] = frozenset()
 
-    def note(self, look: Snapshot) -> None:
+    def note(self, snapshot: Snapshot) -> None:
         """Update from a snapshot.
 
         Out-of-service nodes concern every cluster: each removes the operator's taint and reports others.
         """
-        tainted = {each["metadata"]["name"] for each in look.nodes or () if _is_tainted(each)}
-        self._hosts = hosts_in_use(look) | tainted
-        self._volumes = frozenset(each["spec"].get("volumeName", "") for each in look.claims) - {""}
+        tainted = {each["metadata"]["name"] for each in snapshot.nodes or () if _is_tainted(each)}
+        self._hosts = hosts_in_use(snapshot) | tainted
+        self._volumes = frozenset(each["spec"].get("volumeName", "") for each in snapshot.claims) - {""}
 
     def concerns(self, kind: Kind, obj: Object) -> bool:
         """Whether this object concerns the cluster.

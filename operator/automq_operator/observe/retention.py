@@ -20,27 +20,27 @@ _IN_ENVIRONMENT: Final = frozenset(
 """The environment variables that affect retention. The cleanup policy decides whether age counts at all."""
 
 
-def shortest_at_start_ms(look: Snapshot) -> float:
+def shortest_at_start_ms(snapshot: Snapshot) -> float:
     """Return the shortest static retention of all revisions that brokers have or may restart with; 0 if any is unknown."""
-    return min(_of_revisions(look), default=0.0)
+    return min(_of_revisions(snapshot), default=0.0)
 
 
-def may_change_at_start(look: Snapshot, cluster: Cluster) -> bool:
+def may_change_at_start(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether the desired revision may change a broker's static retention.
 
     A missing pod may come back with any revision.
     """
     wanted = _of_file(config.settings_in(config.common(cluster)))
-    if _is_in_environment(cluster.spec.brokers.template.env) or missing(look.stateful_sets, look.pods):
+    if _is_in_environment(cluster.spec.brokers.template.env) or missing(snapshot.stateful_sets, snapshot.pods):
         return True
-    return not wanted or any(each != wanted for each in _of_revisions(look))
+    return not wanted or any(each != wanted for each in _of_revisions(snapshot))
 
 
-def _of_revisions(look: Snapshot) -> list[float]:
-    maps = (each for each in look.objects if each["kind"] == "ConfigMap")
+def _of_revisions(snapshot: Snapshot) -> list[float]:
+    maps = (each for each in snapshot.objects if each["kind"] == "ConfigMap")
     texts = {each["metadata"]["name"]: (each.get("data") or {}).get(names.COMMON_KEY) for each in maps}
     by_map = {name: _of_file(config.settings_in(text)) for name, text in texts.items() if text is not None}
-    return [_of_pod(each, by_map) for each in pod_specs(look)]
+    return [_of_pod(each, by_map) for each in pod_specs(snapshot)]
 
 
 def _is_in_environment(variables: Iterable[Manifest]) -> bool:

@@ -16,7 +16,7 @@ def zone_of(obj: Object) -> str:
     return str(obj["metadata"].get("labels", {}).get(names.ZONE_LABEL, ""))
 
 
-def stateful_set_of(look: Snapshot, obj: Object) -> StatefulSet:
+def stateful_set_of(snapshot: Snapshot, obj: Object) -> StatefulSet:
     """Return the rollout state of a StatefulSet."""
     spec, status = obj["spec"], obj.get("status", {})
     strategy = spec.get("updateStrategy", {})
@@ -30,19 +30,19 @@ def stateful_set_of(look: Snapshot, obj: Object) -> StatefulSet:
         partition=strategy.get("rollingUpdate", {}).get("partition"),
         is_on_delete=strategy.get("type") == ON_DELETE["type"],
         is_observed=status.get("observedGeneration") == obj["metadata"].get("generation"),
-        missing=frozenset(int(name.rpartition("-")[2]) for name in missing([obj], look.pods)),
+        missing=frozenset(int(name.rpartition("-")[2]) for name in missing([obj], snapshot.pods)),
     )
 
 
-def broker_pods(look: Snapshot, zone: str | None = None) -> tuple[Pod, ...]:
+def broker_pods(snapshot: Snapshot, zone: str | None = None) -> tuple[Pod, ...]:
     """Return the broker pods of one zone, or of all zones."""
-    found = (each for each in look.pods if zone in (None, zone_of(each)))
-    return tuple(_pod(look, each, node_id) for each in found if (node_id := node_id_of(each)) is not None)
+    found = (each for each in snapshot.pods if zone in (None, zone_of(each)))
+    return tuple(_pod(snapshot, each, node_id) for each in found if (node_id := node_id_of(each)) is not None)
 
 
-def _pod(look: Snapshot, pod: Object, node_id: int) -> Pod:
+def _pod(snapshot: Snapshot, pod: Object, node_id: int) -> Pod:
     metadata, reported = pod["metadata"], instance(pod, node_id, None)
-    owners = (each for each in look.stateful_sets if zone_of(each) == zone_of(pod))
+    owners = (each for each in snapshot.stateful_sets if zone_of(each) == zone_of(pod))
     return Pod(
         node_id=node_id,
         uid=metadata["uid"],
@@ -54,6 +54,6 @@ def _pod(look: Snapshot, pod: Object, node_id: int) -> Pod:
         is_terminating="deletionTimestamp" in metadata,
         is_finished=pod.get("status", {}).get("phase") in ("Failed", "Succeeded"),
         is_failing=reported is not None
-        and (reported.is_stuck or reported.unready_since is not None or reported.uid in look.stranded),
+        and (reported.is_stuck or reported.unready_since is not None or reported.uid in snapshot.stranded),
         may_new_template_fit=not node_name(pod) and any(may_find_node(each, pod) for each in owners),
     )

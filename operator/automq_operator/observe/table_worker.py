@@ -20,22 +20,22 @@ _SET_A_REGISTRY: Final = (
 )
 
 
-def without_premature(wanted: list[Manifest], look: Snapshot, cluster: Cluster) -> list[Manifest]:
+def without_premature(wanted: list[Manifest], snapshot: Snapshot, cluster: Cluster) -> list[Manifest]:
     """Leave out the worker's AutoMQUser if its name may be taken, and a new Deployment until the user has its Secret.
 
     The kubelet retries a missing Secret with a backoff of up to two minutes, which would delay the worker's start.
     """
-    postponed = set() if look.is_table_user_taken is False else {kube.USER.kind}
+    postponed = set() if snapshot.is_table_user_taken is False else {kube.USER.kind}
     if (
         table_login.has_user(cluster)
-        and not look.named(kube.DEPLOYMENT)
-        and not _user(look).get("status", {}).get("secret")
+        and not snapshot.named(kube.DEPLOYMENT)
+        and not _user(snapshot).get("status", {}).get("secret")
     ):
         postponed.add(kube.DEPLOYMENT.kind)
     return [each for each in wanted if each["kind"] not in postponed]
 
 
-def problem(look: Snapshot, cluster: Cluster) -> str | None:
+def problem(snapshot: Snapshot, cluster: Cluster) -> str | None:
     """Return why the worker does not run as the spec asks, as "Reason: message"; "" if it does; None without spec.tables."""
     if cluster.spec.tables is None:
         return None
@@ -43,28 +43,28 @@ def problem(look: Snapshot, cluster: Cluster) -> str | None:
         return _NO_LISTENER
     name = names.table_worker(cluster.name)
     if table_login.has_user(cluster):
-        if look.is_table_user_taken:
+        if snapshot.is_table_user_taken:
             return f"NameTaken: AutoMQUser {name} exists and does not belong to this cluster: rename or delete it"
-        if look.is_table_user_taken is None:
+        if snapshot.is_table_user_taken is None:
             return "UserNotReady: the operator cannot read AutoMQUsers: check that their CRD is installed, and its RBAC rules"
-        if (ready := condition(_user(look), "Ready")).get("status") != "True":
+        if (ready := condition(_user(snapshot), "Ready")).get("status") != "True":
             return f"UserNotReady: AutoMQUser {name}: {ready.get('message', 'it is being created')}"
-    return _why_not_rolled_out(look, name)
+    return _why_not_rolled_out(snapshot, name)
 
 
-def _why_not_rolled_out(look: Snapshot, name: str) -> str:
-    deployment = look.named(kube.DEPLOYMENT).get(name)
+def _why_not_rolled_out(snapshot: Snapshot, name: str) -> str:
+    deployment = snapshot.named(kube.DEPLOYMENT).get(name)
     if deployment is not None and is_rolled_out(deployment):
         return ""
     if (refusal := condition(deployment, "ReplicaFailure")).get("status") == "True":
         return f"PodNotCreated: {refusal.get('message', '')}"
     return next(
-        filter(None, map(_why_stuck, look.table_pods)), f"Starting: Deployment {name} has no ready pod of this spec"
+        filter(None, map(_why_stuck, snapshot.table_pods)), f"Starting: Deployment {name} has no ready pod of this spec"
     )
 
 
-def _user(look: Snapshot) -> Object:
-    return next(iter(look.named(kube.USER).values()), {})
+def _user(snapshot: Snapshot) -> Object:
+    return next(iter(snapshot.named(kube.USER).values()), {})
 
 
 def _why_stuck(pod: Object) -> str:

@@ -46,22 +46,22 @@ _LATE_S: Final = 300.0
 """The time after which a load balancer or a node counts as late. Clouds take some minutes to provide either."""
 
 
-def held(look: Snapshot) -> str:
+def held(snapshot: Snapshot) -> str:
     """Return why the operator must change nothing, or "". A deletion always proceeds."""
-    if is_ending(look.resource):
+    if is_ending(snapshot.resource):
         return ""
-    if look.rivals:
-        first = min(look.rivals, key=lambda each: str(each["metadata"].get("creationTimestamp", "")))["metadata"]
-        is_older = first.get("creationTimestamp", "") <= look.resource["metadata"].get("creationTimestamp", "")
+    if snapshot.rivals:
+        first = min(snapshot.rivals, key=lambda each: str(each["metadata"].get("creationTimestamp", "")))["metadata"]
+        is_older = first.get("creationTimestamp", "") <= snapshot.resource["metadata"].get("creationTimestamp", "")
         why = "which is older" if is_older else "whose brokers use them"
         return f"the bucket and prefix belong to {first['namespace']}/{first['name']}, {why}"
-    if look.resource["spec"].get("paused"):
+    if snapshot.resource["spec"].get("paused"):
         return "spec.paused is true"
     return ""
 
 
 def world_of(
-    look: Snapshot,
+    snapshot: Snapshot,
     cluster: Cluster,
     *,
     memory: Memory,
@@ -72,69 +72,69 @@ def world_of(
     responding: frozenset[int] | None = None,
 ) -> World:
     """Build the world. `waited` has the seconds that unscheduled pods (by uid) and the entries of `lacking` have waited."""
-    nodes = None if look.nodes is None else {each["metadata"]["name"]: each for each in look.nodes}
-    seen = _InstanceCollector(look, nodes, waited, _missed(metadata))
-    adopters = [adopter(each, nodes, look.proofs) for each in look.pods if pods.node_id_of(each) is None]
-    volumes = _claimed(look, cluster, seen.ghosts)
+    nodes = None if snapshot.nodes is None else {each["metadata"]["name"]: each for each in snapshot.nodes}
+    seen = _InstanceCollector(snapshot, nodes, waited, _missed(metadata))
+    adopters = [adopter(each, nodes, snapshot.proofs) for each in snapshot.pods if pods.node_id_of(each) is None]
+    volumes = _claimed(snapshot, cluster, seen.ghosts)
     if not cluster.has_volumes:
         volumes = _logs(cluster, metadata, memory)
         seen.add_unplaced(metadata)
-    ends = is_ending(look.resource)
+    ends = is_ending(snapshot.resource)
     return World(
         slots=() if ends else _slots(cluster, memory),
-        places=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
-        lingering=_lingering(look, cluster),
-        first_to_go=_first_to_go(cluster, memory),
+        existing_slots=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
+        orphaned_brokers=_lingering(snapshot, cluster),
+        next_to_remove=_first_to_go(cluster, memory),
         revision=revision(cluster),
-        is_template_applied=_is_template_applied(look, cluster),
+        is_template_applied=_is_template_applied(snapshot, cluster),
         is_metadata_known=metadata is not None,
         controller=metadata.cluster.controller.node_id if metadata else None,
         responding=responding,
-        brokers=_brokers(look, metadata) if metadata else (),
-        instances=_instances(seen.instances, with_old_address(look, metadata)),
+        brokers=_brokers(snapshot, metadata) if metadata else (),
+        instances=_instances(seen.instances, with_old_address(snapshot, metadata)),
         volumes=volumes,
-        disks=disks(look, memory.clean) if ends else (),
-        hosts=_hosts(look, cluster, volumes),
-        gone_hosts=() if nodes is None else tuple(sorted(hosts_in_use(look) - nodes.keys())),
-        zones_without_hosts=zones_without_hosts(look.nodes, cluster.spec.zones),
-        returned_hosts=returned_hosts(look.nodes),
+        disks=disks(snapshot, memory.clean) if ends else (),
+        hosts=_hosts(snapshot, cluster, volumes),
+        gone_hosts=() if nodes is None else tuple(sorted(hosts_in_use(snapshot) - nodes.keys())),
+        zones_without_hosts=zones_without_hosts(snapshot.nodes, cluster.spec.zones),
+        returned_hosts=returned_hosts(snapshot.nodes),
         adopters=tuple(each for each in adopters if each is not None),
         loads=loads,
         features_due=_features_due(metadata, cluster),
         configs=_in_force(metadata),
-        configs_wanted=tuple((zone_map_config(look, metadata, memory.configs) | dynamic(cluster)).items()),
-        config_problem=config_problem(look, cluster, metadata),
-        may_retention_change=may_change_at_start(look, cluster),
-        retention_at_start_ms=shortest_at_start_ms(look),
+        configs_wanted=tuple((zone_map_config(snapshot, metadata, memory.configs) | dynamic(cluster)).items()),
+        config_problem=config_problem(snapshot, cluster, metadata),
+        may_retention_change=may_change_at_start(snapshot, cluster),
+        retention_at_start_ms=shortest_at_start_ms(snapshot),
         partitions=metadata.cluster.partitions if metadata else 0,
         partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
-        stale=stale,
-        held=held(look),
-        is_ending=ends,
-        waits="" if ends else _awaited(look, cluster),
-        listener_problem="" if ends else listener_problem(look, cluster),
-        table_worker_problem=None if ends else table_worker.problem(look, cluster),
+        stale_objects=stale,
+        pause_reason=held(snapshot),
+        is_deleting=ends,
+        waiting_for="" if ends else _awaited(snapshot, cluster),
+        listener_problem="" if ends else listener_problem(snapshot, cluster),
+        table_worker_problem=None if ends else table_worker.problem(snapshot, cluster),
         rolls_downwards=True,
-        unplaced=_unplaced(look, waited),
-        stateful_sets=tuple(stateful_set_of(look, each) for each in look.stateful_sets),
-        pods=broker_pods(look),
-        coming=_coming(look, waited),
-        unaddressed=_unaddressed(look, cluster, waited),
-        unseen=_unseen(look, cluster),
-        rotation_wait=rotation.why_waiting(look),
-        mismatch=cluster_id.mismatch(look, cluster),
-        refused=refusal(look.autoscalers or [], cluster.spec.autoscaling),
+        unschedulable=_unplaced(snapshot, waited),
+        stateful_sets=tuple(stateful_set_of(snapshot, each) for each in snapshot.stateful_sets),
+        pods=broker_pods(snapshot),
+        starting_brokers=_coming(snapshot, waited),
+        brokers_without_address=_unaddressed(snapshot, cluster, waited),
+        unreadable_kinds=_unseen(snapshot, cluster),
+        rotation_wait=rotation.why_waiting(snapshot),
+        cluster_mismatch=cluster_id.mismatch(snapshot, cluster),
+        autoscaler_range_problem=refusal(snapshot.autoscalers or [], cluster.spec.autoscaling),
         memory=memory,
     )
 
 
-def _awaited(look: Snapshot, cluster: Cluster) -> str:
+def _awaited(snapshot: Snapshot, cluster: Cluster) -> str:
     if missing := unknown_addresses(cluster):
         return f"addresses of {', '.join(missing)}"
-    if shut := shut_listeners(look, cluster):
+    if shut := shut_listeners(snapshot, cluster):
         message = f"every broker to have the new security settings before {', '.join(shut)} is opened to the outside"
         return message + "".join(
-            f"; delete pod {each}, which no rollout restarts" for each in old_copies(look, cluster)
+            f"; delete pod {each}, which no rollout restarts" for each in old_copies(snapshot, cluster)
         )
     return ""
 
@@ -150,13 +150,13 @@ def _instances(found: Mapping[int, Instance], old_addresses: frozenset[int]) -> 
     )
 
 
-def _brokers(look: Snapshot, metadata: Metadata) -> tuple[Broker, ...]:
+def _brokers(snapshot: Snapshot, metadata: Metadata) -> tuple[Broker, ...]:
     """Return the brokers in the metadata.
 
     SAFETY: another cluster's clean flag is about its own broker, and must not delete a volume.
     """
     found = tuple(map(broker_api.as_seen, metadata.brokers))
-    is_foreign = metadata.cluster.cluster_id in look.astray.values()
+    is_foreign = metadata.cluster.cluster_id in snapshot.astray.values()
     return tuple(replace(each, is_clean=False) for each in found) if is_foreign else found
 
 
@@ -168,42 +168,42 @@ def _missed(metadata: Metadata | None) -> frozenset[int]:
     )
 
 
-def _unplaced(look: Snapshot, waited: Mapping[str, float]) -> tuple[tuple[int, str], ...]:
+def _unplaced(snapshot: Snapshot, waited: Mapping[str, float]) -> tuple[tuple[int, str], ...]:
     """Return the brokers whose pod is unschedulable or cannot be created, with the reason."""
-    not_made = refused(look.stateful_sets, look.pods, look.complaints, waited)
-    waiting = unprovided(look.pods, look.claims, waited)
-    return tuple(sorted([*unplaced_brokers(look.pods), *not_made, *waiting]))
+    not_made = refused(snapshot.stateful_sets, snapshot.pods, snapshot.complaints, waited)
+    waiting = unprovided(snapshot.pods, snapshot.claims, waited)
+    return tuple(sorted([*unplaced_brokers(snapshot.pods), *not_made, *waiting]))
 
 
-def _lingering(look: Snapshot, cluster: Cluster) -> tuple[int, ...]:
+def _lingering(snapshot: Snapshot, cluster: Cluster) -> tuple[int, ...]:
     """Return the pods beyond `replicas` that stay: a StatefulSet deletes no pod while it cannot create one, even to free
     quota.
     """
-    halted = {each["metadata"]["name"] for each in missing(look.stateful_sets, look.pods).values()}
-    staying = (each for each in look.pods if "deletionTimestamp" not in each["metadata"])
+    halted = {each["metadata"]["name"] for each in missing(snapshot.stateful_sets, snapshot.pods).values()}
+    staying = (each for each in snapshot.pods if "deletionTimestamp" not in each["metadata"])
     found = {pods.node_id_of(each) for each in staying if each["metadata"]["name"].rpartition("-")[0] in halted}
     return tuple(sorted(each for each in found.difference(cluster.node_ids()) if each is not None))
 
 
-def _coming(look: Snapshot, waited: Mapping[str, float]) -> frozenset[int]:
-    young = [each for each in look.pods if waited.get(f"start of {each['metadata']['name']}", _LATE_S) < _LATE_S]
+def _coming(snapshot: Snapshot, waited: Mapping[str, float]) -> frozenset[int]:
+    young = [each for each in snapshot.pods if waited.get(f"start of {each['metadata']['name']}", _LATE_S) < _LATE_S]
     return frozenset(node_id for each in young if (node_id := pods.node_id_of(each)) is not None)
 
 
-def lacking(look: Snapshot, cluster: Cluster) -> dict[str, str | None]:
+def lacking(snapshot: Snapshot, cluster: Cluster) -> dict[str, str | None]:
     """Return the names of missing pods, pending starts and pending addresses, with their start times where an object has
     one.
 
     So a new operator does not restart these waits. Nor does a new pod, because a start is keyed by the pod's name.
     """
-    absent = dict.fromkeys(missing(look.stateful_sets, look.pods))
-    unready = absent | _made_at(each for each in look.pods if not is_ready(each))
-    return absent | {f"start of {name}": at for name, at in unready.items()} | _addresses(look, cluster)
+    absent = dict.fromkeys(missing(snapshot.stateful_sets, snapshot.pods))
+    unready = absent | _made_at(each for each in snapshot.pods if not is_ready(each))
+    return absent | {f"start of {name}": at for name, at in unready.items()} | _addresses(snapshot, cluster)
 
 
-def _addresses(look: Snapshot, cluster: Cluster) -> dict[str, str | None]:
+def _addresses(snapshot: Snapshot, cluster: Cluster) -> dict[str, str | None]:
     """Return the pending addresses. Their keys have a prefix, since a Service may have the same name as a pod."""
-    services = _made_at(each for each in look.objects if each["kind"] == "Service")
+    services = _made_at(each for each in snapshot.objects if each["kind"] == "Service")
     return {f"address of {each}": services.get(each) for each in unknown_addresses(cluster)}
 
 
@@ -211,25 +211,25 @@ def _made_at(objects: Iterable[Object]) -> dict[str, str | None]:
     return {each["metadata"]["name"]: each["metadata"].get("creationTimestamp") for each in objects}
 
 
-def _unaddressed(look: Snapshot, cluster: Cluster, waited: Mapping[str, float]) -> frozenset[int]:
+def _unaddressed(snapshot: Snapshot, cluster: Cluster, waited: Mapping[str, float]) -> frozenset[int]:
     """Return the brokers that get no pod because an address is late. No StatefulSet grows while any address is missing.
 
     Until an address is late the set is empty, so serving brokers wait for their successors.
     """
-    if all(waited.get(each, 0.0) < _LATE_S for each in _addresses(look, cluster)):
+    if all(waited.get(each, 0.0) < _LATE_S for each in _addresses(snapshot, cluster)):
         return frozenset()
-    made = {each["metadata"]["name"] for each in look.pods} | missing(look.stateful_sets, look.pods).keys()
+    made = {each["metadata"]["name"] for each in snapshot.pods} | missing(snapshot.stateful_sets, snapshot.pods).keys()
     return frozenset(each for each in cluster.node_ids() if cluster.pod(each) not in made)
 
 
-def _is_template_applied(look: Snapshot, cluster: Cluster) -> bool:
+def _is_template_applied(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether the StatefulSets have the desired template.
 
     It or its ConfigMap may be rejected, or addresses may be missing.
     """
     used = {cluster.stateful_set(each.name) for each in cluster.zones if each.replicas}
-    templates = [each["spec"]["template"] for each in look.stateful_sets if each["metadata"]["name"] in used]
-    if missing_settings(look, cluster, [each["spec"] for each in templates]):
+    templates = [each["spec"]["template"] for each in snapshot.stateful_sets if each["metadata"]["name"] in used]
+    if missing_settings(snapshot, cluster, [each["spec"] for each in templates]):
         return False
     wanted = revision(cluster)
     return all(each["metadata"].get("annotations", {}).get(names.REVISION) == wanted for each in templates)
@@ -247,10 +247,10 @@ def _in_force(metadata: Metadata | None) -> tuple[tuple[str, str], ...] | None:
     return tuple(sorted(metadata.cluster.configs.items()))
 
 
-def _unseen(look: Snapshot, cluster: Cluster) -> tuple[str, ...]:
-    seen = {"nodes": look.nodes, "autoscalers": look.autoscalers}
+def _unseen(snapshot: Snapshot, cluster: Cluster) -> tuple[str, ...]:
+    seen = {"nodes": snapshot.nodes, "autoscalers": snapshot.autoscalers}
     if cluster.has_volumes:
-        seen |= {"persistent volumes": look.volumes, "volume attachments": look.attachments}
+        seen |= {"persistent volumes": snapshot.volumes, "volume attachments": snapshot.attachments}
     return tuple(name for name, found in seen.items() if found is None)
 
 
@@ -279,39 +279,43 @@ def _wanted(cluster: Cluster, count: int) -> dict[int, str]:
     return zones.wanted_node_ids(count, cluster.spec.zones, {zone.name: zone.base for zone in cluster.zones})
 
 
-def _claimed(look: Snapshot, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
-    size, attachments = cluster.volume_bytes, look.attachments or ()
-    return volumes_of(look.claims, look.pods, look.volumes, ghosts, look.departed, size=size, attachments=attachments)
+def _claimed(snapshot: Snapshot, cluster: Cluster, ghosts: Mapping[str, str]) -> tuple[Volume, ...]:
+    size, attachments = cluster.volume_bytes, snapshot.attachments or ()
+    return volumes_of(
+        snapshot.claims, snapshot.pods, snapshot.volumes, ghosts, snapshot.departed, size=size, attachments=attachments
+    )
 
 
-def _hosts(look: Snapshot, cluster: Cluster, volumes: tuple[Volume, ...]) -> tuple[Host, ...]:
+def _hosts(snapshot: Snapshot, cluster: Cluster, volumes: tuple[Volume, ...]) -> tuple[Host, ...]:
     """Return the hosts. Their zones are cleared if no volume is restricted to a zone."""
-    attached = {each["spec"]["nodeName"] for each in look.attachments or ()}
-    found = hosts(look.nodes, look.pods, frozenset(cluster.spec.disruption.drain_taints), hosts_in_use(look))
+    attached = {each["spec"]["nodeName"] for each in snapshot.attachments or ()}
+    found = hosts(
+        snapshot.nodes, snapshot.pods, frozenset(cluster.spec.disruption.drain_taints), hosts_in_use(snapshot)
+    )
     found = tuple(replace(each, has_attachments=each.name in attached) for each in found)
     if any(each.zone for each in volumes):
         return found
     return tuple(replace(each, zone="") for each in found)
 
 
-def hosts_in_use(look: Snapshot) -> frozenset[str]:
+def hosts_in_use(snapshot: Snapshot) -> frozenset[str]:
     """Nodes that a pod of the cluster is on, or that a volume of it is attached to."""
-    bound = {each["spec"].get("volumeName", "") for each in look.claims}
-    used = {str(each["spec"].get("nodeName") or "") for each in look.pods}
-    used |= {str(each["spec"]["nodeName"]) for each in look.attachments or () if volume_of(each) in bound}
+    bound = {each["spec"].get("volumeName", "") for each in snapshot.claims}
+    used = {str(each["spec"].get("nodeName") or "") for each in snapshot.pods}
+    used |= {str(each["spec"]["nodeName"]) for each in snapshot.attachments or () if volume_of(each) in bound}
     return frozenset(used - {""})
 
 
-def suspects(look: Snapshot, memory: Memory) -> dict[str, tuple[str, str]]:
+def suspects(snapshot: Snapshot, memory: Memory) -> dict[str, tuple[str, str]]:
     """Return the instance and volume handle of each node in use that is not Ready, for a query to the cloud provider.
 
     The instance is the one recorded while the node was Ready. The node's current providerID is used only if none was
     recorded.
     """
-    nodes = {each["metadata"]["name"]: each for each in look.nodes or ()}
-    known, handles = dict(memory.machines), _handles(look)
+    nodes = {each["metadata"]["name"]: each for each in snapshot.nodes or ()}
+    known, handles = dict(memory.machines), _handles(snapshot)
     found = {}
-    for name in sorted(hosts_in_use(look)):
+    for name in sorted(hosts_in_use(snapshot)):
         node = nodes.get(name)
         machine = known.get(name) or str((node or {}).get("spec", {}).get("providerID") or "")
         if machine and not is_ready(node):
@@ -319,22 +323,22 @@ def suspects(look: Snapshot, memory: Memory) -> dict[str, tuple[str, str]]:
     return found
 
 
-def replacements(look: Snapshot, asked: Mapping[str, tuple[str, str]]) -> dict[str, tuple[str, str]]:
+def replacements(snapshot: Snapshot, asked: Mapping[str, tuple[str, str]]) -> dict[str, tuple[str, str]]:
     """Return the same as `suspects`, for the nodes that now name a different instance than the recorded one."""
-    return {host: each for host, each in suspects(look, Memory()).items() if each != asked.get(host)}
+    return {host: each for host, each in suspects(snapshot, Memory()).items() if each != asked.get(host)}
 
 
-def _handles(look: Snapshot) -> dict[str, str]:
+def _handles(snapshot: Snapshot) -> dict[str, str]:
     """Handle of a volume of the cluster by the node that its pod is on, or that it is attached to."""
     of_volume = {
         each["metadata"]["name"]: str(each["spec"].get("csi", {}).get("volumeHandle", ""))
-        for each in look.volumes or ()
+        for each in snapshot.volumes or ()
     }
-    of_claim = {each["metadata"]["name"]: of_volume.get(each["spec"].get("volumeName", "")) for each in look.claims}
+    of_claim = {each["metadata"]["name"]: of_volume.get(each["spec"].get("volumeName", "")) for each in snapshot.claims}
     found = {}
-    for each in look.attachments or ():
+    for each in snapshot.attachments or ():
         found[str(each["spec"]["nodeName"])] = of_volume.get(volume_of(each))
-    for pod in look.pods:
+    for pod in snapshot.pods:
         for each in pod["spec"].get("volumes") or ():
             claim = (each.get("persistentVolumeClaim") or {}).get("claimName", "")
             if claim in of_claim:
@@ -342,19 +346,19 @@ def _handles(look: Snapshot) -> dict[str, str]:
     return {host: handle for host, handle in found.items() if handle}
 
 
-def _with_refusal(instance: Instance, look: Snapshot) -> Instance:
+def _with_refusal(instance: Instance, snapshot: Snapshot) -> Instance:
     """Add the provider's error to the detail, so that an administrator learns why there is no proof of death."""
-    refusal = look.unproven.get(instance.host)
+    refusal = snapshot.unproven.get(instance.host)
     return replace(instance, detail=f"{instance.detail}; {refusal}") if refusal else instance
 
 
-def _with_update(instance: Instance, pod: Object, look: Snapshot) -> Instance:
-    is_up = pods.is_up_for_update(pod, instance.node_id, look.stateful_sets)
+def _with_update(instance: Instance, pod: Object, snapshot: Snapshot) -> Instance:
+    is_up = pods.is_up_for_update(pod, instance.node_id, snapshot.stateful_sets)
     return replace(instance, is_stopping=True) if is_up else instance
 
 
-def _with_stranding(instance: Instance, look: Snapshot) -> Instance:
-    since = look.stranded.get(instance.uid)
+def _with_stranding(instance: Instance, snapshot: Snapshot) -> Instance:
+    since = snapshot.stranded.get(instance.uid)
     return (
         instance if since is None or instance.reachable_since is None else replace(instance, stale_bucket_since=since)
     )
@@ -364,23 +368,29 @@ class _InstanceCollector:
     """Determines the state of each broker's process from its pod, or from the volume that its dead pod left behind."""
 
     def __init__(
-        self, look: Snapshot, nodes: Mapping[str, Object] | None, waited: Mapping[str, float], missed: frozenset[int]
+        self,
+        snapshot: Snapshot,
+        nodes: Mapping[str, Object] | None,
+        waited: Mapping[str, float],
+        missed: frozenset[int],
     ) -> None:
         self.instances: dict[int, Instance] = {}
         self.ghosts: dict[str, str] = {}
-        self._look = look
+        self._snapshot = snapshot
         self._waited = waited
-        attached = by_volume(look.attachments or ())
-        by_node = {node_id: each for each in look.pods if (node_id := pods.node_id_of(each)) is not None}
-        bound = {each["metadata"]["name"]: each["spec"].get("volumeName", "") for each in look.claims}
+        attached = by_volume(snapshot.attachments or ())
+        by_node = {node_id: each for each in snapshot.pods if (node_id := pods.node_id_of(each)) is not None}
+        bound = {each["metadata"]["name"]: each["spec"].get("volumeName", "") for each in snapshot.claims}
         for node_id, pod in by_node.items():
-            found = pods.instance(pod, node_id, nodes, look.proofs)
+            found = pods.instance(pod, node_id, nodes, snapshot.proofs)
             if found is not None:
-                self.instances[node_id] = _with_refusal(_with_stranding(_with_update(found, pod, look), look), look)
-        if look.attachments is None:
+                self.instances[node_id] = _with_refusal(
+                    _with_stranding(_with_update(found, pod, snapshot), snapshot), snapshot
+                )
+        if snapshot.attachments is None:
             return
         # If a driver creates no attachments even for live brokers, a missing attachment proves nothing.
-        driver_of = {each["metadata"]["name"]: _driver(each) for each in look.volumes or ()}
+        driver_of = {each["metadata"]["name"]: _driver(each) for each in snapshot.volumes or ()}
         drivers = {driver_of.get(volume, "") for volume in attached} - {""}
         for claim, volume in bound.items():
             node_id = int(claim.rpartition("-")[2]) if claim.rpartition("-")[2].isdigit() else -1
@@ -396,11 +406,11 @@ class _InstanceCollector:
                 attached.get(volume),
                 nodes,
                 waited,
-                look.proofs,
+                snapshot.proofs,
                 is_missed=node_id in missed,
             )
             if left is not None:
-                self.instances[node_id] = _with_refusal(left, look)
+                self.instances[node_id] = _with_refusal(left, snapshot)
                 if volume in attached:
                     self.ghosts[volume] = left.uid
 
@@ -408,7 +418,7 @@ class _InstanceCollector:
         """Add a dead instance for each fenced broker with its WAL in a bucket whose next pod is unscheduled."""
         known = metadata.brokers if metadata else ()
         silent = {each.node_id for each in known if each.status is admin.BrokerStatus.FENCED}
-        for pod in self._look.pods:
+        for pod in self._snapshot.pods:
             node_id = pods.node_id_of(pod)
             if node_id is None or node_id not in silent or node_id in self.instances:
                 continue

@@ -25,37 +25,37 @@ def capabilities(metadata: Metadata | None) -> frozenset[str]:
     return frozenset(metadata.cluster.capabilities if metadata else ())
 
 
-def is_relay_withheld(look: Snapshot, cluster: Cluster) -> bool:
+def is_relay_withheld(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether the relay is about to be added to brokers that are not known to support it.
 
     Nothing is known about a new image, so it gets the relay. If it refuses, the rollout halts at the first broker.
     """
-    templates = [each["spec"]["template"]["spec"] for each in look.stateful_sets]
-    if cluster.relay is None or admin.RELAY in look.capabilities or any(map(relay.is_in, templates)):
+    templates = [each["spec"]["template"]["spec"] for each in snapshot.stateful_sets]
+    if cluster.relay is None or admin.RELAY in snapshot.capabilities or any(map(relay.is_in, templates)):
         return False
     return _images(templates) == {cluster.image}
 
 
-def zone_map_config(look: Snapshot, metadata: Metadata | None, managed: tuple[str, ...]) -> dict[str, str]:
+def zone_map_config(snapshot: Snapshot, metadata: Metadata | None, managed: tuple[str, ...]) -> dict[str, str]:
     """Return the zone map as a dynamic config, or {} for no map. `managed` names the configs that the operator has set."""
-    if metadata is None or admin.ZONE_MAP not in look.capabilities:
+    if metadata is None or admin.ZONE_MAP not in snapshot.capabilities:
         return {}
-    text = look.zone_map.text
-    is_mixed = len(_images([each["spec"] for each in look.pods if node_id_of(each) is not None])) > 1
+    text = snapshot.zone_map.text
+    is_mixed = len(_images([each["spec"] for each in snapshot.pods if node_id_of(each) is not None])) > 1
     if text is None or (is_mixed and len(text) > _OLD_VALUE_MAX):
         text = (metadata.cluster.configs or {}).get(ZONE_MAP_CONFIG) if ZONE_MAP_CONFIG in managed else None
     return {ZONE_MAP_CONFIG: text} if text else {}
 
 
-def config_problem(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> str:
+def config_problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> str:
     """Return why the relay or the zone map is not set up as the resource asks, as "Reason: message", or ""."""
     if metadata is None:
         return ""
     if cluster.is_relay_withheld:
         return "BrokersTooOld: the brokers' release has no relay; it starts when spec.version names a later one"
-    if admin.ZONE_MAP in look.capabilities:
+    if admin.ZONE_MAP in snapshot.capabilities:
         # A cluster that asks for neither is not degraded by the lack of a map.
-        return look.zone_map.problem if cluster.spec.client_zones is not None or cluster.relay is not None else ""
+        return snapshot.zone_map.problem if cluster.spec.client_zones is not None or cluster.relay is not None else ""
     if cluster.spec.client_zones is not None and cluster.spec.client_zones.subnets:
         return "BrokersTooOld: the brokers' release ignores clientZones; set spec.version to a later one"
     return ""

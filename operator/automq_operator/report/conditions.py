@@ -42,7 +42,12 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: f
         _degraded(recovering, failures, down),
         _recovered(world, len(recovering)),
         _scaling_limited(planned.deferrals),
-        ConditionValue("ReconciliationPaused", bool(world.held), "Held" if world.held else "Active", world.held),
+        ConditionValue(
+            "ReconciliationPaused",
+            bool(world.pause_reason),
+            "Held" if world.pause_reason else "Active",
+            world.pause_reason,
+        ),
         available,
         *_optional_conditions(world, planned, failures),
         *_tables_ready(world),
@@ -62,9 +67,9 @@ def _ready(world: World, planned: Plan, down: list[int], available: ConditionVal
 
     If it is false, its message gives the offline partitions, the known cause and what to do.
     """
-    if world.held and not world.is_metadata_known:
-        return ConditionValue("Ready", False, "Held", world.held)
-    reason, _, cause = world.mismatch.partition(": ")
+    if world.pause_reason and not world.is_metadata_known:
+        return ConditionValue("Ready", False, "Held", world.pause_reason)
+    reason, _, cause = world.cluster_mismatch.partition(": ")
     if reason == names.ANOTHER_CLUSTER or (reason and down):
         return ConditionValue("Ready", False, reason, cause)
     if world.is_metadata_known and not down:
@@ -84,7 +89,7 @@ def _ready(world: World, planned: Plan, down: list[int], available: ConditionVal
 
 def _available(world: World, down: list[int]) -> ConditionValue:
     """Return the Available condition: whether every partition is served, regardless of the number of brokers."""
-    reason, _, cause = world.mismatch.partition(": ")
+    reason, _, cause = world.cluster_mismatch.partition(": ")
     if reason == names.ANOTHER_CLUSTER:
         return ConditionValue("Available", False, reason, cause)
     if not world.is_metadata_known:
@@ -109,9 +114,9 @@ def _not_serving(down: list[int]) -> str:
 
 
 def _why_progressing(world: World, planned: Plan) -> str:
-    if world.waits:
-        return f"waiting for {world.waits}"
-    if world.is_ending:
+    if world.waiting_for:
+        return f"waiting for {world.waiting_for}"
+    if world.is_deleting:
         return "the cluster is being deleted"
     if planned.memory.rolling is not None:
         return f"broker {planned.memory.rolling} is being restarted"
@@ -119,8 +124,8 @@ def _why_progressing(world: World, planned: Plan) -> str:
     drained = why_draining(world, memory, paused) or why_paused(world, memory, paused) or why_leaving(world, memory)
     if drained:
         return drained
-    if world.stale:
-        return f"{len(world.stale)} objects are being updated"
+    if world.stale_objects:
+        return f"{len(world.stale_objects)} objects are being updated"
     known = {each.node_id for each in world.brokers}
     new = [slot.node_id for slot in world.slots if slot.node_id not in known]
     return f"waiting for {_brokers(new)} to start" if new else _why_between_restarts(world, planned)
@@ -128,7 +133,7 @@ def _why_progressing(world: World, planned: Plan) -> str:
 
 def _why_between_restarts(world: World, planned: Plan) -> str:
     """Return the Progressing message for the time between two restarts of a rollout. Empty if the rollout is halted."""
-    if world.held or any(each.subject == "rollout" and each.gate in _HALTS for each in planned.deferrals):
+    if world.pause_reason or any(each.subject == "rollout" and each.gate in _HALTS for each in planned.deferrals):
         return ""
     wanted = (each for each in world.instances if each.revision and world.is_wanted(each.node_id))
     outdated = [each.node_id for each in wanted if world.is_outdated_revision(each.revision)]
@@ -199,21 +204,21 @@ def _optional_conditions(world: World, planned: Plan, failures: Mapping[Step, st
     kept = [
         each.node_id
         for each in world.volumes
-        if each.node_id not in wanted and world.instance(each.node_id) is None and not world.is_ending
+        if each.node_id not in wanted and world.instance(each.node_id) is None and not world.is_deleting
         if each.name != names.LOG_IN_BUCKET  # an S3 WAL leaves no PVC behind
     ]
     if kept:
         message = f"volumes remain after the removal of {_brokers(kept)}"
         found.setdefault("WALRetained", ConditionValue("WALRetained", True, "Kept", message))
-    if world.unseen and not world.is_ending:
-        message = f"no permission to read {', '.join(world.unseen)}{_what_waits(world.unseen)}"
+    if world.unreadable_kinds and not world.is_deleting:
+        message = f"no permission to read {', '.join(world.unreadable_kinds)}{_what_waits(world.unreadable_kinds)}"
         found["PermissionsMissing"] = ConditionValue("PermissionsMissing", True, "NotGranted", message)
     found |= _cannot_start(world) | _from_text("SecretRotationPending", world.rotation_wait, world)
-    found |= _from_text(names.CLUSTER_MISMATCH, world.mismatch, world)
+    found |= _from_text(names.CLUSTER_MISMATCH, world.cluster_mismatch, world)
     for why in (failure for step, failure in failures.items() if isinstance(step, SetConfigs)):
         found["ConfigNotApplied"] = ConditionValue("ConfigNotApplied", True, why.partition(":")[0], why)
     leaving = [each.name for each in world.hosts if each.is_leaving]
-    if leaving and world.unplaced:
+    if leaving and world.unschedulable:
         found["DisruptionBlocked"] = ConditionValue(
             "DisruptionBlocked", True, "ReplacementPending", _why_blocked(world, leaving)
         )
@@ -236,7 +241,7 @@ def _about_nodes(world: World, planned: Plan) -> dict[str, ConditionValue]:
 
 
 def _from_text(kind: str, text: str, world: World) -> dict[str, ConditionValue]:
-    if not text or world.is_ending:
+    if not text or world.is_deleting:
         return {}
     reason, _, message = text.partition(": ")
     return {kind: ConditionValue(kind, True, reason, message)}
@@ -288,8 +293,8 @@ def _why_blocked(world: World, leaving: list[str]) -> str:
 
     Until the replacement pod runs, the PodDisruptionBudget allows no further eviction.
     """
-    node_id, why = world.unplaced[0]
-    waiting = ", ".join(str(each) for each, _ in world.unplaced)
+    node_id, why = world.unschedulable[0]
+    waiting = ", ".join(str(each) for each, _ in world.unschedulable)
     reported = f" ({why})" if why else ""
     return f"brokers {waiting} have no node{reported}, so broker {node_id} blocks the drain of {', '.join(leaving)}"
 

@@ -17,7 +17,7 @@ def _remedy(world: World, subject: str) -> str:
     found = next((each for each in world.instances if subject == f"broker {each.node_id}"), None)
     if found is None or not found.host:
         return ""
-    if "nodes" in world.unseen:
+    if "nodes" in world.unreadable_kinds:
         blind = f"The operator may not read node {found.host}, so it cannot ask the cloud provider"
         return f". {blind}. {_how_to_prove(found.host)}"
     if found.state is InstanceState.SILENT:

@@ -99,7 +99,7 @@ def _stays_unready(instance: Instance, now: float) -> bool:
 
 def _causes(world: World, planned: Plan, node_id: int) -> Iterator[tuple[str, str]]:
     """Yield (reason, message) for each known cause of a broker being down. Kubernetes messages start with their reason."""
-    instance, unplaced = world.instance(node_id), dict(world.unplaced).get(node_id)
+    instance, unplaced = world.instance(node_id), dict(world.unschedulable).get(node_id)
     if instance is not None and instance.cannot_start:
         yield _reason_of(instance.cannot_start), instance.cannot_start
     # ORDER: before the scheduler's message, which only says that the volume is in use while an adopter has it.

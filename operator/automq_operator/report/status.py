@@ -90,7 +90,7 @@ def status(
 
 def _listeners_ready(cluster: Cluster, world: World) -> list[ConditionValue]:
     """Return the ListenersReady condition if the cluster has an external listener."""
-    if world.is_ending or all(each.type == "Internal" for each in cluster.spec.listeners):
+    if world.is_deleting or all(each.type == "Internal" for each in cluster.spec.listeners):
         return []
     reason, _, message = world.listener_problem.partition(": ")
     return [ConditionValue("ListenersReady", not reason, reason or "Configured", message)]

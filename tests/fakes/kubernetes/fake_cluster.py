@@ -145,7 +145,7 @@ class FakeCluster:
         ]
         return World(
             slots=tuple(self.slots),
-            places=tuple(Slot(node_id=each, zone=self._zone(each)) for each in sorted(self.places)),
+            existing_slots=tuple(Slot(node_id=each, zone=self._zone(each)) for each in sorted(self.places)),
             revision=self.revision,
             is_metadata_known=self.is_metadata_known,
             controller=1,

@@ -79,7 +79,7 @@ def test_partitions_of_a_stopped_broker_are_not_offered_to_cordoned_brokers() ->
 
 def test_stopped_broker_keeps_its_partitions_during_cluster_deletion() -> None:
     fake = with_one_left_out_that_kept_its_partitions()
-    ending = replace(fake.world(), slots=(), is_ending=True)
+    ending = replace(fake.world(), slots=(), is_deleting=True)
     assert DrainBroker not in map(type, plan(ending, fake.now, POLICY).steps)
 
 
@@ -169,7 +169,12 @@ def leftover(**changes: object) -> World:
     del fake.instances[3]
     volume = replace(Volume(name="v3", node_id=3, uid="c3"), **changes)
     world = fake.world()
-    return replace(world, brokers=(*world.brokers, gone), volumes=(*world.volumes[:2], volume), places=world.places[:2])
+    return replace(
+        world,
+        brokers=(*world.brokers, gone),
+        volumes=(*world.volumes[:2], volume),
+        existing_slots=world.existing_slots[:2],
+    )
 
 
 @pytest.mark.parametrize(("holder", "count"), [(None, 1), ("somebody", 0)])
@@ -180,7 +185,7 @@ def test_unneeded_volume_is_deleted_unless_it_is_in_use(holder: str | None, coun
 
 @pytest.mark.parametrize("state", [InstanceState.RUNNING, InstanceState.ENDED])
 def test_a_volume_that_was_used_again_since_it_was_clean_is_not_deleted_with_its_cluster(state: InstanceState) -> None:
-    world = replace(leftover(), slots=(), is_ending=True, instances=(), memory=Memory(clean=("c3",)))
+    world = replace(leftover(), slots=(), is_deleting=True, instances=(), memory=Memory(clean=("c3",)))
     policy = replace(POLICY, ends_with_volumes=True)
     assert [step.uid for step in plan(world, 1000.0, policy).steps if isinstance(step, DeleteVolume)] == ["c3"]
     again = Instance(node_id=3, uid="i9", host="h3", state=state, since=1000.0)
@@ -416,7 +421,7 @@ def test_no_broker_is_added_while_the_last_one_has_no_machine() -> None:
     fake = FakeCluster.of(3)
     for _ in range(12):
         world = loaded(fake, 1.0, 1.0, 1.0)
-        world = replace(world, slots=(*world.slots, Slot(node_id=4)), unplaced=((4, "Unschedulable"),))
+        world = replace(world, slots=(*world.slots, Slot(node_id=4)), unschedulable=((4, "Unschedulable"),))
         planned = plan(world, fake.now, SCALING)
         assert not any(isinstance(each, ScaleTo) for each in planned.steps)
         fake.memory, fake.now = planned.memory, fake.now + 10
@@ -426,7 +431,7 @@ def test_no_broker_is_added_while_the_last_one_has_no_machine() -> None:
 def test_scale_in_does_not_count_on_a_broker_that_has_not_started() -> None:
     fake = FakeCluster.of(2)
     for _ in range(35):
-        world = replace(loaded(fake, 0.38, 0.38), first_to_go=fake.slots[-1].node_id)
+        world = replace(loaded(fake, 0.38, 0.38), next_to_remove=fake.slots[-1].node_id)
         stuck = replace(world.instances[0], node_id=1000, uid="new", cannot_start="ImagePullBackOff")
         world = replace(world, slots=(*world.slots, Slot(node_id=1000, zone="b")), instances=(*world.instances, stuck))
         planned = plan(world, fake.now, SCALING)
@@ -561,7 +566,7 @@ def test_drained_broker_is_waited_for_unless_it_is_paused(paused: int, is_wanted
     fake = FakeCluster.of(5, zones=("a", "b"))
     fake.brokers[3] = replace(fake.brokers[3], is_cordoned=True, partitions_assigned=0, partitions_open=0)
     slots = tuple(fake.slots)
-    world = replace(fake.world(), places=slots, slots=slots if is_wanted else slots[:2])
+    world = replace(fake.world(), existing_slots=slots, slots=slots if is_wanted else slots[:2])
     assert bool(why_draining(world, Memory(drains=(3,)), frozenset({paused}))) is is_awaited
 
 
@@ -573,6 +578,6 @@ def test_scaling_waits_for_a_rollout_that_is_blocked_by_more_than_missing_machin
     if halt == "not well":
         stuck = replace(world.instances[0], node_id=5, uid="new", revision="r2")
         slots = (*world.slots, Slot(node_id=4), Slot(node_id=5))
-        world = replace(world, slots=slots, instances=(*world.instances, stuck), unplaced=((4, "Unschedulable"),))
+        world = replace(world, slots=slots, instances=(*world.instances, stuck), unschedulable=((4, "Unschedulable"),))
     gates = {each.subject: each.gate for each in plan(world, fake.now, SCALING).deferrals}
     assert (gates["rollout"], gates["scaling"]) == (halt, "busy")

@@ -28,7 +28,7 @@ def watch(fake: FakeCluster, *each: dict[str, Any], **all_brokers: Any) -> Plan:
             Load(node_id=slot.node_id, measured_at=fake.now, **(IDLE | all_brokers | own))
             for slot, own in zip(fake.slots, each or [{}] * len(fake.slots), strict=True)
         )
-        planned = plan(replace(fake.world(), loads=loads, first_to_go=fake.slots[-1].node_id), fake.now, POLICY)
+        planned = plan(replace(fake.world(), loads=loads, next_to_remove=fake.slots[-1].node_id), fake.now, POLICY)
         fake.memory, fake.now = planned.memory, fake.now + 10
         if planned.steps:
             break

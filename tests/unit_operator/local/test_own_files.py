@@ -57,12 +57,12 @@ def test_brokers_are_still_reached_after_the_token_is_replaced_or_deleted(tmp_pa
         path.unlink()
         if saved:
             path.write_bytes(saved)
-        assert not (await platform.observe()).waits
+        assert not (await platform.observe()).waiting_for
         assert await api.is_ready(1)
         assert not await BrokerApi({1: guarded}, former).is_ready(1)
         assert path.read_bytes() == saved if saved else path.stat().st_mode & 0o077 == 0
         path.write_text("replaced just before the stop")
-        await platform.look_last()
+        await platform.final_brokers()
         assert await api.is_ready(1)
 
     on_a_bench(tmp_path, body)
@@ -73,7 +73,7 @@ def test_a_file_that_holds_no_token_is_named_and_left_alone(tmp_path, saved):
     async def body(bench):
         _, platform = bench.up(BrokerApi({}, ""))
         bench.layout.token_file.write_text(saved)
-        assert "admin.token to hold one line" in (await platform.observe()).waits
+        assert "admin.token to hold one line" in (await platform.observe()).waiting_for
         assert bench.layout.token_file.read_text() == saved
 
     on_a_bench(tmp_path, body)

@@ -320,12 +320,14 @@ def test_settings_that_a_running_broker_lacks_are_reported(tmp_path: Path) -> No
         earlier, _ = bench.up(Pages())
         await earlier.start_broker(1)
         bench.processes.append(earlier.brokers[1])
-        assert (await bench.up(Pages())[1].observe()).waits == ""
+        assert (await bench.up(Pages())[1].observe()).waiting_for == ""
         bench.layout = lay_out(tmp_path, brokers=2, bucket=None, port=None, settings=("log.retention.hours=-1",))
         _, platform = bench.up(Pages())
-        assert "broker 1, which runs with the settings of an earlier automq up" in (await platform.observe()).waits
+        assert (
+            "broker 1, which runs with the settings of an earlier automq up" in (await platform.observe()).waiting_for
+        )
         await earlier.brokers[1].kill()
-        assert (await platform.observe()).waits == ""
+        assert (await platform.observe()).waiting_for == ""
 
     on_a_bench(tmp_path, body)
 
@@ -362,7 +364,7 @@ def test_brokers_do_not_go_on_without_their_directory(tmp_path: Path, is_replace
         data.rename(away)
         if is_replaced:
             shutil.copytree(away, data)
-        assert "moved, deleted or replaced" in (await platform.observe()).waits
+        assert "moved, deleted or replaced" in (await platform.observe()).waiting_for
         await asyncio.wait_for(fleet.brokers[1].wait(), 20)
         assert fleet.brokers[1].exit_code == -signal.SIGTERM
         with pytest.raises(StepFailedError):
@@ -373,7 +375,7 @@ def test_brokers_do_not_go_on_without_their_directory(tmp_path: Path, is_replace
 
         shutil.rmtree(data, ignore_errors=True)
         away.rename(data)
-        assert (await platform.observe()).waits == ""
+        assert (await platform.observe()).waiting_for == ""
         await platform.act(StartBroker(node_id=1, reason=""))
         bench.processes.append(fleet.brokers[1])
         assert fleet.alive() == [1]
@@ -403,11 +405,11 @@ def test_start_that_never_serves_is_reported_with_its_log(tmp_path: Path) -> Non
         await bench.broker(2)
         pages = Pages()
         pages.ready = set()
-        assert (await bench.up(pages)[1].observe()).waits == ""
+        assert (await bench.up(pages)[1].observe()).waiting_for == ""
         fleet, platform = bench.up(pages)
         await fleet.check_all(clock.now() - 31)
-        assert "brokers/2/broker.log" in (await platform.observe()).waits
+        assert "brokers/2/broker.log" in (await platform.observe()).waiting_for
         pages.ready = {2}
-        assert (await platform.observe()).waits == ""
+        assert (await platform.observe()).waiting_for == ""
 
     on_a_bench(tmp_path, body)

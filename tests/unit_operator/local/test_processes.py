@@ -107,9 +107,9 @@ def test_state_that_a_full_disk_rejects_is_reported_and_written_later(tmp_path: 
         await platform.remember(Memory(drains=(1,)))
         world = await platform.observe()
         assert world.memory == Memory(drains=(1,))
-        assert "No space left on device" in world.waits
+        assert "No space left on device" in world.waiting_for
         draft.unlink()
-        assert (await platform.observe()).waits == ""
+        assert (await platform.observe()).waiting_for == ""
         assert LocalPlatform(layout, Fleet(layout, api, asyncio.Event()), api)._memory == Memory(drains=(1,))
 
     scenario(body)
@@ -207,13 +207,13 @@ def test_no_moment_of_the_first_start_leaves_an_empty_secret_or_half_a_file(tmp_
     cuts = (tmp_path / f"after-{number}" for number in itertools.count())
     with volatile_disk(tmp_path / "top") as disk:
 
-        def look(what: str, path: str) -> None:
+        def record(what: str, path: str) -> None:
             for each in disk.power_cut(next(cuts), names_survive=True).rglob("*"):
                 assert each.is_dir() or each.suffix == ".new" or each.stat().st_size, (each, what, path)
 
-        disk.before = look
+        disk.before = record
         layout = lay_out(disk.top / "data", brokers=1, bucket=None, port=11092, settings=())
-        look("the end", "")
+        record("the end", "")
         assert layout.secret_file.stat().st_mode & 0o777 == 0o600
         layout.secret_file.write_text("")  # as earlier releases could leave it
         lay_out(disk.top / "data", brokers=1, bucket=None, port=11092, settings=())

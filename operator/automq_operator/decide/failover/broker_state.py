@@ -48,7 +48,7 @@ class BrokerState:
     @property
     def may_start(self) -> bool:
         """Whether the broker is desired, or must flush its own WAL before its replica can be removed."""
-        has_place = any(place.node_id == self.node_id for place in self.world.places)
+        has_place = any(place.node_id == self.node_id for place in self.world.existing_slots)
         return self.is_wanted or (has_place and self.has_open_partitions)
 
     @property

@@ -31,9 +31,11 @@ def _is_out_of_reach(world: World, broker: Broker) -> bool:
 
     Another cluster's metadata are ignored.
     """
-    if broker.status is Status.ACTIVE or not broker.partitions_open or world.mismatch:
+    if broker.status is Status.ACTIVE or not broker.partitions_open or world.cluster_mismatch:
         return False
-    known = [each.node_id for each in (*world.slots, *world.places)] + [each.node_id for each in world.instances]
+    known = [each.node_id for each in (*world.slots, *world.existing_slots)] + [
+        each.node_id for each in world.instances
+    ]
     return broker.node_id not in known and all(each.key.node_id != broker.node_id for each in world.adopters)
 
 
@@ -67,11 +69,11 @@ def _has_departed(world: World, broker: Broker) -> bool:
 
 def _has_left_no_trace(world: World, broker: Broker) -> bool:
     """Whether the broker's PVC was deleted, or the broker never ran here. Another cluster's metadata are ignored."""
-    return _is_idle_without_place(world, broker) and world.volume(broker.node_id) is None and not world.mismatch
+    return _is_idle_without_place(world, broker) and world.volume(broker.node_id) is None and not world.cluster_mismatch
 
 
 def _is_idle_without_place(world: World, broker: Broker) -> bool:
-    if broker.status not in (Status.FENCED, Status.RECOVERING) or broker.partitions_open or not world.places:
+    if broker.status not in (Status.FENCED, Status.RECOVERING) or broker.partitions_open or not world.existing_slots:
         return False
-    has_place = any(each.node_id == broker.node_id for each in (*world.slots, *world.places))
+    has_place = any(each.node_id == broker.node_id for each in (*world.slots, *world.existing_slots))
     return not has_place and world.instance(broker.node_id) is None

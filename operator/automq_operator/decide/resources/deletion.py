@@ -49,7 +49,7 @@ def _still_there(world: World) -> list[str]:
     node_ids = sorted(each.node_id for each in world.instances)
     there = [broker_state_of(world, each).with_volume_error(f"broker {each}") for each in node_ids]
     there += [f"an adopter of broker {each.key.node_id}" for each in world.adopters]
-    return there + [f"{each.kind} {each.name}" for each in world.stale]
+    return there + [f"{each.kind} {each.name}" for each in world.stale_objects]
 
 
 def _delete_empty(world: World) -> tuple[Step, ...]:

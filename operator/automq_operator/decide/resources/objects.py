@@ -11,15 +11,19 @@ def plan_objects(world: World) -> Plan:
     This waits for no other planner: new brokers need the objects first.
     """
     steps: list[Step] = []
-    for each in world.stale:
+    for each in world.stale_objects:
         if each.uid:
             steps.append(DeleteObject(kind=each.kind, name=each.name, uid=each.uid, reason=each.why))
         else:
             steps.append(ApplyObject(kind=each.kind, name=each.name, reason=each.why))
-    waits = [Deferral(subject="cluster", gate="platform", reason=f"waits for {world.waits}")] if world.waits else []
+    waits = (
+        [Deferral(subject="cluster", gate="platform", reason=f"waits for {world.waiting_for}")]
+        if world.waiting_for
+        else []
+    )
     waits += [
         Deferral(subject=f"broker {node_id}", gate="not placed", reason=f"{_lack(world, node_id)}: {why}")
-        for node_id, why in world.unplaced
+        for node_id, why in world.unschedulable
         if world.is_wanted(node_id)
     ]
     return Plan(steps=tuple(steps), deferrals=tuple(waits), memory=world.memory)
@@ -39,7 +43,7 @@ def plan_retire(world: World) -> Plan:
     bound.
     """
     wanted = {slot.node_id for slot in world.slots}
-    places = {place.node_id for place in world.places}
+    places = {place.node_id for place in world.existing_slots}
     steps: list[Step] = []
     for volume in world.volumes:
         broker = world.broker(volume.node_id)

@@ -73,7 +73,7 @@ def _deletes_by_age(configs: dict[str, str]) -> bool:
 
 def _is_rolled_out(world: World) -> bool:
     """Whether every broker exists and has the desired revision. A missing pod may come back with its old revision."""
-    are_there = all(world.instance(place.node_id) is not None for place in world.places)
+    are_there = all(world.instance(place.node_id) is not None for place in world.existing_slots)
     return are_there and all(each.revision == world.revision for each in world.instances)
 
 

@@ -127,7 +127,7 @@ def _first_unavailable(restart: Restart) -> tuple[str, bool]:
         is_update = RestartReason.OLD_REVISION in restart.reasons
         return why_updated_unready(world, restart.instance, restart.now) if is_update else ("", True)
     instance = world.instance(node_id)
-    cause = dict(world.unplaced).get(node_id, "") if instance is None else instance.detail
+    cause = dict(world.unschedulable).get(node_id, "") if instance is None else instance.detail
     has_failed = bool(cause) if instance is None else _has_failed(instance, restart.now)
     is_latest = node_id == restart.memory.rolling
     latest, detail = ", which was restarted last," if is_latest else "", f" ({cause})" if cause else ""
@@ -247,7 +247,7 @@ def _why_another_goes_first(restart: Restart) -> str:
         return f"it may still serve its clients, and {restart.busy}" if restart.busy else ""
     why = f"it may still serve its clients, and broker {first} has to be ready first"
     other = world.instance(first)
-    if first in dict(world.unplaced) or (other is not None and other.is_crash_looping):
+    if first in dict(world.unschedulable) or (other is not None and other.is_crash_looping):
         # Only a person can tell whether the new revision broke that broker.
         return f"{why}; if the new revision is not why that one fails, delete the pod of broker {instance.node_id}"
     return why
@@ -313,7 +313,7 @@ def _why_pod_may_start(restart: Restart) -> str:
     if stateful_set is None or pod.controller_revision != stateful_set.current_revision:
         return ""
     age_s = restart.now - pod.created_at
-    if age_s < _SCHEDULING_S and pod.node_id not in dict(world.unplaced):
+    if age_s < _SCHEDULING_S and pod.node_id not in dict(world.unschedulable):
         return "the pod was only just created"
     is_overdue = age_s >= UNPROVEN_WAIT_S
     # The node may just be late, and there is no way back from a revision that is faulty or locks clients out.

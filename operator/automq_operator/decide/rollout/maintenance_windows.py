@@ -37,7 +37,7 @@ def with_postponed_revision(world: World, memory: Memory, windows: tuple[WeeklyW
     if not was_all_well or is_healthy(world, world.revision) or is_open(windows, now):
         return replace(memory, postponed_revision="", postponed_for=())
     # A broker that is scaled away keeps its replica until its WAL is recovered, and may have to start for that.
-    served = {each.node_id for each in (*world.slots, *world.places)} & {*ready, *memory.postponed_for}
+    served = {each.node_id for each in (*world.slots, *world.existing_slots)} & {*ready, *memory.postponed_for}
     return replace(memory, postponed_revision=world.revision, postponed_for=tuple(sorted(served)))
 
 

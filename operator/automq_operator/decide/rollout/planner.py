@@ -67,7 +67,7 @@ def why_rolling(world: World, rollout: Plan) -> str | None:
         return f"broker {rollout.memory.rolling} is being rolled"
     blocking = {gate.name for gate in GATES if gate.blocks_scaling}
     unavailable = {slot.node_id for slot in world.slots if not is_serving(world, slot.node_id)}
-    if unavailable <= dict(world.unplaced).keys() | world.unaddressed:
+    if unavailable <= dict(world.unschedulable).keys() | world.brokers_without_address:
         # A node or an address may never come, and then only a scale-in lets the rollout go on. Or all brokers serve,
         # and one stays unready.
         blocking.remove("not well")
@@ -103,7 +103,7 @@ def _outdated_above(world: World, instance: Instance) -> list[int]:
     """Return the brokers that the StatefulSet would also update if its partition were lowered to this broker."""
     if not world.rolls_downwards or instance.revision == world.revision:
         return []
-    zones = {slot.node_id: slot.zone for slot in (*world.slots, *world.places)}
+    zones = {slot.node_id: slot.zone for slot in (*world.slots, *world.existing_slots)}
     return [
         each.node_id
         for each in world.instances

@@ -66,7 +66,7 @@ def _create_with_new_revision(world: World, stateful_set: StatefulSet, node_id: 
     SAFETY: not if it is the new revision that is rejected. Every broker that loses its pod would then stay down too.
     """
     has_new_template = stateful_set.current_revision != stateful_set.update_revision and world.is_template_applied
-    is_old_rejected = node_id in dict(world.unplaced) and not stateful_set.is_updating(node_id)
+    is_old_rejected = node_id in dict(world.unschedulable) and not stateful_set.is_updating(node_id)
     if is_old_rejected and has_new_template and not stateful_set.is_on_delete:
         return SetOnDelete(stateful_set=stateful_set.name)
     return None
@@ -143,7 +143,7 @@ def _stop(world: World, step: StopBroker) -> PodAction | None:
     ordinal = step.node_id - stateful_set.first_node_id
     if stateful_set.replicas == ordinal + 1:
         return SetReplicas(stateful_set=stateful_set.name, replicas=ordinal)
-    return DeletePod(uid=pod.uid) if pod is not None and step.node_id in world.lingering else None
+    return DeletePod(uid=pod.uid) if pod is not None and step.node_id in world.orphaned_brokers else None
 
 
 def keeps_strategy(stateful_set: StatefulSet, pods: Sequence[Pod], revision: str) -> bool:

@@ -39,9 +39,9 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
         saturation = saturation if saturation and len(world.slots) > saturation.brokers else None
         memory = replace(memory, scaling=replace(memory.scaling, desired=desired, saturation=saturation))
         plan = _by_watermark(world, memory, now, policy, busy)
-    if not world.refused:
+    if not world.autoscaler_range_problem:
         return plan
-    refused = Deferral(subject=_SUBJECT, gate="bounds", reason=world.refused)
+    refused = Deferral(subject=_SUBJECT, gate="bounds", reason=world.autoscaler_range_problem)
     return replace(plan, deferrals=(refused, *plan.deferrals))
 
 
@@ -150,8 +150,8 @@ def _scale_out(world: World, recent: Utilisation, now: float, policy: ScalePolic
         empty + ceil((count - empty) * recent.largest / policy.target), count + policy.out_step, policy.maximum
     )
     usable = min(wanted, max(world.partitions, count))
-    if world.unaddressed:
-        return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waits}")
+    if world.brokers_without_address:
+        return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waiting_for}")
     if _is_in_every_zone(world, waiting - _failing_alone(world, plan.memory)):
         return _defer(plan, "limit", f"{seen}, but {_why_waiting(world, waiting)}")
     if usable <= count:
@@ -181,7 +181,7 @@ def _saturation(known: Saturation | None, recent: Utilisation, count: int, polic
 def _waiting(world: World) -> set[int]:
     """Return the brokers that take no load, possibly for long: they have no node, or do not serve yet."""
     started = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
-    return {*dict(world.unplaced), *(slot.node_id for slot in world.slots if slot.node_id not in started)}
+    return {*dict(world.unschedulable), *(slot.node_id for slot in world.slots if slot.node_id not in started)}
 
 
 def _failing_alone(world: World, memory: Memory) -> set[int]:
@@ -189,19 +189,19 @@ def _failing_alone(world: World, memory: Memory) -> set[int]:
 
     One such failure says nothing about new brokers.
     """
-    failing = {each.key.node_id for each in memory.recoveries if not each.is_done} - dict(world.unplaced).keys()
+    failing = {each.key.node_id for each in memory.recoveries if not each.is_done} - dict(world.unschedulable).keys()
     return failing if len(failing) == 1 else set()
 
 
 def _why_waiting(world: World, waiting: set[int]) -> str:
-    if world.unplaced:
-        return f"there is no machine for broker {world.unplaced[0][0]} yet"
+    if world.unschedulable:
+        return f"there is no machine for broker {world.unschedulable[0][0]} yet"
     return f"broker {min(waiting)} has not started yet"
 
 
 def _is_in_every_zone(world: World, waiting: set[int]) -> bool:
     """Whether every zone has a waiting broker. New brokers are spread over the zones, so some run if any zone has room."""
-    full = {each.zone for each in (*world.slots, *world.places) if each.node_id in waiting}
+    full = {each.zone for each in (*world.slots, *world.existing_slots) if each.node_id in waiting}
     return bool(waiting) and all(slot.zone in full for slot in world.slots)
 
 
@@ -219,14 +219,16 @@ def _scale_in(
     if count <= policy.minimum:
         return plan
     growth = _growth(world, plan.memory)
-    if growth is None or [each.node_id for each in world.instances if each.is_working] == [world.first_to_go]:
+    if growth is None or [each.node_id for each in world.instances if each.is_working] == [world.next_to_remove]:
         why = (
-            "only one broker serves" if growth is None else f"broker {world.first_to_go} is the only one that is ready"
+            "only one broker serves"
+            if growth is None
+            else f"broker {world.next_to_remove} is the only one that is ready"
         )
         return _defer(plan, "simulation", f"{seen}, but {why}")
     # The CPU share at which the brokers were last saturated counts as the high watermark.
     cpu_weight = max(1.0, policy.high / saturation.cpu) if saturation else 1.0
-    skew = network_skew(loads, world.first_to_go) if growth > 1 else 1.0
+    skew = network_skew(loads, world.next_to_remove) if growth > 1 else 1.0
     estimates = (projected(each, growth, network_skew=skew, cpu_weight=cpu_weight) for each in windows)
     after = max(estimates, key=lambda each: each.largest)
     remaining = f"the {_NAMES[after.limit]} utilisation of {count - 1} brokers"
@@ -243,7 +245,7 @@ def _scale_in(
 def _growth(world: World, memory: Memory) -> float | None:
     """Return the factor by which each broker's load grows after the next scale-in; None if no broker could take the load."""
     idle = _emptied(world, memory) | _waiting(world)
-    if world.first_to_go in idle:
+    if world.next_to_remove in idle:
         return 1.0
     serving = sum(slot.node_id not in idle for slot in world.slots)
     return serving / (serving - 1) if serving > 1 else None

@@ -74,10 +74,10 @@ def _why_successor_may_come(world: World, memory: Memory, node_id: int) -> str |
     After a change of zones, new nodes, volumes and images take minutes, and the few remaining brokers would carry all
     load. A broker in the same zone or under recovery is no successor: the scale-in may be meant to make room for it.
     """
-    if not world.coming or _is_end_announced(world, node_id):
+    if not world.starting_brokers or _is_end_announced(world, node_id):
         return None
-    zones = {place.node_id: place.zone for place in world.places}
-    new = world.coming - {each.key.node_id for each in memory.recoveries if not each.is_done}
+    zones = {place.node_id: place.zone for place in world.existing_slots}
+    new = world.starting_brokers - {each.key.node_id for each in memory.recoveries if not each.is_done}
     new -= {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     coming = [each for each in new if world.is_wanted(each) and zones.get(each) != zones.get(node_id)]
     return f"broker {min(coming)} may still come" if coming else None
@@ -89,7 +89,7 @@ def _spare(world: World, memory: Memory) -> set[int]:
     SAFETY: a broker stays empty if its stop was requested, or if its volume was deleted.
     """
     emptied = {each.node_id for each in world.brokers if is_ours(each, memory)}
-    emptied &= {place.node_id for place in world.places}  # replicas is lowered before the pod is told to stop
+    emptied &= {place.node_id for place in world.existing_slots}  # replicas is lowered before the pod is told to stop
     emptied -= {each.node_id for each in world.volumes if each.is_going}
     well = {each.node_id for each in world.instances if is_alive(world, each) and not each.is_stopping}
     return {node_id for node_id in emptied & well if not _is_end_announced(world, node_id)}
@@ -189,7 +189,7 @@ def _give_away_kept(world: World, paused: frozenset[int]) -> list[Step]:
 
 def _last_places(world: World) -> list[int]:
     """Return the highest node id of each zone: the only replica that a StatefulSet can remove."""
-    last = {place.zone: place.node_id for place in sorted(world.places, key=lambda place: place.node_id)}
+    last = {place.zone: place.node_id for place in sorted(world.existing_slots, key=lambda place: place.node_id)}
     return list(last.values())
 
 
@@ -199,7 +199,7 @@ def _vacate(world: World, paused: frozenset[int]) -> list[Step]:
     A broker whose pod has outlived its replica is stopped again.
     """
     steps: list[Step] = []
-    for node_id in (*_last_places(world), *world.lingering):
+    for node_id in (*_last_places(world), *world.orphaned_brokers):
         broker, instance = world.broker(node_id), world.instance(node_id)
         is_up = instance is not None and is_alive(world, instance) and instance.stalled_since is None
         is_over = broker is None or (
@@ -220,7 +220,7 @@ def _empty_then_stop(world: World, broker: Broker, reason: str) -> list[Step]:
     is_wanted = world.is_wanted(broker.node_id)
     if broker.partitions_open or instance is None or instance.state is not InstanceState.RUNNING or is_wanted:
         return []
-    if broker.node_id in {place.node_id for place in world.places} - set(_last_places(world)):
+    if broker.node_id in {place.node_id for place in world.existing_slots} - set(_last_places(world)):
         return []
     return [StopBroker(node_id=broker.node_id, uid=instance.uid, reason=f"{reason}, and it is empty")]
 
@@ -289,7 +289,7 @@ def _is_left_over(world: World, broker: Broker, paused: frozenset[int]) -> bool:
 
 def _is_below_paused(world: World, broker: Broker, paused: frozenset[int]) -> bool:
     """Whether the undesired broker's replica can be removed only after that of a paused broker."""
-    zones = {place.node_id: place.zone for place in world.places}
+    zones = {place.node_id: place.zone for place in world.existing_slots}
     above = {
         node_id for node_id, zone in zones.items() if node_id > broker.node_id and zone == zones.get(broker.node_id)
     }

@@ -320,12 +320,12 @@ async def take_snapshot(
     return await _with_table_worker(snapshot, api, shared)
 
 
-async def _with_table_worker(look: Snapshot, api: KubeApi, shared: SharedCaches) -> Snapshot:
+async def _with_table_worker(snapshot: Snapshot, api: KubeApi, shared: SharedCaches) -> Snapshot:
     """Add the table worker's Deployment, AutoMQUser and pods.
 
     As with `_add_ons`, unreadable objects count as missing, so the brokers do not depend on these permissions.
     """
-    namespace, cluster = look.resource["metadata"]["namespace"], look.resource["metadata"]["name"]
+    namespace, cluster = snapshot.resource["metadata"]["namespace"], snapshot.resource["metadata"]["name"]
     users = await _of_table_worker(shared, kube.USER, namespace, cluster) if await shared.has_kind(kube.USER) else None
     own_users = [each for each in users or () if names.is_part_of_cluster(each)]
     deployments = await _of_table_worker(shared, kube.DEPLOYMENT, namespace, cluster) or []
@@ -335,8 +335,8 @@ async def _with_table_worker(look: Snapshot, api: KubeApi, shared: SharedCaches)
             found = await api.list_all(kube.POD, namespace, names.selector_text(names.table_worker_selector(cluster)))
             pods = [explained(each, (), await shared.complaints(namespace)) for each in found]
     return replace(
-        look,
-        objects=[*look.objects, *deployments, *own_users],
+        snapshot,
+        objects=[*snapshot.objects, *deployments, *own_users],
         table_pods=pods,
         is_table_user_taken=None if users is None else users != own_users,
     )

@@ -24,41 +24,41 @@ _OF_THE_BUCKET: Final = "the bucket prefix"
 """Parts of a broker's last log line: about an unknown setting, and about a bucket that lacks the expected cluster."""
 
 
-def binding_id(look: Snapshot, cluster: Cluster) -> str:
+def binding_id(snapshot: Snapshot, cluster: Cluster) -> str:
     """Return the id that brokers must have; "" if it is not known yet, was given up, or the spec sets its own."""
-    known = _status(look, "clusterId")
-    is_free = look.annotation(names.FORGET_CLUSTER) == known or CLUSTER_ID in cluster.spec.brokers.config
+    known = _status(snapshot, "clusterId")
+    is_free = snapshot.annotation(names.FORGET_CLUSTER) == known or CLUSTER_ID in cluster.spec.brokers.config
     return "" if is_free else known
 
 
-def configured_id(look: Snapshot, cluster: Cluster) -> str:
+def configured_id(snapshot: Snapshot, cluster: Cluster) -> str:
     """Return the id for the brokers' config files; "" while a broker may start that would reject the setting."""
-    return binding_id(look, cluster) if _is_image_known(look, cluster) else ""
+    return binding_id(snapshot, cluster) if _is_image_known(snapshot, cluster) else ""
 
 
-def checking_image(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> str:
+def checking_image(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> str:
     """Return the desired image if it accepts the setting and no broker with another image can come back; else ""."""
-    if _is_image_known(look, cluster):
+    if _is_image_known(snapshot, cluster):
         return cluster.image
     # The release that added the setting also records who set a cordon.
     is_new = metadata is not None and any(each.cordoned_by is not None for each in metadata.brokers)
-    return cluster.image if is_new and not _is_setting_refused(look) and _is_rolled_out(look, cluster) else ""
+    return cluster.image if is_new and not _is_setting_refused(snapshot) and _is_rolled_out(snapshot, cluster) else ""
 
 
-def mismatch(look: Snapshot, cluster: Cluster) -> str:
+def mismatch(snapshot: Snapshot, cluster: Cluster) -> str:
     """Return the evidence that the bucket holds another cluster, as "Reason: message"; "" if there is none."""
-    known = binding_id(look, cluster)
+    known = binding_id(snapshot, cluster)
     if not known:
         return ""
     remedy = (
         "Correct storage.s3 or restore the bucket's objects; to give that cluster up, annotate the resource with "
         f"{names.FORGET_CLUSTER}={known}"
     )
-    if look.astray:
-        node_id, other = min(look.astray.items())
+    if snapshot.astray:
+        node_id, other = min(snapshot.astray.items())
         seen = f"broker {node_id} serves cluster {other} in place of {known}"
         return f"{names.ANOTHER_CLUSTER}: {seen}. {remedy}"
-    if refusing := next((each for each in look.pods if _misses_cluster(each, known)), None):
+    if refusing := next((each for each in snapshot.pods if _misses_cluster(each, known)), None):
         return f"NotInBucket: {refusing['metadata']['name']} does not find cluster {known} in the bucket. {remedy}"
     return ""
 
@@ -68,21 +68,21 @@ def _misses_cluster(pod: Object, cluster_id: str) -> bool:
     return _OF_THE_BUCKET in line and cluster_id in line and not was_ready_since_its_end(pod)
 
 
-def _is_image_known(look: Snapshot, cluster: Cluster) -> bool:
-    return _status(look, "clusterIdCheckedBy") == cluster.image and not _is_setting_refused(look)
+def _is_image_known(snapshot: Snapshot, cluster: Cluster) -> bool:
+    return _status(snapshot, "clusterIdCheckedBy") == cluster.image and not _is_setting_refused(snapshot)
 
 
-def _is_setting_refused(look: Snapshot) -> bool:
+def _is_setting_refused(snapshot: Snapshot) -> bool:
     """Whether a broker rejected the setting, as happens if an image tag is moved back to an older release."""
-    return any(f"{CLUSTER_ID}=" in line and _NOT_A_SETTING in line for line in map(last_line, look.pods))
+    return any(f"{CLUSTER_ID}=" in line and _NOT_A_SETTING in line for line in map(last_line, snapshot.pods))
 
 
-def _is_rolled_out(look: Snapshot, cluster: Cluster) -> bool:
+def _is_rolled_out(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether all pods exist with the desired revision. Images are not compared, since admission may rewrite them."""
-    revisions = {each["metadata"].get("annotations", {}).get(names.REVISION) for each in look.pods}
-    there = {pods.node_id_of(each) for each in look.pods}
+    revisions = {each["metadata"].get("annotations", {}).get(names.REVISION) for each in snapshot.pods}
+    there = {pods.node_id_of(each) for each in snapshot.pods}
     return there.issuperset(cluster.node_ids()) and revisions == {revision(cluster)}
 
 
-def _status(look: Snapshot, name: str) -> str:
-    return str((look.resource.get("status") or {}).get(name, ""))
+def _status(snapshot: Snapshot, name: str) -> str:
+    return str((snapshot.resource.get("status") or {}).get(name, ""))

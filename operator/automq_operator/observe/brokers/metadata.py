@@ -31,31 +31,31 @@ async def answers_of(brokers: MetadataSource, node_ids: Sequence[int]) -> dict[i
     return {node_id: each for node_id, each in zip(node_ids, responses, strict=True) if each is not None}
 
 
-def unaccounted(look: Snapshot, metadata: Metadata) -> set[int | None]:
+def unaccounted(snapshot: Snapshot, metadata: Metadata) -> set[int | None]:
     """Return the brokers whose pods are Ready although these metadata do not list them as active."""
     active = {each.node_id for each in metadata.brokers if each.status is admin.BrokerStatus.ACTIVE}
-    return {pods.node_id_of(each) for each in look.pods if is_ready(each)} - active
+    return {pods.node_id_of(each) for each in snapshot.pods if is_ready(each)} - active
 
 
-def chosen(look: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> Metadata | None:
+def chosen(snapshot: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> Metadata | None:
     """Return the newest metadata of the expected cluster; those of another cluster only if no broker serves the expected
     one.
     """
-    meant = _meant_id(look, cluster, answers)
+    meant = _meant_id(snapshot, cluster, answers)
     return _newest(each for each in answers.values() if each.cluster.cluster_id == meant) or _newest(answers.values())
 
 
-def astray(look: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> set[int]:
+def astray(snapshot: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> set[int]:
     """Return the brokers that serve a different cluster than expected."""
-    meant = _meant_id(look, cluster, answers)
+    meant = _meant_id(snapshot, cluster, answers)
     return {node_id for node_id, each in answers.items() if meant and each.cluster.cluster_id != meant}
 
 
-def _meant_id(look: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> str:
+def _meant_id(snapshot: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> str:
     """Return the expected cluster id: the one that the resource is bound to, or else the one at the spec's bucket address."""
-    if known := binding_id(look, cluster):
+    if known := binding_id(snapshot, cluster):
         return known
-    elsewhere = at_other_address(look, cluster)
+    elsewhere = at_other_address(snapshot, cluster)
     there = _newest(each for node_id, each in answers.items() if node_id not in elsewhere)
     return there.cluster.cluster_id if there else ""
 

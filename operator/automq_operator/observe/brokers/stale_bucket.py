@@ -19,36 +19,36 @@ from automq_operator.observe.pods.brokers import node_id_of, revision_of
 _ADDRESSES: Final = ("s3.data.buckets=", "s3.wal.path=")
 
 
-def stale_bucket_candidates(look: Snapshot, cluster: Cluster) -> dict[int, str]:
+def stale_bucket_candidates(snapshot: Snapshot, cluster: Cluster) -> dict[int, str]:
     """Return the pod uids, by node id, of the brokers whose metrics must be checked for a stale bucket."""
-    return at_other_address(look, cluster) | ({} if cluster.has_volumes else _on_old_revision(look, cluster))
+    return at_other_address(snapshot, cluster) | ({} if cluster.has_volumes else _on_old_revision(snapshot, cluster))
 
 
-def stale_bucket_pods(look: Snapshot, cluster: Cluster, figures: Mapping[int, BrokerMetrics | None]) -> list[str]:
+def stale_bucket_pods(snapshot: Snapshot, cluster: Cluster, figures: Mapping[int, BrokerMetrics | None]) -> list[str]:
     """Return the pod uids of the brokers with a stale bucket, among those whose metrics were fetched."""
     responses = {node_id: each for node_id, each in figures.items() if each is not None}
     failing = {node_id for node_id, each in responses.items() if each.is_bucket_failing} | (
-        look.astray.keys() & figures.keys()
+        snapshot.astray.keys() & figures.keys()
     )
     denied = {node_id for node_id, each in responses.items() if each.is_wal_denied}
-    found = denied | (failing & at_other_address(look, cluster).keys())
-    return [uid for node_id, uid in stale_bucket_candidates(look, cluster).items() if node_id in found]
+    found = denied | (failing & at_other_address(snapshot, cluster).keys())
+    return [uid for node_id, uid in stale_bucket_candidates(snapshot, cluster).items() if node_id in found]
 
 
-def _on_old_revision(look: Snapshot, cluster: Cluster) -> dict[int, str]:
+def _on_old_revision(snapshot: Snapshot, cluster: Cluster) -> dict[int, str]:
     wanted = revision(cluster)
-    others = (pod for pod in look.pods if revision_of(pod) != wanted)
+    others = (pod for pod in snapshot.pods if revision_of(pod) != wanted)
     return {node_id: pod["metadata"]["uid"] for pod in others if (node_id := node_id_of(pod)) is not None}
 
 
-def at_other_address(look: Snapshot, cluster: Cluster) -> dict[int, str]:
+def at_other_address(snapshot: Snapshot, cluster: Cluster) -> dict[int, str]:
     """Return the pod uids, by node id, of the brokers that use a different bucket address than the resource."""
     wanted = _addresses(config.common(cluster))
-    texts = {each["metadata"]["name"]: (each.get("data") or {}).get(names.COMMON_KEY) for each in look.objects}
+    texts = {each["metadata"]["name"]: (each.get("data") or {}).get(names.COMMON_KEY) for each in snapshot.objects}
     others = {name for name, text in texts.items() if text is not None and _addresses(text) != wanted}
     return {
         node_id: pod["metadata"]["uid"]
-        for pod in look.pods
+        for pod in snapshot.pods
         if (node_id := node_id_of(pod)) is not None and others.intersection(config.mounted(pod["spec"]))
     }
 

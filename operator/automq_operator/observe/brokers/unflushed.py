@@ -15,9 +15,9 @@ from automq_operator.manifests.cluster import Cluster
 from automq_operator.observe.api.snapshot import Snapshot
 
 
-def unflushed(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> dict[int, str]:
+def unflushed(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> dict[int, str]:
     """Return the racks of those brokers, by node id. Paused brokers and another cluster's metadata are ignored."""
-    if metadata is None or metadata.cluster.cluster_id in look.astray.values():
+    if metadata is None or metadata.cluster.cluster_id in snapshot.astray.values():
         return {}
     left_alone = {*cluster.node_ids(), *cluster.spec.brokers.paused}
     return {
@@ -26,16 +26,16 @@ def unflushed(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> di
         if each.partitions_open
         and each.status is not admin.BrokerStatus.ACTIVE
         and each.node_id not in left_alone
-        and _is_log_at_hand(look, cluster, metadata, each)
+        and _is_log_at_hand(snapshot, cluster, metadata, each)
     }
 
 
-def _is_log_at_hand(look: Snapshot, cluster: Cluster, metadata: Metadata, broker: admin.Broker) -> bool:
+def _is_log_at_hand(snapshot: Snapshot, cluster: Cluster, metadata: Metadata, broker: admin.Broker) -> bool:
     node_id = broker.node_id
     if not cluster.has_volumes:
         return _ran_here(cluster, metadata, broker)
     name = names.claim(cluster.name, cluster.zone_of(node_id), node_id)
-    claims = (each for each in look.claims if each["metadata"]["name"] == name)
+    claims = (each for each in snapshot.claims if each["metadata"]["name"] == name)
     return any(each["spec"].get("volumeName") and "deletionTimestamp" not in each["metadata"] for each in claims)
 
 

@@ -19,14 +19,16 @@ from automq_operator.observe.pods.brokers import node_id_of
 _VARIABLE: Final = variable_name(config.ADVERTISED)
 
 
-def with_old_address(look: Snapshot, metadata: Metadata | None) -> frozenset[int]:
+def with_old_address(snapshot: Snapshot, metadata: Metadata | None) -> frozenset[int]:
     """Return the brokers that would register a different address after a restart, judged by their files and not by the
     spec.
     """
-    files = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
+    files = {
+        each["metadata"]["name"]: each.get("data") or {} for each in snapshot.objects if each["kind"] == "ConfigMap"
+    }
     known = {each.node_id: each for each in metadata.brokers} if metadata else {}
     found = set()
-    for pod in look.pods:
+    for pod in snapshot.pods:
         node_id = node_id_of(pod)
         if node_id is None or node_id not in known or _has_own_addresses(pod):
             continue

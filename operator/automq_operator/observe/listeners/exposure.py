@@ -17,10 +17,10 @@ from automq_operator.spec import Listener
 from automq_operator.spec.listeners import AWS_SCHEME
 
 
-def guarded(wanted: list[Manifest], look: Snapshot, cluster: Cluster) -> list[Manifest]:
+def guarded(wanted: list[Manifest], snapshot: Snapshot, cluster: Cluster) -> list[Manifest]:
     """Return the manifests with external Services that lead only to their own listener, and only once that is secured."""
-    owners = served(look) | {(each.name, each.port) for each in cluster.spec.listeners}
-    shut = shut_listeners(look, cluster)
+    owners = served(snapshot) | {(each.name, each.port) for each in cluster.spec.listeners}
+    shut = shut_listeners(snapshot, cluster)
     return [each | {"spec": _guarded(each["spec"], owners, shut)} if _is_outer(each) else each for each in wanted]
 
 
@@ -37,7 +37,7 @@ def _to_own(port: Manifest, owners: set[tuple[str, int]]) -> Manifest:
     return port | {"targetPort": listener} if is_contested else port
 
 
-def shut_listeners(look: Snapshot, cluster: Cluster) -> list[str]:
+def shut_listeners(snapshot: Snapshot, cluster: Cluster) -> list[str]:
     """Return the newly external listeners that stay closed, because a broker may still have other security settings for
     them.
 
@@ -45,13 +45,13 @@ def shut_listeners(look: Snapshot, cluster: Cluster) -> list[str]:
     """
     opened = {
         (_listener_type(each), _listener(port), _is_public(each["metadata"].get("annotations") or {}))
-        for each in look.objects
+        for each in snapshot.objects
         if _is_open(each)
         for port in each["spec"]["ports"]
     }
     outer = (each for each in cluster.spec.listeners if each.type != "Internal")
     new = [each for each in outer if not _is_among(each, opened)]
-    return [each.name for each in new if not _is_protected(each.name, look, cluster)]
+    return [each.name for each in new if not _is_protected(each.name, snapshot, cluster)]
 
 
 def _is_among(listener: Listener, opened: set[tuple[str, str, bool]]) -> bool:
@@ -64,33 +64,35 @@ def _is_public(annotations: dict[str, str]) -> bool:
     return annotations.get(AWS_SCHEME) == "internet-facing"
 
 
-def _is_protected(listener: str, look: Snapshot, cluster: Cluster) -> bool:
+def _is_protected(listener: str, snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether all config versions secure the listener as the spec asks. False if a broker's ConfigMap was deleted."""
-    versions, asked = _versions(look), config.protection(config.common(cluster), listener)
-    brokers = (each for each in look.pods if node_id_of(each) is not None)
+    versions, asked = _versions(snapshot), config.protection(config.common(cluster), listener)
+    brokers = (each for each in snapshot.pods if node_id_of(each) is not None)
     if any(versions.keys().isdisjoint(config.mounted(each["spec"])) for each in brokers):
         return False
     having = (text for text in versions.values() if listener in config.ports_in(text))
     return all(config.protection(text, listener) == asked for text in having)
 
 
-def old_copies(look: Snapshot, cluster: Cluster) -> list[str]:
+def old_copies(snapshot: Snapshot, cluster: Cluster) -> list[str]:
     """Return the pods that people copied from a broker pod and that keep an older config version in use."""
-    older = {name for name, text in _versions(look).items() if text != config.common(cluster)}
-    others = (each for each in look.pods if node_id_of(each) is None)
+    older = {name for name, text in _versions(snapshot).items() if text != config.common(cluster)}
+    others = (each for each in snapshot.pods if node_id_of(each) is None)
     copies = (each for each in others if names.RECOVERY not in each["metadata"].get("annotations", {}))
     return [each["metadata"]["name"] for each in copies if older.intersection(config.mounted(each["spec"]))]
 
 
-def served(look: Snapshot) -> set[tuple[str, int]]:
+def served(snapshot: Snapshot) -> set[tuple[str, int]]:
     """Return the names and numbers of the ports that brokers have now or may have after a restart."""
-    boxes = (box for pod in look.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
+    boxes = (box for pod in snapshot.pods for box in pod["spec"]["containers"] if box["name"] == names.CONTAINER)
     found = {(port.get("name", ""), port["containerPort"]) for box in boxes for port in box.get("ports") or ()}
-    return found.union(*(config.ports_in(text).items() for text in _versions(look).values()))
+    return found.union(*(config.ports_in(text).items() for text in _versions(snapshot).values()))
 
 
-def _versions(look: Snapshot) -> dict[str, str]:
-    files = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
+def _versions(snapshot: Snapshot) -> dict[str, str]:
+    files = {
+        each["metadata"]["name"]: each.get("data") or {} for each in snapshot.objects if each["kind"] == "ConfigMap"
+    }
     return {name: data[names.COMMON_KEY] for name, data in files.items() if names.COMMON_KEY in data}
 
 

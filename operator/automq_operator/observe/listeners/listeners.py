@@ -8,15 +8,15 @@ from automq_operator.observe.listeners.load_balancers import class_problem
 from automq_operator.observe.listeners.routes import route_problem
 
 
-def listener_problem(look: Snapshot, cluster: Cluster) -> str:
+def listener_problem(snapshot: Snapshot, cluster: Cluster) -> str:
     """Returns the first problem as "Reason: message", or "" if there is none."""
     if all(each.type == "Internal" for each in cluster.spec.listeners):
         return ""
     if pending := _without_address(cluster):
         return f"AddressPending: these Services have no address yet, and their Events may say why: {', '.join(pending)}"
-    if shut := shut_listeners(look, cluster):
+    if shut := shut_listeners(snapshot, cluster):
         return f"WaitingForRollout: listener {', '.join(shut)} opens when every broker has the new security settings"
-    return route_problem(look, cluster) or class_problem(look, cluster)
+    return route_problem(snapshot, cluster) or class_problem(snapshot, cluster)
 
 
 def _without_address(cluster: Cluster) -> list[str]:

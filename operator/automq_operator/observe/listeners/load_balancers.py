@@ -10,9 +10,9 @@ from automq_operator.manifests.services import services
 from automq_operator.observe.api.snapshot import Snapshot
 
 
-def with_existing_classes(wanted: list[Manifest], look: Snapshot) -> list[Manifest]:
+def with_existing_classes(wanted: list[Manifest], snapshot: Snapshot) -> list[Manifest]:
     """Returns the manifests with the class that each existing load balancer has, which a webhook may have set."""
-    classes = _classes(look)
+    classes = _classes(snapshot)
     return [_with_class(each, classes) if _is_load_balancer(each) else each for each in wanted]
 
 
@@ -23,9 +23,9 @@ def _with_class(service: Manifest, classes: dict[str, str | None]) -> Manifest:
     return service | {"spec": spec | ({"loadBalancerClass": chosen} if chosen else {})}
 
 
-def class_problem(look: Snapshot, cluster: Cluster) -> str:
+def class_problem(snapshot: Snapshot, cluster: Cluster) -> str:
     """Returns which Services have another class than their listener names, as "Reason: message", or ""."""
-    classes = _classes(look)
+    classes = _classes(snapshot)
     wanted = {each["metadata"]["name"]: each["spec"].get("loadBalancerClass") for each in services(cluster)}
     differing = [name for name, given in wanted.items() if given and classes.get(name, given) != given]
     if not differing:
@@ -38,8 +38,8 @@ def class_problem(look: Snapshot, cluster: Cluster) -> str:
     )
 
 
-def _classes(look: Snapshot) -> dict[str, str | None]:
-    live = look.named(kube.SERVICE).items()
+def _classes(snapshot: Snapshot) -> dict[str, str | None]:
+    live = snapshot.named(kube.SERVICE).items()
     return {name: each["spec"].get("loadBalancerClass") for name, each in live if _is_load_balancer(each)}
 
 

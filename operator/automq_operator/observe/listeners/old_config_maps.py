@@ -15,10 +15,12 @@ from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.spec import Listener
 
 
-def older_configurations(look: Snapshot, cluster: Cluster, used: set[str]) -> list[Manifest]:
+def older_configurations(snapshot: Snapshot, cluster: Cluster, used: set[str]) -> list[Manifest]:
     """Return the older ConfigMaps among `used`, with a file for each current replica."""
     present = names.config_map(cluster.name, config.digest(config.common(cluster)))
-    data = {each["metadata"]["name"]: each.get("data") or {} for each in look.objects if each["kind"] == "ConfigMap"}
+    data = {
+        each["metadata"]["name"]: each.get("data") or {} for each in snapshot.objects if each["kind"] == "ConfigMap"
+    }
     found = []
     for name, files in data.items():
         text = files.get(names.COMMON_KEY)

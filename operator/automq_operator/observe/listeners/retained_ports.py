@@ -15,13 +15,13 @@ class _Route(NamedTuple):
     port: int
 
 
-def with_former_ports(wanted: list[Manifest], look: Snapshot, cluster: Cluster) -> list[Manifest]:
+def with_former_ports(wanted: list[Manifest], snapshot: Snapshot, cluster: Cluster) -> list[Manifest]:
     """Return the manifests with the old ports added.
 
     SAFETY: a port is kept only where it is already open. A listener may have got authentication and a load balancer in
     one change.
     """
-    former = _former(look, cluster)
+    former = _former(snapshot, cluster)
     if not former:
         return wanted
     found = []
@@ -35,18 +35,18 @@ def with_former_ports(wanted: list[Manifest], look: Snapshot, cluster: Cluster) 
     return found
 
 
-def _former(look: Snapshot, cluster: Cluster) -> list[_Route]:
+def _former(snapshot: Snapshot, cluster: Cluster) -> list[_Route]:
     wanted = {each.name: each.port for each in cluster.spec.listeners}
     routes = {
         _Route(each["spec"].get("type", "ClusterIP"), listener, port["port"])
-        for each in look.objects
+        for each in snapshot.objects
         if each["kind"] == "Service"
         for port in each["spec"].get("ports") or ()
         if (listener := port.get("name", "").partition("-")[0]) in wanted
         and (port["port"] != wanted[listener] or _is_shared(each, port))
         and port.get("targetPort") in (port["port"], listener)
     }
-    old = {(listener, port) for listener, port in served(look) if port != wanted.get(listener)}
+    old = {(listener, port) for listener, port in served(snapshot) if port != wanted.get(listener)}
     behind = {listener for listener, _ in old}
     return sorted(
         each

@@ -12,26 +12,26 @@ from automq_operator.observe.pods.brokers import certificate_secrets
 from automq_operator.observe.secrets.certificates import names_in
 
 
-def with_names_in_use(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> Cluster:
+def with_names_in_use(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> Cluster:
     """Return the cluster with the SANs to keep.
 
     SAFETY: brokers can keep a name but never add one. If none responds, all are kept.
     """
-    running = [each for each in look.pods if each.get("status", {}).get("phase") == "Running"]
+    running = [each for each in snapshot.pods if each.get("status", {}).get("phase") == "Running"]
     if cluster.tls_secret not in certificate_secrets(running):
         # The certificate may never have been issued, because of the very name that was corrected.
         return cluster
-    kept = _certified(look, cluster)
+    kept = _certified(snapshot, cluster)
     if metadata is not None:
         needed = _needed(cluster, metadata)
         kept = {each for each in kept if each.lower() in needed}
     return replace(cluster, names_in_use=tuple(sorted(kept)))
 
 
-def _certified(look: Snapshot, cluster: Cluster) -> set[str]:
+def _certified(snapshot: Snapshot, cluster: Cluster) -> set[str]:
     if cluster.has_authority:
-        return names_in(look.certificate)
-    asked = [each.get("spec") or {} for each in look.objects if each["kind"] == "Certificate"]
+        return names_in(snapshot.certificate)
+    asked = [each.get("spec") or {} for each in snapshot.objects if each["kind"] == "Certificate"]
     return {name for each in asked for key in ("dnsNames", "ipAddresses") for name in each.get(key) or ()}
 
 

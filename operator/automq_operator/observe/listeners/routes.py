@@ -12,32 +12,32 @@ from automq_operator.manifests.routes import routes
 from automq_operator.observe.api.snapshot import Snapshot
 
 
-def with_route_hosts_in_use(look: Snapshot, cluster: Cluster, metadata: Metadata | None) -> Cluster:
+def with_route_hosts_in_use(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> Cluster:
     """Adds the host names that brokers' routes must keep: a broker advertises its former name until it is restarted.
 
     SAFETY: a broker's answer can keep a name in a route, but never add one. While no broker answers, all names are kept.
     """
-    live, kept = look.named(kube.TLS_ROUTE), {}
+    live, kept = snapshot.named(kube.TLS_ROUTE), {}
     for listener in cluster.spec.listeners if live else ():
         for node_id in cluster.node_ids():
             name = names.broker_service(cluster.name, listener.name, node_id)
             if name in live:
-                used = None if metadata is None else set(_hosts(look, metadata, listener.name.upper(), node_id))
+                used = None if metadata is None else set(_hosts(snapshot, metadata, listener.name.upper(), node_id))
                 hosts = live[name]["spec"].get("hostnames") or ()
                 kept[name] = tuple(each for each in hosts if used is None or each in used)
     return replace(cluster, route_hosts_in_use=kept)
 
 
-def _hosts(look: Snapshot, metadata: Metadata, listener: str, node_id: int) -> Iterator[str]:
+def _hosts(snapshot: Snapshot, metadata: Metadata, listener: str, node_id: int) -> Iterator[str]:
     """Yields the host that a broker advertises now, and the hosts in the configuration files that it may restart with."""
     for broker in (each for each in metadata.brokers if each.node_id == node_id):
         yield from (each.host for each in broker.endpoints if each.listener == listener)
-    for config_map in look.named(kube.CONFIG_MAP).values():
+    for config_map in snapshot.named(kube.CONFIG_MAP).values():
         file = (config_map.get("data") or {}).get(names.config_file(node_id), "")
         yield config.addresses_in(file).get(listener, "").rpartition(":")[0]
 
 
-def route_problem(look: Snapshot, cluster: Cluster) -> str:
+def route_problem(snapshot: Snapshot, cluster: Cluster) -> str:
     """Returns why routes carry no traffic, as "Reason: message", or "" if every Gateway has accepted every route."""
     listeners = [each.name for each in cluster.spec.listeners if each.type == "TLSRoute"]
     if listeners and not cluster.route_api_version:
@@ -45,7 +45,7 @@ def route_problem(look: Snapshot, cluster: Cluster) -> str:
             f"GatewayApiMissing: listener {', '.join(listeners)} needs the TLSRoute CRD, which is not installed. Install "
             "the Gateway API 1.5 or newer, or the experimental channel of an older version"
         )
-    live = look.named(kube.TLS_ROUTE)
+    live = snapshot.named(kube.TLS_ROUTE)
     problems = [found for each in routes(cluster) if (found := _problem(each, live.get(each["metadata"]["name"])))]
     if not problems:
         return ""

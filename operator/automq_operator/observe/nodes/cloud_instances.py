@@ -82,13 +82,15 @@ class InstanceDeathProofs:
         self.refusals = {host: why for host, why in self.refusals.items() if host in suspects}
         found = {}
         for host, (machine, volume) in suspects.items():
-            seen = await self._look(host, machine, region, volume, now)
+            seen = await self._observe(host, machine, region, volume, now)
             if seen is None or seen.state is MachineState.ALIVE or seen.at - seen.since < APART_S:
                 continue
             found[host] = Proof.MACHINE_STOPPED if host in present else Proof.NODE_GONE
         return found
 
-    async def _look(self, host: str, machine: str, region: str | None, volume: str, now: float) -> _Observation | None:
+    async def _observe(
+        self, host: str, machine: str, region: str | None, volume: str, now: float
+    ) -> _Observation | None:
         seen = self._seen.get(machine)
         if seen is not None and now - seen.at < _ASKED_EVERY_S:
             return seen

@@ -164,18 +164,18 @@ def passed(certificate: x509.Certificate, at: datetime) -> float:
     return (at - certificate.not_valid_before_utc) / whole if whole else 1.0
 
 
-def stale_certificates(look: Snapshot, cluster: Cluster, now: float) -> list[StaleObject]:
+def stale_certificates(snapshot: Snapshot, cluster: Cluster, now: float) -> list[StaleObject]:
     """Return the Secrets that need a write, the CA's before the certificate's."""
-    why = _why_authority(look.authority, now, look.annotation(names.ROTATE_CA))
+    why = _why_authority(snapshot.authority, now, snapshot.annotation(names.ROTATE_CA))
     name = names.authority_secret(cluster.name)
     reason = why or (
-        "it must be kept when the resource is deleted" if must_be_released(look.authority, cluster) else ""
+        "it must be kept when the resource is deleted" if must_be_released(snapshot.authority, cluster) else ""
     )
-    if not reason and look.authority is not None and names.may_be_pruned(look.authority):
+    if not reason and snapshot.authority is not None and names.may_be_pruned(snapshot.authority):
         reason = "Argo CD must not prune it"
     found = [StaleObject(kind="Secret", name=name, why=reason)] if reason else []
     is_changing = why not in ("", RenewalStep.NOTE, RenewalStep.UNPREPARED, RenewalStep.UNKNOWN)
-    why = "its CA changes" if is_changing else _why_certificate(look, subject(cluster), now)
+    why = "its CA changes" if is_changing else _why_certificate(snapshot, subject(cluster), now)
     name = names.certificate_secret(cluster.name)
     return [*found, StaleObject(kind="Secret", name=name, why=why)] if why else found
 
@@ -195,9 +195,9 @@ def _why_authority(secret: Object | None, now: float, asked: str) -> str:
         return f"it cannot be used: {error}"
 
 
-def _why_certificate(look: Snapshot, about: SubjectAltNames, now: float) -> str:
-    assert look.authority is not None
-    authority, secret = read_authority(look.authority), look.certificate
+def _why_certificate(snapshot: Snapshot, about: SubjectAltNames, now: float) -> str:
+    assert snapshot.authority is not None
+    authority, secret = read_authority(snapshot.authority), snapshot.certificate
     if secret is None:
         return "it is missing"
     try:

@@ -11,40 +11,40 @@ from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.secrets.certificates import value
 
 
-def has_previous(look: Snapshot) -> bool:
+def has_previous(snapshot: Snapshot) -> bool:
     """Whether the Secret holds two secrets."""
-    return look.secret is not None and bool(value(look.secret, names.PREVIOUS_SECRET_KEY))
+    return snapshot.secret is not None and bool(value(snapshot.secret, names.PREVIOUS_SECRET_KEY))
 
 
-def requests(look: Snapshot) -> dict[str, bytes]:
+def requests(snapshot: Snapshot) -> dict[str, bytes]:
     """Values of annotations that were not carried out yet, by the key under which the Secret notes each."""
-    if look.secret is None:
+    if snapshot.secret is None:
         return {}
     annotations = {names.ROTATION_KEY: names.ROTATE_SECRET, names.TOKEN_ROTATION_KEY: names.ROTATE_TOKEN}
-    asked = {key: look.annotation(name).encode() for key, name in annotations.items()}
-    return {key: each for key, each in asked.items() if each not in (b"", value(look.secret, key))}
+    asked = {key: snapshot.annotation(name).encode() for key, name in annotations.items()}
+    return {key: each for key, each in asked.items() if each not in (b"", value(snapshot.secret, key))}
 
 
-def is_rotating(look: Snapshot) -> bool:
+def is_rotating(snapshot: Snapshot) -> bool:
     """Whether a rotation was requested or is under way."""
-    return has_previous(look) or bool(requests(look))
+    return has_previous(snapshot) or bool(requests(snapshot))
 
 
-def why_due(look: Snapshot) -> str:
+def why_due(snapshot: Snapshot) -> str:
     """Return the reason for the next rotation step; "" if none is due or brokers are still waited for."""
-    if not is_rotating(look) or why_waiting(look):
+    if not is_rotating(snapshot) or why_waiting(snapshot):
         return ""
-    return "every broker has the new secrets" if has_previous(look) else "a rotation was requested"
+    return "every broker has the new secrets" if has_previous(snapshot) else "a rotation was requested"
 
 
-def why_waiting(look: Snapshot) -> str:
+def why_waiting(snapshot: Snapshot) -> str:
     """Return what blocks the next step, as "Reason: message"; "" if nothing does."""
-    if not is_rotating(look):
+    if not is_rotating(snapshot):
         return ""
-    if not look.secrets_accepted:
+    if not snapshot.secrets_accepted:
         return "NoAnswer: no broker runs"
-    expected = 2 if has_previous(look) else 1
-    behind = {pod: count for pod, count in sorted(look.secrets_accepted.items()) if count != expected}
+    expected = 2 if has_previous(snapshot) else 1
+    behind = {pod: count for pod, count in sorted(snapshot.secrets_accepted.items()) if count != expected}
     if old := [pod for pod, count in behind.items() if count == 0]:
         return f"BrokersTooOld: these pods read their secret only at the start, upgrade them: {', '.join(old)}"
     if silent := [pod for pod, count in behind.items() if count is None]:

@@ -221,7 +221,7 @@ class KubernetesPlatform:
         )
         self._context = StepContext(
             api=self._api,
-            look=snapshot,
+            snapshot=snapshot,
             cluster=cluster,
             world=world,
             wanted=wanted,
@@ -365,7 +365,7 @@ class KubernetesPlatform:
                 await self._write([{"op": "add", "path": "/status/memory", "value": value}])
             except (kube.ForbiddenError, kube.InvalidError, UnavailableError) as error:
                 self._unwritten, self._refusal = UnsavedState(self._resource["metadata"]["uid"], kept), error
-                if self._known().world.is_ending:
+                if self._known().world.is_deleting:
                     raise  # ORDER: releasing a pod removes the only evidence that its volume is clean.
                 return
         self._unwritten = None
@@ -378,7 +378,7 @@ class KubernetesPlatform:
         if self._refusal is not None and needs_record(step):
             raise StepFailedError("waiting until the status can be written")
         # No reconcile follows the one that removes the cluster's finalizer.
-        is_last_chance = isinstance(step, DeleteVolume) and self._known().world.is_ending
+        is_last_chance = isinstance(step, DeleteVolume) and self._known().world.is_deleting
         if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
             await carry_out(step, self._known())
             return
@@ -400,7 +400,7 @@ class KubernetesPlatform:
             raise self._refusal
         context, now = self._known(), self._now()
         before = self._resource.get("status") or {}
-        if "zones" not in before and not context.world.held:
+        if "zones" not in before and not context.world.pause_reason:
             return
         await self._announce_replicas(context)
         answered = self._metadata.cluster.cluster_id if self._metadata else ""
@@ -411,11 +411,11 @@ class KubernetesPlatform:
             planned,
             failures,
             generation=int(self._resource["metadata"].get("generation", 0)),
-            replicas=sum(int(each.get("status", {}).get("replicas", 0)) for each in context.look.stateful_sets),
-            cluster_id=cluster_id.binding_id(context.look, context.cluster) or answered,
-            checked_by=cluster_id.checking_image(context.look, context.cluster, self._metadata),
+            replicas=sum(int(each.get("status", {}).get("replicas", 0)) for each in context.snapshot.stateful_sets),
+            cluster_id=cluster_id.binding_id(context.snapshot, context.cluster) or answered,
+            checked_by=cluster_id.checking_image(context.snapshot, context.cluster, self._metadata),
             memory=before.get("memory") or {},
-            bases=desired_state.bases_of(replace(context.look, resource=self._resource), context.cluster.spec),
+            bases=desired_state.bases_of(replace(context.snapshot, resource=self._resource), context.cluster.spec),
             now=now,
         )
         is_minute_over = self._shared.clock() - self._written_at >= _MINUTE_S

@@ -140,7 +140,7 @@ class Reconciler:
         self._is_served = self._levels.reconciled(world, planned, failures, now)["Ready"]
         metrics.RECONCILES.labels("ok").inc()
         is_soon = is_about_to_serve(world, now) or _is_under_way(world, planned)
-        return is_new or world.is_ending or is_soon
+        return is_new or world.is_deleting or is_soon
 
     def _count(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
         """Update the metrics for steps, deferrals and recovery stages."""

@@ -99,7 +99,7 @@ class LocalPlatform:
         in_bucket = {each.node_id for each in brokers if each.is_wal_in_bucket}
         return World(
             slots=slots,
-            places=slots,
+            existing_slots=slots,
             is_metadata_known=metadata is not None,
             controller=metadata.cluster.controller.node_id if metadata else None,
             responding=frozenset(answering),
@@ -119,7 +119,7 @@ class LocalPlatform:
             loads=self._loads(instances),
             partitions=metadata.cluster.partitions if metadata else 0,
             partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
-            waits=self._waits() or self._unready(instances),
+            waiting_for=self._waits() or self._unready(instances),
             memory=self._memory,
         )
 
@@ -132,7 +132,7 @@ class LocalPlatform:
         )
         return tuple(each for each in found if each is not None)
 
-    async def look_last(self) -> tuple[Broker, ...] | None:
+    async def final_brokers(self) -> tuple[Broker, ...] | None:
         """Fetch `known` again before a shutdown. A WAL whose loss was just accepted must not be reported as needed."""
         await self._read_token()
         metadata = await self._api.metadata(self._fleet.answering)

@@ -220,15 +220,15 @@ def test_no_ordinal_is_added_for_an_unresponsive_broker_that_never_had_one(wal: 
 
 
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize(("is_tainting", "looks_before"), [(False, 0), (True, 0), (True, 5)])
+@pytest.mark.parametrize(("is_tainting", "reconciles_before"), [(False, 0), (True, 0), (True, 5)])
 def test_deletion_with_a_stopped_machine_keeps_its_wal_and_leaves_no_taint(
-    is_tainting: bool, looks_before: int
+    is_tainting: bool, reconciles_before: int
 ) -> None:
     failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": is_tainting}}
     world, reconciler = running(failover=failover, deletionPolicy="Delete")
     lost = world.pod(0)["spec"]["nodeName"]
     world.controllers.kill_node(lost)
-    world.run(reconciler, looks_before, seconds=5.0)
+    world.run(reconciler, reconciles_before, seconds=5.0)
     world.api.remove(world.resource)
     until_gone(world, reconciler)
     assert [each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim")] == ["wal-orders-broker-0"]
@@ -255,11 +255,11 @@ def test_pods_with_a_leftover_finalizer_are_released_for_the_recreated_cluster()
     assert not [each for each in world.api.of("Pod") if each["metadata"].get("finalizers")]
 
 
-@pytest.mark.parametrize("looks_before", [1, 2])
-def test_pods_are_deleted_when_their_clusters_finalizer_is_removed_by_force(looks_before: int) -> None:
+@pytest.mark.parametrize("reconciles_before", [1, 2])
+def test_pods_are_deleted_when_their_clusters_finalizer_is_removed_by_force(reconciles_before: int) -> None:
     world, reconciler = running(deletionPolicy="Delete")
     world.api.remove(world.resource)
-    world.run(reconciler, looks_before, seconds=0.0)
+    world.run(reconciler, reconciles_before, seconds=0.0)
     forced = world.resource
     forced["metadata"]["finalizers"] = []
     world.api.put(forced)

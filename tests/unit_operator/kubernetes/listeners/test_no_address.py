@@ -48,7 +48,7 @@ def test_running_or_restarting_broker_does_not_count_as_waiting_for_a_load_balan
     world, reconciler = scaled_out_in_vain()
     world.api.remove(world.pod(1), is_forced=True)
     world.run(reconciler, 1)
-    assert asyncio.run(reconciler._platform.observe()).unaddressed == {3, 4}
+    assert asyncio.run(reconciler._platform.observe()).brokers_without_address == {3, 4}
 
 
 @pytest.mark.thorough

@@ -348,10 +348,10 @@ def test_surplus_pod_lingers_only_while_its_stateful_set_is_halted_and_until_del
     stateful_set["spec"]["replicas"] = 2
 
     def lingering(*present: int) -> tuple[int, ...]:
-        look = Snapshot(
+        snapshot = Snapshot(
             resource=world.resource, stateful_sets=[stateful_set], pods=[world.pod(each) for each in present]
         )
-        return _lingering(look, SimpleNamespace(node_ids=lambda: [0, 1]))
+        return _lingering(snapshot, SimpleNamespace(node_ids=lambda: [0, 1]))
 
     assert lingering(0, 1, 2) == ()
     assert lingering(0, 2) == (2,)

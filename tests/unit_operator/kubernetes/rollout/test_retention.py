@@ -139,7 +139,9 @@ def test_rejected_retention_blocks_no_repair_that_keeps_the_revision() -> None:
 
 @pytest.mark.parametrize(("places", "deletes"), [((), [MS]), ((Slot(node_id=0, zone=""),), [])])
 def test_milliseconds_stay_for_a_broker_that_is_down(places: tuple[Slot, ...], deletes: list[str]) -> None:
-    world = World(slots=places, places=places, configs=((MS, "-1"),), configs_wanted=(("automq.log.level", "debug"),))
+    world = World(
+        slots=places, existing_slots=places, configs=((MS, "-1"),), configs_wanted=(("automq.log.level", "debug"),)
+    )
     planned = plan_configs(world, Memory(configs=(MS,)))
     (step,) = planned.steps
     assert isinstance(step, SetConfigs)

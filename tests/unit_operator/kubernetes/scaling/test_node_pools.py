@@ -10,12 +10,12 @@ def cordon_node_of(world: KubeWorld, node_id: int) -> None:
     world.controllers.taint(node_of(world, node_id), "node.kubernetes.io/unschedulable")
 
 
-@pytest.mark.parametrize("looks_between", [0, 2])
-def test_where_all_nodes_are_cordoned_no_broker_is_left_with_all_partitions(looks_between: int) -> None:
+@pytest.mark.parametrize("reconciles_between", [0, 2])
+def test_where_all_nodes_are_cordoned_no_broker_is_left_with_all_partitions(reconciles_between: int) -> None:
     world, reconciler = running()
     for node_id in range(3):
         cordon_node_of(world, node_id)
-        world.run(reconciler, looks_between)
+        world.run(reconciler, reconciles_between)
     world.run(reconciler, 3)
     assert all(each.open for each in world.brokers.values())
 

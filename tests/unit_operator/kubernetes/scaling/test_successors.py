@@ -136,7 +136,7 @@ def test_scale_in_does_not_wait_for_an_active_broker_that_became_unready() -> No
     world.settle(reconciler := world.operator())
     world.change(brokers={"replicas": 2})
     asyncio.run(reconciler._platform.refresh())
-    seen = replace(asyncio.run(reconciler._platform.observe()), coming=frozenset({1000}))
+    seen = replace(asyncio.run(reconciler._platform.observe()), starting_brokers=frozenset({1000}))
     assert [node_of(each) for each in plan_drain(seen, seen.memory, None).steps] == [1]
 
 
