@@ -60,9 +60,15 @@ rbac:
   # operator's permissions.
   clusterRole: true
 
+unattendedFailover:
+  # -- Whether the operator may patch `nodes/status` and read the nodes' Leases, to release a WAL volume from a dead node
+  # within seconds. A ValidatingAdmissionPolicy allows only removals from `status.volumesInUse`. `failover.unattended`
+  # needs this. It has no effect without `rbac.clusterRole`.
+  enabled: true
+
 nodeTaints:
   # -- Whether the operator may set the taint `node.kubernetes.io/out-of-service` on NotReady nodes and remove its own
-  # taint. A ValidatingAdmissionPolicy forbids all its other changes to nodes. `failover.release.taintNode` needs this.
+  # taint. A ValidatingAdmissionPolicy restricts its patches of nodes to that. `failover.release.taintNode` needs this.
   enabled: false
 
 serviceAccount:

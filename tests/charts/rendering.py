@@ -94,6 +94,16 @@ def one(found: list[Object], kind: str, part: str = "") -> Object:
     return only
 
 
+def rights(*roles: Object) -> dict[str, str]:
+    """Return the verbs that these Roles or ClusterRoles allow together, by "group/resource"."""
+    found: dict[str, set[str]] = {}
+    for rule in (rule for role in roles for rule in role["rules"]):
+        for group in rule["apiGroups"]:
+            for resource in rule["resources"]:
+                found.setdefault(f"{group}/{resource}", set()).update(rule["verbs"])
+    return {key: " ".join(sorted(each)) for key, each in found.items()}
+
+
 def nested(path: str, value: Any) -> Object:
     """{"a": {"b": value}} from "a.b"."""
     for key in reversed(path.split(".")):

@@ -3,7 +3,7 @@
 import pytest
 from automq_broker.security import managed_users
 from automq_operator.kube import TOPIC, USER, Kind, Object, UnavailableError
-from charts.rendering import OPERATOR, objects, one
+from charts.rendering import OPERATOR, objects
 from fakes.kubernetes.namespaces import Teams, entry
 from fakes.kubernetes.rbac import FakeRbacApi
 from fakes.kubernetes.world import KubeWorld
@@ -18,7 +18,9 @@ def installed(*, has_cluster_role: bool = True) -> Teams:
     found = objects(OPERATOR, NO_CRDS | values | {"rbac": {"clusterRole": has_cluster_role}})
     roles = {each["metadata"]["namespace"]: each["rules"] for each in found if each["kind"] == "Role"}
     # The operator that creates the cluster lists in all namespaces.
-    everything = one(objects(OPERATOR, NO_CRDS), "ClusterRole")["rules"]
+    everything = [
+        rule for each in objects(OPERATOR, NO_CRDS) if each["kind"] == "ClusterRole" for rule in each["rules"]
+    ]
     teams = Teams(entry("web"), entry("pay"), world=KubeWorld.of(fake=FakeRbacApi, everywhere=everything, roles=roles))
     teams.api.everywhere = [rule for each in found if each["kind"] == "ClusterRole" for rule in each["rules"]]
     for team in APPLICATIONS:

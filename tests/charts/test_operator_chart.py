@@ -13,7 +13,7 @@ from automq_operator.act.lease import Lease
 from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
 from automq_operator.platforms.kubernetes.entities.users import UserReconciler
 from automq_operator.settings import settings_from
-from charts.rendering import CHARTS, OPERATOR, RenderError, helm, leaves, nested, objects, one, render, run
+from charts.rendering import CHARTS, OPERATOR, RenderError, helm, leaves, nested, objects, one, render, rights, run
 from fakes.kubernetes.api import FakeKubeApi
 from fakes.kubernetes.controllers import Controllers
 from fakes.kubernetes.entities import EntityFixture
@@ -125,6 +125,7 @@ OTHER_VALUES: dict[str, Any] = {
     "crds.install": False,
     "rbac.create": False,
     "rbac.clusterRole": False,
+    "unattendedFailover.enabled": False,
     "nodeTaints.enabled": True,
     "serviceAccount.create": False,
     "serviceAccount.name": "other",
@@ -248,26 +249,19 @@ EVERYWHERE = {
     "/persistentvolumes": "list patch watch",
     "storage.k8s.io/volumeattachments": "delete list watch",
 }
-
-
-def rights(role: Object) -> dict[str, str]:
-    found: dict[str, set[str]] = {}
-    for rule in role["rules"]:
-        for group in rule["apiGroups"]:
-            for resource in rule["resources"]:
-                found.setdefault(f"{group}/{resource}", set()).update(rule["verbs"])
-    return {key: " ".join(sorted(each)) for key, each in found.items()}
+ATTENDED = {"unattendedFailover": {"enabled": False}}
+"""Values that leave only the Roles of rbac.yaml. test_node_access.py tests the others."""
 
 
 def test_for_all_namespaces_one_cluster_role_holds_all_rights() -> None:
-    found = objects(OPERATOR)
+    found = objects(OPERATOR, ATTENDED)
     lasting = {"/pods": "create delete get list patch watch"}
     assert rights(one(found, "ClusterRole")) == IN_NAMESPACES | EVERYWHERE | lasting
     assert [each["metadata"]["name"] for each in found if each["kind"] == "Role"] == ["automq-automq-operator-lease"]
 
 
 def test_named_namespaces_get_roles_and_the_cluster_role_only_cluster_scoped_rules() -> None:
-    found = objects(OPERATOR, {"watchNamespaces": ["a", "b"]})
+    found = objects(OPERATOR, ATTENDED | {"watchNamespaces": ["a", "b"]})
     roles = [each for each in found if each["kind"] == "Role" and "lease" not in each["metadata"]["name"]]
     assert [each["metadata"]["namespace"] for each in roles] == ["a", "b"]
     assert all(rights(each) == IN_NAMESPACES for each in roles)
@@ -279,7 +273,7 @@ def test_named_namespaces_get_roles_and_the_cluster_role_only_cluster_scoped_rul
 
 
 def test_an_application_namespace_gets_a_role_for_topics_users_and_secrets_only() -> None:
-    found = objects(OPERATOR, {"watchNamespaces": ["a"], "applicationNamespaces": ["a", "web"]})
+    found = objects(OPERATOR, ATTENDED | {"watchNamespaces": ["a"], "applicationNamespaces": ["a", "web"]})
     roles = {each["metadata"]["namespace"]: rights(each) for each in found if each["kind"] == "Role"}
     assert roles["a"] == IN_NAMESPACES
     claims = {key: each for key, each in IN_NAMESPACES.items() if "automqtopics" in key or "automqusers" in key}
@@ -306,21 +300,6 @@ def test_an_installation_for_one_namespace_can_do_without_any_right_on_the_whole
         "adopterPriorityClass": {"create": False},
     }
     assert all("namespace" in each["metadata"] for each in objects(OPERATOR, values))
-
-
-@pytest.mark.parametrize("is_enabled", [True, False])
-def test_nodes_may_be_patched_only_behind_the_admission_policy(is_enabled: bool) -> None:
-    found = objects(OPERATOR, {"nodeTaints": {"enabled": is_enabled}})
-    kinds = {each["kind"] for each in found}
-    assert ("patch" in rights(one(found, "ClusterRole"))["/nodes"]) == is_enabled
-    assert ({"ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"} <= kinds) == is_enabled
-    if is_enabled:
-        policy = one(found, "ValidatingAdmissionPolicy")
-        account = one(found, "ServiceAccount")["metadata"]
-        (condition,) = policy["spec"]["matchConditions"]
-        assert f"system:serviceaccount:kafka:{account['name']}" in condition["expression"]
-        binding = one(found, "ValidatingAdmissionPolicyBinding")
-        assert binding["spec"] == {"policyName": policy["metadata"]["name"], "validationActions": ["Deny"]}
 
 
 class RecordingKubeApi(FakeKubeApi):
@@ -425,6 +404,7 @@ async def a_lease(api: FakeKubeApi) -> None:
 BEYOND_THE_TWIN = {
     ("automq.io/automqclusters/finalizers", "update"),  # checked by an admission plugin, not by the API itself
     ("storage.k8s.io/volumeattachments", "delete"),  # when the node is gone
+    ("/nodes/status", "patch"),  # when a dead node still lists the volume as in use
     ("/serviceaccounts", "delete"),  # deleted like other parts once they are no longer wanted
     ("/configmaps", "delete"),
     ("/services", "delete"),
@@ -437,7 +417,7 @@ BEYOND_THE_TWIN = {
 @pytest.mark.thorough
 def test_rbac_rules_match_exactly_the_calls_that_the_operator_makes() -> None:
     found = objects(OPERATOR)
-    granted = rights(one(found, "ClusterRole")) | rights(one(found, "Role", "lease"))
+    granted = rights(*(each for each in found if each["kind"] in ("ClusterRole", "Role")))
     pairs = {(resource, verb) for resource, verbs in granted.items() for verb in verbs.split()}
     used = a_long_life()
     assert used - pairs == set()

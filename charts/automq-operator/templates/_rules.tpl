@@ -80,7 +80,15 @@
   verbs: [create]
 {{- end }}
 
-{{- /* Rules for cluster-scoped objects. */ -}}
+{{- /*
+"true" if the operator may release volumes from dead nodes. A missing value counts as true, because
+`helm upgrade --reuse-values` keeps the defaults of the previous chart.
+*/ -}}
+{{- define "automq-operator.hasUnattendedFailover" -}}
+{{- if and .Values.rbac.clusterRole (dig "enabled" true (default dict .Values.unattendedFailover)) }}true{{ end -}}
+{{- end }}
+
+{{- /* Rules for cluster-scoped objects. Those of unattended failover are in node_access.yaml. */ -}}
 {{- define "automq-operator.clusterRules" -}}
 - apiGroups: [""]  # to detect that a cluster is deleted with its namespace
   resources: [namespaces]

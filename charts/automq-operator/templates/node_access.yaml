@@ -1,0 +1,136 @@
+{{- /*
+The admission policy that restricts the operator's changes to nodes, and the permissions of unattended failover. They
+share a file so that `helm template --show-only` never prints the permission to patch nodes/status without the policy.
+*/ -}}
+{{- $name := include "automq-operator.clusterName" . }}
+{{- $account := include "automq-operator.serviceAccount" . }}
+{{- $mayTaint := .Values.nodeTaints.enabled }}
+{{- $mayRelease := include "automq-operator.hasUnattendedFailover" . }}
+{{- /* With rbac.create=false, the user who installs the chart may have no cluster-wide permissions. */ -}}
+{{- $grantsRelease := and $mayRelease .Values.rbac.create }}
+{{- if or $mayTaint $grantsRelease }}
+# SAFETY: the chart renders this policy whenever it grants a permission to patch nodes or their status.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  # The name stays the same, so that an upgrade replaces the previous chart's policy in one step.
+  name: {{ $name }}-node-taints
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [{{ if $mayTaint }}nodes, {{ end }}nodes/status]
+  matchConditions:
+    - name: the-operators-account
+      expression: request.userInfo.username == "system:serviceaccount:{{ .Release.Namespace }}:{{ $account }}"
+  variables:
+    - name: isStatus
+      expression: request.?subResource.orValue('') == 'status'
+    # The paths of all changed fields, such as status.conditions. dyn() turns a section into a map, so this includes
+    # fields that later Kubernetes versions add. The API server itself writes managedFields and generation.
+    - name: changed
+      expression: >-
+        (
+        {{- range $index, $part := list "metadata" "spec" "status" }}
+        {{ if $index }}+ {{ end }}dyn(object.{{ $part }}).map(k, !(k in dyn(oldObject.{{ $part }})), '{{ $part }}.' + k)
+        + dyn(oldObject.{{ $part }}).map(k,
+        !(k in dyn(object.{{ $part }})) || dyn(object.{{ $part }})[k] != dyn(oldObject.{{ $part }})[k], '{{ $part }}.' + k)
+        {{- end }}
+        ).filter(path, !(path in ['metadata.managedFields', 'metadata.generation']))
+    {{- if $mayRelease }}
+    - name: inUse
+      expression: object.status.?volumesInUse.orValue([])
+    {{- end }}
+    {{- if $mayTaint }}
+    - name: key
+      expression: "'node.kubernetes.io/out-of-service'"
+    - name: before
+      expression: oldObject.spec.?taints.orValue([])
+    - name: after
+      expression: object.spec.?taints.orValue([])
+    - name: set
+      expression: variables.after.filter(t, t.key == variables.key && !(t in variables.before))
+    - name: removed
+      expression: variables.before.filter(t, t.key == variables.key && !(t in variables.after))
+    - name: isReady
+      expression: object.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
+    {{- end }}
+  validations:
+    {{- if $mayRelease }}
+    - expression: >-
+        !variables.isStatus || (variables.changed.all(path, path == 'status.volumesInUse')
+        && variables.inUse == oldObject.status.?volumesInUse.orValue([]).filter(v, v in variables.inUse))
+      message: through nodes/status, the operator may only remove entries from status.volumesInUse
+      reason: Forbidden
+    {{- else }}
+    - expression: "!variables.isStatus"
+      message: the operator may only change taints of nodes
+      reason: Forbidden
+    {{- end }}
+    {{- if $mayTaint }}
+    - expression: variables.isStatus || variables.changed.all(path, path == 'spec.taints')
+      message: the operator may change nothing of a node but its taints
+    - expression: >-
+        variables.after.filter(t, t.key != variables.key) == variables.before.filter(t, t.key != variables.key)
+      message: the operator may set and remove no taint but node.kubernetes.io/out-of-service
+    - expression: variables.set.all(t, t.?value.orValue('') == 'automq-operator' && t.effect == 'NoExecute')
+      message: the operator's taint has the value automq-operator and the effect NoExecute
+    - expression: variables.removed.all(t, t.?value.orValue('') == 'automq-operator')
+      message: the operator may remove only the taint that it set
+    - expression: variables.set.size() == 0 || !variables.isReady
+      message: the operator may not take a node out of service that is ready
+    {{- end }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}-node-taints
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+spec:
+  policyName: {{ $name }}-node-taints
+  validationActions: [Deny]
+{{- end }}
+{{- if $grantsRelease }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}-failover
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [""]  # to remove a WAL volume from volumesInUse of a dead node, so that Kubernetes detaches it at once
+    resources: [nodes/status]
+    verbs: [patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}-failover
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}-failover}
+subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-failover
+  namespace: kube-node-lease
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [coordination.k8s.io]  # to see whether a node's kubelet still renews its Lease
+    resources: [leases]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-failover
+  namespace: kube-node-lease
+  labels: {{- include "automq-operator.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-failover}
+subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}]
+{{- end }}
