@@ -56,12 +56,17 @@ A full page has thousands of lines, and searching for a literal prefix is much f
 class NoAnswerError(Exception):
     """Raised when no broker responds to an admin API call, or the response cannot be parsed."""
 
+    reason = "NoAnswer"
+
 
 class RefusedError(Exception):
     """Raised when a broker refuses an admin API request.
 
     The message gives its reason.
     """
+
+    reason = "Refused"
+    """The reason in conditions. Each subclass has its own."""
 
 
 class NotUnderstoodError(RefusedError):
@@ -70,9 +75,13 @@ class NotUnderstoodError(RefusedError):
     A value is wrong, or the broker's version does not support it.
     """
 
+    reason = "NotUnderstood"
+
 
 class NotServedError(RefusedError):
     """Raised when a broker has no such route, because its release is older, or does not know the requested object."""
+
+    reason = "NotServed"
 
 
 @dataclass(frozen=True, slots=True)

@@ -224,5 +224,5 @@ def lines(world: World, planned: Plan) -> list[str]:
     found += [f"{describe(each)}: {each.reason}" for each in planned.steps]
     found += [f"not now, {each.subject} ({each.gate}): {each.reason}" for each in planned.deferrals]
     under_way = [each for each in planned.memory.recoveries if not each.is_done]
-    found += [f"recovery of broker {each.key.node_id}: {each.stage}: {each.reason}" for each in under_way]
+    found += [f"recovery of broker {each.key.node_id}: {each.stage.label}: {each.reason}" for each in under_way]
     return found if planned.steps or planned.deferrals or under_way else [*found, "nothing to do"]

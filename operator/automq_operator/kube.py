@@ -111,9 +111,14 @@ class KubeError(Exception):
     The message comes from the API server.
     """
 
+    reason = "Kube"
+    """The reason in conditions. Each subclass has its own."""
+
 
 class NotFoundError(KubeError):
     """Raised when a Kubernetes object or its kind does not exist."""
+
+    reason = "NotFound"
 
 
 class ConflictError(KubeError):
@@ -122,13 +127,19 @@ class ConflictError(KubeError):
     The caller must read it again.
     """
 
+    reason = "Conflict"
+
 
 class ForbiddenError(KubeError):
     """Raised when the operator's ServiceAccount is not permitted to make a Kubernetes API call."""
 
+    reason = "Forbidden"
+
 
 class InvalidError(KubeError):
     """Raised when the Kubernetes API server rejects an object as invalid."""
+
+    reason = "Invalid"
 
 
 class UnavailableError(KubeError):
@@ -136,6 +147,8 @@ class UnavailableError(KubeError):
 
     The call may or may not have taken effect.
     """
+
+    reason = "Unavailable"
 
 
 class KubeApi(Protocol):

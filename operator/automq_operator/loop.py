@@ -16,7 +16,7 @@ from automq_operator.decide.model import Plan, Policy
 from automq_operator.decide.plan import plan
 from automq_operator.decide.scaling.cordons import without_lifted
 from automq_operator.persisted_state import Memory
-from automq_operator.steps import Step
+from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
 
 
@@ -25,6 +25,10 @@ class StepFailedError(Exception):
 
     The message says why. The step is retried only if the next plan contains it.
     """
+
+    def __init__(self, message: str, *, reason: str = "StepFailed") -> None:
+        super().__init__(message)
+        self.failure = StepFailure(reason, message)
 
 
 class Platform(Protocol):
@@ -49,7 +53,7 @@ class Reporter(Protocol):
     def decided(self, world: World, planned: Plan) -> None:
         """Report a plan before its steps run, because a step may take a while."""
 
-    def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """Report the outcome of a finished reconcile."""
 
 
@@ -60,12 +64,12 @@ async def reconcile(platform: Platform, reporter: Reporter, policy: Policy, now:
     if planned.memory != world.memory:
         await platform.remember(planned.memory)
     reporter.decided(world, planned)
-    failures: dict[Step, str] = {}
+    failures: dict[Step, StepFailure] = {}
     for step in planned.steps:
         try:
             await platform.act(step)
         except StepFailedError as error:
-            failures[step] = str(error)
+            failures[step] = error.failure
     after = without_lifted(planned.memory, (step for step in planned.steps if step not in failures))
     if after != planned.memory:
         await platform.remember(after)

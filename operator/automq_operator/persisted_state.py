@@ -5,7 +5,7 @@ Each platform stores it where the next operator finds it. Losing it only costs t
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final
+from typing import Final, Self
 from uuid import UUID, uuid5
 
 _TAKEOVERS: Final = UUID("6f0c2b1e-7f4a-5c0d-9d3e-6a1f52f4e8c7")
@@ -31,20 +31,28 @@ class RecoveryKey:
 class Stage(StrEnum):
     """How far a broker's failover has progressed, from suspected failure through WAL recovery to its replacement.
 
-    `decide.failover.planner` has the action for each stage.
+    `decide.failover.planner` has the action for each stage. The values are persisted, and appear in the status and in
+    metric labels, so they must not change. Events and logs show `label`.
     """
 
-    SUSPECT = "suspect"
-    RESTART_GRACE = "restart grace"
-    PROVEN = "proven dead"
-    GRANTED = "fenced, rescue granted"
-    """These values are persisted, and older operators read them too."""
-    ADOPTER_WAITING = "adopter waits for the volume"
-    DRAINING = "draining"
-    STREAMS_CLOSED = "streams closed"
-    ADOPTER_DONE = "adopter done"
-    REPLACEMENT = "replacement starts"
-    DONE = "done"
+    label: str
+
+    def __new__(cls, value: str, label: str = "") -> Self:
+        """Create a member from its row below."""
+        member = str.__new__(cls, value)
+        member._value_, member.label = value, label
+        return member
+
+    SUSPECT = "suspect", "unresponsive"
+    RESTART_GRACE = "restart grace", "waiting for a restart"
+    PROVEN = "proven dead", "failure confirmed"
+    GRANTED = "fenced, rescue granted", "takeover started"
+    ADOPTER_WAITING = "adopter waits for the volume", "starting the adopter"
+    DRAINING = "draining", "uploading the WAL"
+    STREAMS_CLOSED = "streams closed", "WAL uploaded"
+    ADOPTER_DONE = "adopter done", "takeover complete"
+    REPLACEMENT = "replacement starts", "restarting"
+    DONE = "done", "recovered"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

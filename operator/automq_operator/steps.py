@@ -8,13 +8,35 @@ bucket, which costs a live broker only a restart.
 """
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import ClassVar, Final
 
+from automq_operator.event_reasons import EventReason
 from automq_operator.persisted_state import RecoveryKey
 from automq_operator.world import Proof
 
 ADOPTER_DEADLINE_S: Final = 900
 """How long an adopter may run, on every platform."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepType:
+    """How the steps of one class appear in metrics, Events and logs. Each step class has one, as `TYPE`."""
+
+    name: str
+    """The label `kind` of automq_operator_actions_total. It must not change when the class is renamed."""
+    event: EventReason
+    description: str
+    """A format string, in which `step` is the step."""
+    is_lasting: bool = False
+    """Whether the step is planned repeatedly until its effect is observed. It is reported only the first time."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepFailure:
+    """Why a step was not carried out: a reason for conditions, such as Forbidden, and a message for people."""
+
+    reason: str
+    message: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,8 +86,14 @@ class GrantRescue:
 
     The controller refuses unless the key's epoch is current.
 
-    Metrics and runbooks name this step, so it keeps its name. Elsewhere, "rescue" means rebuilding lost metadata.
+    The name is that of the admin API's call. Elsewhere, "rescue" means rebuilding lost metadata.
     """
+
+    TYPE: ClassVar = StepType(
+        "GrantRescue",
+        EventReason.BROKER_FENCED,
+        "fence broker {step.key.node_id} at epoch {step.key.broker_epoch} and start its recovery",
+    )
 
     key: RecoveryKey
     proof: Proof | None
@@ -80,6 +108,10 @@ class ReleaseVolume:
     `holder` is the uid of the dead instance, which may have no volume.
     """
 
+    TYPE: ClassVar = StepType(
+        "ReleaseVolume", EventReason.RELEASING_VOLUME, "release the volume of broker {step.node_id}"
+    )
+
     node_id: int
     holder: str
     proof: Proof
@@ -92,6 +124,12 @@ class CreateAdopter:
 
     It is safe: epochs fence whichever process gets the volume.
     """
+
+    TYPE: ClassVar = StepType(
+        "CreateAdopter",
+        EventReason.ADOPTER_CREATED,
+        "recover the WAL of broker {step.key.node_id} on the host of broker {step.beside} (attempt {step.attempt})",
+    )
 
     key: RecoveryKey
     granted_epoch: int
@@ -106,6 +144,10 @@ class CreateAdopter:
 class DeleteAdopter:
     """A planned action that deletes a WAL recovery pod or process that has exited, is stuck, or is no longer needed."""
 
+    TYPE: ClassVar = StepType(
+        "DeleteAdopter", EventReason.ADOPTER_DELETED, "remove the adopter of broker {step.node_id}", is_lasting=True
+    )
+
     uid: str
     node_id: int
     reason: str
@@ -117,6 +159,10 @@ class ConfirmDrained:
 
     The controller refuses while the broker has open partitions.
     """
+
+    TYPE: ClassVar = StepType(
+        "ConfirmDrained", EventReason.WAL_RECOVERED, "the WAL of broker {step.key.node_id} is recovered"
+    )
 
     key: RecoveryKey
     granted_epoch: int
@@ -130,6 +176,8 @@ class StartBroker:
     It is safe: a volume has one user at a time.
     """
 
+    TYPE: ClassVar = StepType("StartBroker", EventReason.STARTING_BROKER, "start broker {step.node_id}")
+
     node_id: int
     reason: str
     action: PodAction | None = field(default=None, compare=False)
@@ -140,6 +188,10 @@ class StartBroker:
 class DrainBroker:
     """A planned action that moves all partitions off a broker and bars it from new ones (cordons it)."""
 
+    TYPE: ClassVar = StepType(
+        "DrainBroker", EventReason.DRAINING_BROKER, "drain broker {step.node_id}", is_lasting=True
+    )
+
     node_id: int
     reason: str
 
@@ -147,6 +199,8 @@ class DrainBroker:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UncordonBroker:
     """A planned action that makes a drained broker eligible for partitions again."""
+
+    TYPE: ClassVar = StepType("UncordonBroker", EventReason.BROKER_UNCORDONED, "uncordon broker {step.node_id}")
 
     node_id: int
     reason: str
@@ -163,6 +217,8 @@ class StopBroker:
     The uid is "" if only its replica is left to remove.
     """
 
+    TYPE: ClassVar = StepType("StopBroker", EventReason.STOPPING_BROKER, "stop broker {step.node_id}", is_lasting=True)
+
     node_id: int
     uid: str
     reason: str
@@ -174,6 +230,8 @@ class StopBroker:
 class SetConfigs:
     """A planned action that changes dynamic configs of all brokers, atomically."""
 
+    TYPE: ClassVar = StepType("SetConfigs", EventReason.CONFIG_CHANGED, "change settings of all brokers")
+
     upserts: tuple[tuple[str, str], ...]
     deletes: tuple[str, ...]
     reason: str
@@ -183,6 +241,8 @@ class SetConfigs:
 class RetireBroker:
     """A planned action that revokes the broker epoch of a dead, scaled-away broker that has no partitions to recover."""
 
+    TYPE: ClassVar = StepType("RetireBroker", EventReason.BROKER_RETIRED, "retire broker {step.key.node_id}")
+
     key: RecoveryKey
     reason: str
 
@@ -190,6 +250,8 @@ class RetireBroker:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaiseFeatures:
     """A planned action that atomically raises the cluster's finalized feature levels, as `kafka-features upgrade` does."""
+
+    TYPE: ClassVar = StepType("RaiseFeatures", EventReason.FEATURES_UPGRADED, "raise feature levels")
 
     levels: tuple[tuple[str, int], ...]
     reason: str
@@ -199,6 +261,8 @@ class RaiseFeatures:
 class ScaleTo:
     """A planned action that changes the desired number of brokers."""
 
+    TYPE: ClassVar = StepType("ScaleTo", EventReason.SCALING, "scale to {step.count} brokers")
+
     count: int
     reason: str
 
@@ -206,6 +270,8 @@ class ScaleTo:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyObject:
     """A planned action that applies a Kubernetes object's manifest, to bring the object to its desired state."""
+
+    TYPE: ClassVar = StepType("ApplyObject", EventReason.OBJECT_APPLIED, "apply {step.kind} {step.name}")
 
     kind: str
     name: str
@@ -218,6 +284,8 @@ class DeleteObject:
 
     Only the object with this uid is deleted.
     """
+
+    TYPE: ClassVar = StepType("DeleteObject", EventReason.OBJECT_DELETED, "delete {step.kind} {step.name}")
 
     kind: str
     name: str
@@ -232,6 +300,8 @@ class DeleteVolume:
     Only the volume with this uid is deleted.
     """
 
+    TYPE: ClassVar = StepType("DeleteVolume", EventReason.DELETING_VOLUME, "delete the volume of broker {step.node_id}")
+
     node_id: int
     uid: str
     reason: str
@@ -241,6 +311,10 @@ class DeleteVolume:
 class UntaintHost:
     """A planned action that removes the operator's own out-of-service taint from a node."""
 
+    TYPE: ClassVar = StepType(
+        "UntaintHost", EventReason.TAINT_REMOVED, "remove the out-of-service taint from node {step.host}"
+    )
+
     host: str
     reason: str
 
@@ -248,6 +322,8 @@ class UntaintHost:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LetGo:
     """A planned action that removes the operator's finalizers from a deleted cluster once its cleanup is complete."""
+
+    TYPE: ClassVar = StepType("LetGo", EventReason.FINALIZER_REMOVED, "remove the cluster's finalizer")
 
     reason: str
 

@@ -89,7 +89,7 @@ def test_killed_broker_is_taken_over_without_losing_or_duplicating_records(
     with watched(lambda: cluster.metrics(1)) as first, watched(lambda: cluster.metrics(3)) as third:
         cluster.signal(2, signal.SIGKILL)
         cluster.wait_told("recover the WAL of broker 2 on the host of broker", 60)
-        cluster.wait_told("broker 2: adopter done", 60)
+        cluster.wait_told("broker 2: takeover complete", 60)
         assert leaders(cluster.bootstrap) == {1, 3}
         cluster.wait_told("broker 2: recovered", 60)
     assert AFTER_A_DEATH - (first.names | third.names) == set()
@@ -104,7 +104,7 @@ def test_killed_broker_is_taken_over_without_losing_or_duplicating_records(
 def test_a_frozen_broker_is_only_suspected_and_serves_again_when_it_thaws(cluster: UpProcess) -> None:
     pid = cluster.pid(3)
     cluster.signal(3, signal.SIGSTOP)
-    cluster.wait_told("broker 3: suspect", 40)
+    cluster.wait_told("broker 3: unresponsive", 40)
     assert "fence broker 3" not in cluster.log()
     cluster.signal(3, signal.SIGCONT)
     load = Load(cluster.bootstrap)

@@ -508,7 +508,7 @@ def test_an_open_page_tells_of_a_broker_that_hangs_dies_and_is_taken_over(page: 
         up.signal(3, signal.SIGKILL)
     visit(page, up, "activity")
     stages = page.locator("article", has_text="Failover of broker 3").locator("strong")
-    expect(stages).to_contain_text(["Confirmed dead", "Partitions released", "Starting", "Serving"], timeout=120_000)
+    expect(stages).to_contain_text(["Takeover started", "Partitions released", "Starting", "Serving"], timeout=120_000)
     granted = rows(page, "Activity").filter(has=page.get_by_text("Takeover", exact=True))
     expect(granted).to_have_count(1)
     page.get_by_label("Search activity").fill(granted.locator("td").first.inner_text())

@@ -6,7 +6,7 @@ from dataclasses import replace
 from automq_operator.decide.model import FailoverPolicy, Plan, Policy
 from automq_operator.loop import StepFailedError, reconcile, run
 from automq_operator.persisted_state import Memory
-from automq_operator.steps import GrantRescue, StartBroker, Step
+from automq_operator.steps import GrantRescue, StartBroker, Step, StepFailure
 from automq_operator.world import World
 from fakes.kubernetes.fake_cluster import FakeCluster
 
@@ -36,7 +36,7 @@ class FakePlatform:
 class Reports:
     """A reporter that keeps the latest report."""
 
-    failures: dict[Step, str]
+    failures: dict[Step, StepFailure]
 
     def __init__(self, events: list[object] | None = None) -> None:
         self.events = events
@@ -45,7 +45,7 @@ class Reports:
         if self.events is not None:
             self.events.append(planned)
 
-    def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         self.failures = failures
 
 
@@ -76,7 +76,7 @@ def test_failed_step_is_reported_and_blocks_no_other() -> None:
     reported = Reports()
     planned = run_turn(platform, reported)
     assert {type(step) for step in planned.steps} == {GrantRescue, StartBroker}
-    assert list(reported.failures.values()) == ["not now"]
+    assert list(reported.failures.values()) == [StepFailure("StepFailed", "not now")]
     assert platform.fake.instances[3].state == "running"
 
 

@@ -41,8 +41,7 @@ async def carry_out(step: Step, context: StepContext) -> None:
     try:
         await _carry_out(step, context)
     except (KubeError, NoAnswerError, RefusedError) as error:
-        # The class name becomes the reason of a condition, so these error classes must keep their names.
-        raise StepFailedError(f"{type(error).__name__.removesuffix('Error')}: {error}") from error
+        raise StepFailedError(f"{error.reason}: {error}", reason=error.reason) from error
 
 
 async def _carry_out(step: Step, context: StepContext) -> None:

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from automq_operator.gates import Gate, Report
 from automq_operator.persisted_state import Memory, Utilisation
 from automq_operator.steps import Step
 
@@ -10,12 +11,17 @@ from automq_operator.steps import Step
 class Deferral:
     """An action that the operator cannot take yet, such as a broker restart, with the reason why it must wait.
 
-    `gate` names the cause, for metrics; `reason` explains it to people.
+    `gate` is the cause, for metrics, Events and conditions; `reason` explains it to people.
     """
 
     subject: str
-    gate: str
+    gate: Gate
     reason: str
+
+    @property
+    def report(self) -> Report:
+        """The Event and the condition that show this deferral."""
+        return self.gate.report(self.subject)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

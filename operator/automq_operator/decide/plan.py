@@ -22,6 +22,7 @@ from automq_operator.decide.rollout.stateful_sets import with_pod_actions
 from automq_operator.decide.scaling.autoscaler import current_utilisation, plan_scale
 from automq_operator.decide.scaling.cordons import with_cordons
 from automq_operator.decide.scaling.drain import plan_drain, why_draining
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory, Stage
 from automq_operator.steps import StartBroker, Step, node_of
 from automq_operator.world import Status, World
@@ -45,7 +46,7 @@ def plan(world: World, now: float, policy: Policy) -> Plan:
 def _plan(world: World, now: float, policy: Policy) -> Plan:
     if world.pause_reason:
         return Plan(
-            deferrals=(Deferral(subject="cluster", gate="held", reason=world.pause_reason),), memory=world.memory
+            deferrals=(Deferral(subject="cluster", gate=Gate.HELD, reason=world.pause_reason),), memory=world.memory
         )
     objects, hosts = plan_objects(world), plan_hosts(world)
     if world.is_deleting:
@@ -117,7 +118,7 @@ def _why_busy(world: World, failover: Plan, overdue: set[int]) -> str | None:
     ]
     if under_way:
         first = under_way[0]
-        return f"broker {first.key.node_id} is being recovered ({first.stage})"
+        return f"broker {first.key.node_id} is being recovered ({first.stage.label})"
     if any(not isinstance(each, StartBroker) or each.node_id not in waits for each in failover.steps):
         return "a broker is being started"
     return None

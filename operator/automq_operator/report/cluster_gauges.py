@@ -9,7 +9,7 @@ from automq_operator.persisted_state import Resource
 from automq_operator.report import metrics
 from automq_operator.report.conditions import conditions
 from automq_operator.report.failures import FAILED
-from automq_operator.steps import Step
+from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
 
 OF_RESOURCES: Final = (
@@ -39,7 +39,9 @@ class ClusterGauges:
         self._zones: set[str] = set()
         self._has_series = False
 
-    def reconciled(self, world: World, planned: Plan, failures: Mapping[Step, str], now: float) -> dict[str, bool]:
+    def reconciled(
+        self, world: World, planned: Plan, failures: Mapping[Step, StepFailure], now: float
+    ) -> dict[str, bool]:
         """Update the gauges after a successful reconcile. Return the status of each condition."""
         reported = {each.type: each.is_true for each in conditions(world, planned, failures, now)}
         waiting = Counter(each.gate for each in planned.deferrals)

@@ -7,9 +7,11 @@ from typing import Any, Final
 from automq_operator import names
 from automq_operator.decide.model import Deferral, Plan
 from automq_operator.decide.scaling.drain import why_draining, why_leaving, why_paused
+from automq_operator.gates import ROLLOUT_HALTED, SCALING_LIMITED
+from automq_operator.persisted_state import Recovery
 from automq_operator.report.remedies import awaiting_proof, how_to_untaint
 from automq_operator.report.serving import not_serving, offline_partitions, why_not
-from automq_operator.steps import SetConfigs, Step, node_of
+from automq_operator.steps import SetConfigs, Step, StepFailure, node_of
 from automq_operator.world import Status, World
 
 FENCING_PENDING: Final = "FencingPending"
@@ -30,7 +32,7 @@ class ConditionValue:
     message: str = ""
 
 
-def conditions(world: World, planned: Plan, failures: Mapping[Step, str], now: float) -> list[ConditionValue]:
+def conditions(world: World, planned: Plan, failures: Mapping[Step, StepFailure], now: float) -> list[ConditionValue]:
     """Return the seven conditions that are always present, followed by those that are present only at times."""
     down = not_serving(world, now)
     recovering = [each for each in planned.memory.recoveries if not each.is_done]
@@ -133,22 +135,22 @@ def _why_progressing(world: World, planned: Plan) -> str:
 
 def _why_between_restarts(world: World, planned: Plan) -> str:
     """Return the Progressing message for the time between two restarts of a rollout. Empty if the rollout is halted."""
-    if world.pause_reason or any(each.subject == "rollout" and each.gate in _HALTS for each in planned.deferrals):
+    if world.pause_reason or any(each.report.condition == ROLLOUT_HALTED for each in planned.deferrals):
         return ""
     wanted = (each for each in world.instances if each.revision and world.is_wanted(each.node_id))
     outdated = [each.node_id for each in wanted if world.is_outdated_revision(each.revision)]
     return f"waiting to restart {_brokers(outdated)}" if outdated else ""
 
 
-def _degraded(recovering: list[Any], failures: Mapping[Step, str], down: list[int]) -> ConditionValue:
+def _degraded(recovering: list[Recovery], failures: Mapping[Step, StepFailure], down: list[int]) -> ConditionValue:
     if recovering:
-        by_node = {node_of(step): why for step, why in failures.items()}
+        by_node = {node_of(step): failure.message for step, failure in failures.items()}
         first = min(recovering, key=lambda each: each.key.node_id not in by_node)
         undone = "".join(f" -- not done: {by_node[each]}" for each in (first.key.node_id, None) if each in by_node)
-        message = f"broker {first.key.node_id}: {first.stage}: {first.reason}{undone}"
+        message = f"broker {first.key.node_id}: {first.stage.label}: {first.reason}{undone}"
         return ConditionValue("Degraded", True, "Recovering", message)
-    if failed := next(iter(failures.values()), ""):
-        return ConditionValue("Degraded", True, "StepFailed", failed)
+    if failed := next(iter(failures.values()), None):
+        return ConditionValue("Degraded", True, "StepFailed", failed.message)
     if down:
         return ConditionValue("Degraded", True, "BrokersDown", _not_serving(down))
     return ConditionValue("Degraded", False, "Whole")
@@ -168,36 +170,13 @@ def _recovered(world: World, recovering: int) -> ConditionValue:
     )
 
 
-_HALTS = {
-    "not well": "BrokerNotWell",
-    "failed form": "BrokerNotWell",
-    "retention": "RetentionNotApplied",
-    "growing": "VolumesGrow",
-    "window": "OutsideWindow",
-    "paused": "BrokerPaused",
-    "volume deleted": "VolumeDeleted",
-}
-"""RolloutHalted reasons by gate. These gates stop a rollout until an administrator acts or time passes."""
-
-_GATES: Final = {
-    "zone without survivor": ("WALUnavailable", "NoSurvivor"),
-    "adopter without a machine": ("WALUnavailable", "Unschedulable"),
-    "log out of reach": ("WALUnavailable", "OutOfReach"),
-    "log at stake": ("VolumeDeleted", "LogAtStake"),
-    "volumes kept": ("WALRetained", "NotKnownToBeClean"),
-    "old brokers": ("ConfigNotApplied", "BrokersTooOld"),
-    "old form": ("ConfigNotApplied", "AfterRollout"),
-}
-
-
-def _optional_conditions(world: World, planned: Plan, failures: Mapping[Step, str]) -> list[ConditionValue]:
+def _optional_conditions(world: World, planned: Plan, failures: Mapping[Step, StepFailure]) -> list[ConditionValue]:
     found: dict[str, ConditionValue] = {}
     for each in planned.deferrals:
-        if each.gate in _GATES:
-            kind, reason = _GATES[each.gate]
-            found.setdefault(kind, ConditionValue(kind, True, reason, f"{each.subject}: {each.reason}"))
-        if each.subject == "rollout" and each.gate in _HALTS:
-            found["RolloutHalted"] = ConditionValue("RolloutHalted", True, _HALTS[each.gate], each.reason)
+        kind, reason = each.report.condition, each.report.condition_reason
+        if kind and kind != SCALING_LIMITED:
+            message = each.reason if kind == ROLLOUT_HALTED else f"{each.subject}: {each.reason}"
+            found.setdefault(kind, ConditionValue(kind, True, reason, message))
     wanted = {slot.node_id for slot in world.slots}
     found = _from_text("ConfigNotApplied", world.config_problem, world) | found
     found = _losing_volumes(world) | found | _about_nodes(world, planned)
@@ -216,7 +195,7 @@ def _optional_conditions(world: World, planned: Plan, failures: Mapping[Step, st
     found |= _cannot_start(world) | _from_text("SecretRotationPending", world.rotation_wait, world)
     found |= _from_text(names.CLUSTER_MISMATCH, world.cluster_mismatch, world)
     for why in (failure for step, failure in failures.items() if isinstance(step, SetConfigs)):
-        found["ConfigNotApplied"] = ConditionValue("ConfigNotApplied", True, why.partition(":")[0], why)
+        found["ConfigNotApplied"] = ConditionValue("ConfigNotApplied", True, why.reason, why.message)
     leaving = [each.name for each in world.hosts if each.is_leaving]
     if leaving and world.unschedulable:
         found["DisruptionBlocked"] = ConditionValue(
@@ -299,15 +278,11 @@ def _why_blocked(world: World, leaving: list[str]) -> str:
     return f"brokers {waiting} have no node{reported}, so broker {node_id} blocks the drain of {', '.join(leaving)}"
 
 
-_LIMITS = {"bounds": "AutoscalerBounds", "limit": "Limit", "simulation": "Simulation", "busy": "Busy"}
-"""ScalingLimited reasons by gate. These gates may block scaling for a long time."""
-
-
 def _scaling_limited(deferrals: Iterable[Deferral]) -> ConditionValue:
     for each in deferrals:
-        if each.subject == "scaling" and each.gate in _LIMITS:
-            return ConditionValue("ScalingLimited", True, _LIMITS[each.gate], each.reason)
-    return ConditionValue("ScalingLimited", False, "NotLimited")
+        if each.report.condition == SCALING_LIMITED:
+            return ConditionValue(SCALING_LIMITED, True, each.report.condition_reason, each.reason)
+    return ConditionValue(SCALING_LIMITED, False, "NotLimited")
 
 
 def merged(

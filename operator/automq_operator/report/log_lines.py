@@ -1,93 +1,64 @@
 """Formats log lines for a reconcile: its actions with their reasons, failures, postponements and failover progress."""
 
+from collections.abc import Mapping
 from traceback import format_exception
-from typing import Final
+from typing import Final, NamedTuple
 
-from automq_operator.decide.model import Plan
-from automq_operator.persisted_state import RecoveryKey, Stage
-from automq_operator.steps import (
-    ApplyObject,
-    ConfirmDrained,
-    CreateAdopter,
-    DeleteAdopter,
-    DeleteObject,
-    DeleteVolume,
-    DrainBroker,
-    GrantRescue,
-    LetGo,
-    RaiseFeatures,
-    ReleaseVolume,
-    RetireBroker,
-    ScaleTo,
-    SetConfigs,
-    StartBroker,
-    Step,
-    StopBroker,
-    UncordonBroker,
-    UntaintHost,
-)
+from automq_operator.decide.model import Deferral, Plan
+from automq_operator.event_reasons import EventReason, Severity
+from automq_operator.persisted_state import Recovery, RecoveryKey, Stage
+from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
+
+_BEFORE_FAILOVER: Final = {
+    Stage.SUSPECT: EventReason.BROKER_UNRESPONSIVE,
+    Stage.RESTART_GRACE: EventReason.BROKER_EXITED,
+}
+"""The stages in which the operator only waits. The failover starts with the first other stage."""
+
+
+class Line(NamedTuple):
+    """A log line, and the reason of its Event. A line without a reason is only logged."""
+
+    event: EventReason | None
+    text: str
 
 
 def describe(step: Step) -> str:
     """Return a short description of a step."""
-    return _DESCRIPTIONS[type(step)].format(step=step)
-
-
-_DESCRIPTIONS: Final[dict[type, str]] = {
-    GrantRescue: "fence broker {step.key.node_id} at epoch {step.key.broker_epoch} and start its recovery",
-    ReleaseVolume: "release the volume of broker {step.node_id}",
-    CreateAdopter: (
-        "recover the WAL of broker {step.key.node_id} on the host of broker {step.beside} (attempt {step.attempt})"
-    ),
-    DeleteAdopter: "remove the adopter of broker {step.node_id}",
-    ConfirmDrained: "the WAL of broker {step.key.node_id} is recovered",
-    StartBroker: "start broker {step.node_id}",
-    DrainBroker: "drain broker {step.node_id}",
-    UncordonBroker: "uncordon broker {step.node_id}",
-    StopBroker: "stop broker {step.node_id}",
-    RetireBroker: "retire broker {step.key.node_id}",
-    RaiseFeatures: "raise feature levels",
-    SetConfigs: "change settings of all brokers",
-    ScaleTo: "scale to {step.count} brokers",
-    ApplyObject: "apply {step.kind} {step.name}",
-    DeleteObject: "delete {step.kind} {step.name}",
-    DeleteVolume: "delete the volume of broker {step.node_id}",
-    UntaintHost: "remove the out-of-service taint from node {step.host}",
-    LetGo: "remove the cluster's finalizer",
-}
-
-_LASTING: Final = (DeleteAdopter, DrainBroker, StopBroker)
-"""Steps that are planned repeatedly until their effect is observed."""
+    return step.TYPE.description.format(step=step)
 
 
 class Changes:
     """Turns the decisions of successive reconciles into log lines, and logs a lasting state only once."""
 
     def __init__(self) -> None:
-        self._deferred: dict[str, str] = {}
-        self._stages: dict[RecoveryKey, Stage] = {}
+        self._deferred: set[tuple[str, str]] = set()
+        self._recoveries: dict[RecoveryKey, Recovery] | None = None
+        """The recoveries that were in progress in the previous plan; None before the first plan."""
         self._broken = ""
         self._lasting: set[Step] = set()
 
-    def of(self, world: World, planned: Plan, failures: dict[Step, str]) -> list[str]:
+    def of(self, world: World, planned: Plan, failures: Mapping[Step, StepFailure]) -> list[Line]:
         """Return the lines for what is new in this plan. With empty `failures`, it can be called before the steps run."""
-        new = [each for each in planned.memory.recoveries if self._stages.get(each.key) is not each.stage]
-        reported = {f"broker {each.key.node_id}: {each.reason}" for each in new if not each.is_done}
-        lines = self._stage_lines(planned)
+        deferrals = {(each.subject, each.gate): each for each in planned.deferrals}
+        new = [each for key, each in deferrals.items() if key not in self._deferred]
+        self._deferred = set(deferrals)
+        lines, covered = self._stage_lines(world, planned)
         for step in planned.steps:
-            failure = failures.get(step)
-            if failure or step not in self._lasting:
-                lines.append(f"{describe(step)}: {step.reason}" + (f" -- not done: {failure}" if failure else ""))
-        self._lasting = {step for step in planned.steps if isinstance(step, _LASTING)}
-        deferred = {f"{each.subject}/{each.gate}": f"{each.subject}: {each.reason}" for each in planned.deferrals}
-        lines += [line for key, line in deferred.items() if key not in self._deferred and line not in reported]
-        self._deferred = deferred
-        return lines
+            text = f"{describe(step)}: {step.reason}"
+            if step in failures:
+                lines.append(Line(EventReason.STEP_FAILED, f"{text} -- not done: {failures[step].message}"))
+            elif step not in self._lasting:
+                lines.append(Line(step.TYPE.event, text))
+        self._lasting = {step for step in planned.steps if step.TYPE.is_lasting}
+        return lines + [
+            Line(each.report.event, f"{each.subject}: {each.reason}") for each in new if each not in covered
+        ]
 
-    def failed(self, failures: dict[Step, str]) -> list[str]:
+    def failed(self, failures: Mapping[Step, StepFailure]) -> list[str]:
         """Return a line for each failed step, for plans that were reported before their steps ran."""
-        return [f"{describe(step)} -- not done: {failure}" for step, failure in failures.items()]
+        return [f"{describe(step)} -- not done: {failure.message}" for step, failure in failures.items()]
 
     def broken(self, error: Exception) -> list[str]:
         """Return the lines for an exception that aborted a reconcile, with its traceback.
@@ -99,20 +70,49 @@ class Changes:
             return []
         return [f"the reconcile failed and will be retried: {error!r}", *"".join(format_exception(error)).splitlines()]
 
-    def _stage_lines(self, planned: Plan) -> list[str]:
-        """Return lines for changed recovery stages.
+    def _stage_lines(self, world: World, planned: Plan) -> tuple[list[Line], set[Deferral]]:
+        """Return the lines for changed recovery stages, and the deferrals that these lines already report.
 
-        They are tracked per recovery, because a broker can have a finished and a new one.
+        Stages are tracked per recovery, because a broker can have a finished and a new one. A new operator logs the
+        current stages again, and takes from the stored state which failovers had started.
         """
-        lines, reported = [], self._stages
-        self._stages = {each.key: each.stage for each in planned.memory.recoveries if not each.is_done}
-        still_down = {key.node_id for key in self._stages}
+        is_first = self._recoveries is None
+        previous = {each.key: each for each in world.recoveries_under_way()} if is_first else self._recoveries or {}
+        self._recoveries = {each.key: each for each in planned.memory.recoveries if not each.is_done}
+        still_down = {key.node_id for key in self._recoveries}
+        lines: list[Line] = []
+        covered: set[Deferral] = set()
         for each in planned.memory.recoveries:
-            node_id = each.key.node_id
+            subject, before = f"broker {each.key.node_id}", previous.pop(each.key, None)
             if each.is_done:
-                if reported.pop(each.key, None) is not None and node_id not in still_down:
-                    lines.append(f"broker {node_id}: recovered in {each.seconds:.1f} s")
-            elif reported.pop(each.key, None) is not each.stage:
-                lines.append(f"broker {node_id}: {each.stage}: {each.reason}")
-        passed = [key.node_id for key, stage in reported.items() if stage is Stage.SUSPECT]
-        return lines + [f"broker {node_id}: no longer suspected of having failed" for node_id in passed]
+                if before is not None and each.key.node_id not in still_down:
+                    lines.append(Line(EventReason.FAILOVER_COMPLETED, f"{subject}: recovered in {each.seconds:.1f} s"))
+            elif is_first or before is None or before.stage is not each.stage:
+                same = [wait for wait in planned.deferrals if (wait.subject, wait.reason) == (subject, each.reason)]
+                event = _stage_event(each, before, same)
+                lines.append(Line(event, f"{subject}: {each.stage.label}: {each.reason}"))
+                covered.update(wait for wait in same if _warning(wait) in (None, event))
+        lines += [
+            Line(EventReason.BROKER_RESPONSIVE, f"broker {key.node_id}: no longer suspected of having failed")
+            for key, each in previous.items()
+            if each.stage is Stage.SUSPECT
+        ]
+        return lines, covered
+
+
+def _stage_event(recovery: Recovery, before: Recovery | None, deferrals: list[Deferral]) -> EventReason:
+    """Return the Event reason for a recovery's new stage. `deferrals` are those that the stage's line also reports."""
+    if _has_started(recovery) and not (before is not None and _has_started(before)):
+        return EventReason.FAILOVER_STARTED
+    usual = _BEFORE_FAILOVER.get(recovery.stage, EventReason.FAILOVER_PROGRESSING)
+    return next(filter(None, map(_warning, deferrals)), usual)
+
+
+def _has_started(recovery: Recovery) -> bool:
+    return any(stage not in _BEFORE_FAILOVER for stage, _ in recovery.entered)
+
+
+def _warning(deferral: Deferral) -> EventReason | None:
+    """Return the deferral's Event reason if it is a Warning."""
+    event = deferral.report.event
+    return event if event is not None and event.severity is Severity.WARNING else None

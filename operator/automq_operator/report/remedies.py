@@ -2,13 +2,14 @@
 
 from automq_operator import names
 from automq_operator.decide.model import Plan
+from automq_operator.gates import Gate
 from automq_operator.steps import DeleteVolume
 from automq_operator.world import InstanceState, World
 
 
 def awaiting_proof(world: World, planned: Plan) -> list[str]:
     """Return a message for each unresponsive broker: what the operator sees, and how to confirm that its machine is off."""
-    waits = (each for each in planned.deferrals if each.gate == "no proof")
+    waits = (each for each in planned.deferrals if each.gate is Gate.NO_PROOF)
     return sorted(f"{each.subject}: {each.reason}{_remedy(world, each.subject)}" for each in waits)
 
 

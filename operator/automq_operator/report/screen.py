@@ -17,7 +17,7 @@ from automq_operator.decide.model import Plan
 from automq_operator.decide.scaling.utilisation import measured
 from automq_operator.persisted_state import Recovery
 from automq_operator.report.log_lines import Changes, describe
-from automq_operator.steps import Step
+from automq_operator.steps import Step, StepFailure
 from automq_operator.world import Broker, Instance, InstanceState, Status, World
 
 _EVENTS_SHOWN = 8
@@ -38,15 +38,15 @@ class _QuietChanges(Changes):
 
     def __init__(self) -> None:
         super().__init__()
-        self._failing: dict[str, str] = {}
+        self._failing: dict[str, StepFailure] = {}
         """Failure causes by step description. The key omits the step's reason, which may contain a running timer."""
 
     def decided(self, world: World, planned: Plan) -> list[str]:
         """Return the lines for what is new in a plan."""
         steps = tuple(step for step in planned.steps if describe(step) not in self._failing)
-        return self.of(world, replace(planned, steps=steps), {})
+        return [line.text for line in self.of(world, replace(planned, steps=steps), {})]
 
-    def reconciled(self, planned: Plan, failures: dict[Step, str]) -> list[str]:
+    def reconciled(self, planned: Plan, failures: dict[Step, StepFailure]) -> list[str]:
         """Return lines for steps that fail with a new cause, and for those that have stopped failing."""
         before, self._failing = self._failing, {describe(step): cause for step, cause in failures.items()}
         new = {step: cause for step, cause in failures.items() if before.get(describe(step)) != cause}
@@ -71,7 +71,7 @@ class PlainReport:
             self._all_serve = True
             self.say(f"{len(world.slots)} of {len(world.slots)} brokers serve")
 
-    def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """See loop.Reporter."""
         for line in self._changes.reconciled(planned, failures):
             self.say(line)
@@ -117,7 +117,7 @@ class ScreenReport:
         self._note(self._changes.decided(world, planned))
         self._draw(world, planned)
 
-    def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """See loop.Reporter. The plan itself is already displayed."""
         if lines := self._changes.reconciled(planned, failures):
             self._note(lines)
@@ -221,7 +221,9 @@ def _all_are_ready(world: World) -> bool:
 
 def _recovery_line(recovery: Recovery, now: float) -> Text:
     seconds = now - recovery.began_at
-    return Text(f"broker {recovery.key.node_id}: {recovery.stage} for {seconds:.0f} s: {recovery.reason}", style="red")
+    return Text(
+        f"broker {recovery.key.node_id}: {recovery.stage.label} for {seconds:.0f} s: {recovery.reason}", style="red"
+    )
 
 
 def _size(count: float) -> str:

@@ -16,13 +16,6 @@ _START_S: Final = 20.0
 
 _OWN_CAUSE: Final = "its logs say what it is waiting for, often the bucket: check storage.s3 and the credentials"
 
-_WAITS: Final = {
-    "no proof": "FencingPending",
-    "zone without survivor": "NoSurvivor",
-    "adopter without a machine": "Unschedulable",
-}
-"""Condition reasons for the gates that can keep a broker down for a long time."""
-
 
 def not_serving(world: World, now: float) -> list[int]:
     """Return the desired brokers that clients cannot reach, followed by removed brokers that still have offline partitions."""
@@ -111,8 +104,8 @@ def _causes(world: World, planned: Plan, node_id: int) -> Iterator[tuple[str, st
     if unplaced:
         yield _reason_of(unplaced), unplaced
     for each in planned.deferrals:
-        if each.subject == f"broker {node_id}" and each.gate in _WAITS:
-            yield _WAITS[each.gate], each.reason
+        if each.subject == f"broker {node_id}" and each.report.not_ready_reason:
+            yield each.report.not_ready_reason, each.reason
     if instance is not None and instance.state is InstanceState.ENDED and not instance.is_clean_end:
         yield _reason_of(instance.detail), f"it exited: {instance.detail}"
 

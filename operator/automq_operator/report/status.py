@@ -21,7 +21,7 @@ from automq_operator.status import (
     StageStatus,
     ZoneStatus,
 )
-from automq_operator.steps import Step
+from automq_operator.steps import Step, StepFailure
 from automq_operator.world import Broker, Status, World
 
 _VOLATILE = ("utilisationPercent", "limitingResource", "networkPercent", "walPercent", "processingPercent", "blockedBy")
@@ -38,7 +38,7 @@ def status(
     cluster: Cluster,
     world: World,
     planned: Plan,
-    failures: Mapping[Step, str],
+    failures: Mapping[Step, StepFailure],
     *,
     generation: int,
     replicas: int,

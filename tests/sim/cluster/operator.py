@@ -22,6 +22,7 @@ from automq_operator.steps import (
     ReleaseVolume,
     StartBroker,
     Step,
+    StepFailure,
 )
 from automq_operator.world import Broker, Host, Instance, InstanceState, Slot, Volume, World
 from sim.checks.history import Violation
@@ -114,10 +115,10 @@ class Operator:
     def decided(self, world: World, planned: Plan) -> None:
         """See loop.Reporter."""
 
-    def reconciled(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """See loop.Reporter."""
         for step, why in failures.items():
-            self._world.trace.note("operator", f"{type(step).__name__} failed: {why}")
+            self._world.trace.note("operator", f"{type(step).__name__} failed: {why.message}")
 
     def _brokers(self) -> tuple[Broker, ...] | None:
         """Return the broker list from the newest response of any reachable broker."""

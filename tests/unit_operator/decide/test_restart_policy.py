@@ -1,10 +1,9 @@
-"""The restart policy: the health of a revision, the gates' public names, and the write that each step gets."""
+"""The restart policy: the health of a revision, and the write that each step gets."""
 
 from dataclasses import replace
 
 import pytest
 from automq_operator.decide.model import Plan
-from automq_operator.decide.rollout.gates import GATES
 from automq_operator.decide.rollout.revision_health import START_TIMEOUT_S, RevisionHealth, revision_health
 from automq_operator.decide.rollout.stateful_sets import with_pod_actions
 from automq_operator.persisted_state import Memory
@@ -62,13 +61,6 @@ def world(**fields) -> World:
 )
 def test_a_revision_is_judged_by_its_best_broker(instances: list[Instance], health: RevisionHealth) -> None:
     assert revision_health(world(instances=tuple(instances)), "new", NOW) is health
-
-
-def test_the_gate_names_in_metrics_and_alerts_stay() -> None:
-    assert {gate.name for gate in GATES} == {
-        *("not well", "busy", "form", "failed form", "retention", "growing", "paused", "volume deleted", "moving"),
-        *("window", "log at stake", "not ready", "not placed"),
-    }
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from automq_operator.decide.model import FailoverPolicy, Plan, Policy
 from automq_operator.decide.plan import plan
 from automq_operator.report.log_lines import Changes
 from automq_operator.report.screen import PlainReport
-from automq_operator.steps import StartBroker, Step
+from automq_operator.steps import StartBroker, Step, StepFailure
 from automq_operator.world import InstanceState, Status
 from fakes.kubernetes.fake_cluster import FakeCluster
 
@@ -18,7 +18,7 @@ def lines_of(fake: FakeCluster, changes: Changes, turns: int) -> list[str]:
     reported = []
     for _ in range(turns):
         planned = plan(fake.world(), fake.now, _POLICY)
-        reported += changes.of(fake.world(), planned, {})
+        reported += [line.text for line in changes.of(fake.world(), planned, {})]
         fake.memory = planned.memory
         for step in planned.steps:
             fake.carry_out(step)
@@ -45,7 +45,9 @@ def test_suspicion_after_a_recovery_is_reported_once_and_not_as_recovered() -> N
     assert sum("broker 2: recovered in" in line for line in lines_of(fake, changes, 60)) == 1
     fake.freeze(2)
     reported = lines_of(fake, changes, 20)
-    (reason,) = [line.removeprefix("broker 2: suspect: ") for line in reported if line.startswith("broker 2: suspect")]
+    (reason,) = [
+        line.removeprefix("broker 2: unresponsive: ") for line in reported if line.startswith("broker 2: unresponsive")
+    ]
     assert sum(reason in line for line in reported) == 1, reported
     assert not any("recovered" in line for line in reported)
 
@@ -81,9 +83,9 @@ def test_lingering_adopter_is_removed_once_and_not_reported_as_blocking() -> Non
     fake.brokers[2] = replace(fake.brokers[2], status=Status.STOPPED, partitions_open=0, takeover=None)
     reported = []
     for _ in range(3):  # the adopter's process is slow to exit
-        reported += changes.of(fake.world(), plan(fake.world(), fake.now, _POLICY), {})
+        reported += [line.text for line in changes.of(fake.world(), plan(fake.world(), fake.now, _POLICY), {})]
     assert reported == [
-        "broker 2: adopter done: nothing depends on its WAL; it starts as soon as its adopter has exited",
+        "broker 2: takeover complete: nothing depends on its WAL; it starts as soon as its adopter has exited",
         "remove the adopter of broker 2: it is no longer needed: the broker is STOPPED",
     ]
 
@@ -114,7 +116,7 @@ def test_failing_step_is_reported_once_per_cause_and_when_it_succeeds(
     world, report = FakeCluster.of(3).world(), PlainReport()
     for second, cause in enumerate(("disk full", "disk full", "disk full", "read-only", "read-only", "", "disk full")):
         step = StartBroker(node_id=2, reason=f"away for {second} s")
-        failures: dict[Step, str] = {step: cause} if cause else {}
+        failures: dict[Step, StepFailure] = {step: StepFailure("StepFailed", cause)} if cause else {}
         report.decided(world, Plan(steps=(step,)))
         report.reconciled(world, Plan(steps=(step,)), failures)
     assert [line.partition(" ")[2] for line in capsys.readouterr().out.splitlines() if "start" in line] == [

@@ -13,6 +13,7 @@ from automq_operator.decide.failover.broker_state import BrokerState, without_ad
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
 from automq_operator.decide.rollout.revision_health import STALL_TIMEOUT_S, UNPROVEN_WAIT_S, is_healthy
+from automq_operator.gates import Gate
 from automq_operator.steps import DeleteAdopter, ReleaseVolume
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Adopter
 
@@ -83,4 +84,4 @@ def leave_to_broker(case: BrokerState, this_pass: FailoverPass) -> Outcome | Non
     ):
         return None
     reason = f"no broker is ready on the new revision; its pod on the previous one has {turn_s:.0f} s to find a node"
-    return Outcome(gate="untried form", reason=reason)
+    return Outcome(gate=Gate.UNTRIED_FORM, reason=reason)

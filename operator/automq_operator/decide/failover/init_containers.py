@@ -10,6 +10,7 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.broker_state import BrokerState
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
+from automq_operator.gates import Gate
 from automq_operator.steps import StartBroker
 from automq_operator.world import Adopter, Instance
 
@@ -24,8 +25,8 @@ def judge_init(case: BrokerState, pod: Instance | Adopter, now: float) -> Outcom
     limit_s = _FAILING_MAX_S if pod.cannot_start else _RUNNING_MAX_S
     if is_wal_at_risk(case.world, case.node_id):
         kept = "its pod is kept: its volume was deleted and may hold the only copy of records"
-        return Outcome(gate="log at stake", reason=f"{seen}; {kept}")
-    gate = "init container" if elapsed(pod.initializing_since, now) < limit_s else ""
+        return Outcome(gate=Gate.LOG_AT_STAKE, reason=f"{seen}; {kept}")
+    gate = Gate.INIT_CONTAINER if elapsed(pod.initializing_since, now) < limit_s else None
     return Outcome(gate=gate, reason=f"{seen}; the pod is recreated after {limit_s:.0f} s")
 
 

@@ -15,6 +15,7 @@ from automq_operator.decide.failover.broker_state import (
     without_adopter_s,
 )
 from automq_operator.decide.model import FailoverPolicy
+from automq_operator.gates import Gate
 from automq_operator.steps import Step
 
 
@@ -54,7 +55,7 @@ class Outcome:
     """
 
     step: Step | None = None
-    gate: str = ""
+    gate: Gate | None = None
     reason: str = ""
 
 

@@ -34,6 +34,7 @@ from automq_operator.decide.failover.start_broker import (
 from automq_operator.decide.failover.takeover import confirm, create_adopter, grant, watch_adopter
 from automq_operator.decide.model import Deferral, FailoverPolicy, Plan
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Recovery, Stage
 from automq_operator.steps import DeleteAdopter, Step
 from automq_operator.world import AdopterState, InstanceState, Status, World
@@ -166,18 +167,18 @@ def _watch_start(case: BrokerState, _: FailoverPass) -> Outcome:
 
 def _await_return(_: BrokerState, __: FailoverPass) -> Outcome:
     reason = "other brokers serve its partitions; it starts again once it can be reached or is proven dead"
-    return Outcome(gate="unreachable", reason=reason)
+    return Outcome(gate=Gate.UNREACHABLE, reason=reason)
 
 
 def _await_controller(case: BrokerState, _: FailoverPass) -> Outcome:
     reason = f"it is healthy, but fenced because the controller, broker {case.world.controller}, is cut off"
-    return Outcome(gate="controller cut off", reason=reason)
+    return Outcome(gate=Gate.CONTROLLER_CUT_OFF, reason=reason)
 
 
 def _keep_pod(_: BrokerState, __: FailoverPass) -> Outcome:
     kept = "it has exited, and its pod is kept: its volume was deleted and may hold the only copy of records"
     way_out = "if it cannot start as it is, delete its pod and bind its PersistentVolume to a new PVC of the same name"
-    return Outcome(gate="log at stake", reason=f"{kept}; {way_out}")
+    return Outcome(gate=Gate.LOG_AT_STAKE, reason=f"{kept}; {way_out}")
 
 
 def _nothing(_: BrokerState, __: FailoverPass) -> Outcome:
@@ -208,7 +209,7 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
 def _judge(case: BrokerState, this_pass: FailoverPass) -> tuple[Stage | None, Outcome]:
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_pass)
-    if stage is Stage.PROVEN and outcome.gate == "restart grace":
+    if stage is Stage.PROVEN and outcome.gate is Gate.RESTART_GRACE:
         stage = Stage.RESTART_GRACE
     if outcome.step is None:
         outcome = restart_stalled(case, this_pass) or restart_uninitialized(case, this_pass) or outcome
@@ -225,4 +226,4 @@ def _judge_paused(case: BrokerState, this_pass: FailoverPass) -> tuple[Stage | N
     if outcome.step is None:
         return stage, outcome
     reason = f"it is paused; otherwise: {outcome.reason}"
-    return stage, Outcome(gate="paused", reason=reason)
+    return stage, Outcome(gate=Gate.PAUSED, reason=reason)

@@ -6,6 +6,7 @@ person must do.
 """
 
 from automq_operator.decide.model import Deferral, Plan
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import RecoveryKey
 from automq_operator.steps import RetireBroker
 from automq_operator.world import Broker, Status, World
@@ -42,12 +43,12 @@ def _is_out_of_reach(world: World, broker: Broker) -> bool:
 def _wait_for_person(node_id: int, paused: frozenset[int]) -> Deferral:
     subject = f"broker {node_id}"
     if node_id in paused:
-        return Deferral(subject=subject, gate="paused", reason="it is paused; otherwise its WAL would be recovered")
+        return Deferral(subject=subject, gate=Gate.PAUSED, reason="it is paused; otherwise its WAL would be recovered")
     reason = (
         "the operator cannot reach its WAL: restore its volume, or start it where it ran; "
         f"if the WAL is lost for good, give it up with `automq cluster accept-wal-loss {node_id}`"
     )
-    return Deferral(subject=subject, gate="log out of reach", reason=reason)
+    return Deferral(subject=subject, gate=Gate.LOG_OUT_OF_REACH, reason=reason)
 
 
 def _missed(node_id: int) -> Deferral:
@@ -55,7 +56,7 @@ def _missed(node_id: int) -> Deferral:
         "it is silent and has no open partition, pod or volume, but feature levels wait for it: if it is "
         f"gone for good, run `automq cluster accept-wal-loss {node_id}`, which loses no record"
     )
-    return Deferral(subject=f"broker {node_id}", gate="missed", reason=reason)
+    return Deferral(subject=f"broker {node_id}", gate=Gate.MISSED, reason=reason)
 
 
 def _has_departed(world: World, broker: Broker) -> bool:

@@ -7,6 +7,7 @@ learns of its new epoch, and then starts again.
 from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.broker_state import BrokerState, survivors
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome
+from automq_operator.gates import Gate
 from automq_operator.steps import GrantRescue
 
 
@@ -17,9 +18,9 @@ def grant_after_silence(case: BrokerState, this_pass: FailoverPass) -> Outcome:
     silence_s = this_pass.policy.silence_s
     if elapsed(case.silent_since, this_pass.now) < silence_s:
         reason = f"it is unreachable; its WAL is in the bucket, and is taken over after {silence_s:.0f} s of silence"
-        return Outcome(gate="silence", reason=reason)
+        return Outcome(gate=Gate.SILENCE, reason=reason)
     if this_pass.braked is not None:
-        return Outcome(gate="brake", reason=this_pass.braked)
+        return Outcome(gate=Gate.BRAKE, reason=this_pass.braked)
     if waits := _why_not_now(case, this_pass):
         return waits
     this_pass.at_work[case.node_id] = case.zone
@@ -38,9 +39,11 @@ def _why_not_now(case: BrokerState, this_pass: FailoverPass) -> Outcome | None:
         if case.node_id == world.controller:
             return None
         if world.controller not in this_pass.at_work:
-            return Outcome(gate="silence", reason=f"waits until the controller, broker {world.controller}, is replaced")
+            return Outcome(
+                gate=Gate.SILENCE, reason=f"waits until the controller, broker {world.controller}, is replaced"
+            )
     elif not survivors(case, frozenset()):
-        return Outcome(gate="silence", reason="it is unreachable, and no other broker serves")
+        return Outcome(gate=Gate.SILENCE, reason="it is unreachable, and no other broker serves")
     if (limit := this_pass.limit(case)) is not None:
-        return Outcome(gate="limit", reason=f"waits, because {limit}")
+        return Outcome(gate=Gate.LIMIT, reason=f"waits, because {limit}")
     return None

@@ -41,6 +41,6 @@ def restart_stalled(case: BrokerState, this_pass: FailoverPass) -> Outcome | Non
     )
     if closed := closed_gate(restart):
         gate, why = closed
-        return Outcome(gate=gate.name, reason=f"{reason}, but {why}")
+        return Outcome(gate=gate.gate, reason=f"{reason}, but {why}")
     this_pass.has_restart |= may_have_clients(world, instance)
     return Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)

@@ -7,6 +7,7 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.broker_state import BrokerState
 from automq_operator.decide.failover.init_containers import restart_uninitialized
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, zone_name
+from automq_operator.gates import Gate
 from automq_operator.steps import ReleaseVolume, StartBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status
 
@@ -57,15 +58,15 @@ def start_without_survivor(case: BrokerState, this_pass: FailoverPass) -> Outcom
     """Report that no broker can take over, and let the broker recover its own WAL as soon as it can run."""
     lack = f"WAL of broker {case.node_id} unavailable: no survivor in {zone_name(case)}"
     started = start(case, this_pass, f"{lack}; it is started on its own WAL")
-    why_not = f" ({started.reason})" if started.gate == "cannot start" else ""
-    return Outcome(started.step, "zone without survivor", f"{lack}; only its own restart can recover it{why_not}")
+    why_not = f" ({started.reason})" if started.gate is Gate.CANNOT_START else ""
+    return Outcome(started.step, Gate.ZONE_WITHOUT_SURVIVOR, f"{lack}; only its own restart can recover it{why_not}")
 
 
 def start(case: BrokerState, this_pass: FailoverPass, reason: str) -> Outcome:
     """Start the broker once the dead instance has released the volume and the restart backoff has passed."""
     instance = case.instance
     if not case.may_start:
-        return Outcome(gate="not wanted", reason="the broker was scaled away, so it is not started again")
+        return Outcome(gate=Gate.NOT_WANTED, reason="the broker was scaled away, so it is not started again")
     if instance is not None and case.is_restarted_in_place and instance.is_stuck:
         return _leave_to_platform(case, instance)
     if _is_volume_in_the_way(case):
@@ -73,7 +74,7 @@ def start(case: BrokerState, this_pass: FailoverPass, reason: str) -> Outcome:
     if instance is not None and case.proof is None:
         return wait_for_proof(case, this_pass)
     if any(each.state in (AdopterState.PENDING, AdopterState.RUNNING) for each in case.adopters):
-        return Outcome(gate="volume", reason=_why_after_adopter(case))
+        return Outcome(gate=Gate.VOLUME, reason=_why_after_adopter(case))
     pause = _pause(instance, this_pass) if instance is not None else None
     if pause is None and instance is not None and instance.quick_ends and instance.detail:
         reason = f"{reason} ({instance.detail})"  # a busy host may reconcile only after the backoff
@@ -92,7 +93,7 @@ def _leave_to_platform(case: BrokerState, instance: Instance) -> Outcome:
     """Replace a stuck pod only for a new revision. On the same one it would fail again, and lose the kubelet's backoff."""
     seen = instance.cannot_start or f"it exits soon after each start: {instance.detail}"
     if not case.world.is_outdated_revision(instance.revision):
-        gate = "cannot start" if instance.cannot_start else "backoff"
+        gate = Gate.CANNOT_START if instance.cannot_start else Gate.BACKOFF
         return Outcome(gate=gate, reason=f"cannot start: {seen}; it is kept, and its kubelet tries again by itself")
     reason = f"cannot start on its revision ({seen}), and a new revision is available"
     return Outcome(StartBroker(node_id=case.node_id, reason=reason), reason=reason)
@@ -124,7 +125,7 @@ def _pause(instance: Instance, this_pass: FailoverPass) -> Outcome | None:
         return None
     times = "once" if instance.quick_ends == 1 else f"{instance.quick_ends} times"
     ended = f"it ended {times} soon after its start: {instance.detail}"
-    return Outcome(gate="backoff", reason=f"starts again in {left_s:.0f} s; {ended}")
+    return Outcome(gate=Gate.BACKOFF, reason=f"starts again in {left_s:.0f} s; {ended}")
 
 
 def wait_for_proof(case: BrokerState, _: FailoverPass | None = None) -> Outcome:
@@ -140,13 +141,15 @@ def wait_for_proof(case: BrokerState, _: FailoverPass | None = None) -> Outcome:
     else:
         seen = "its host is not ready or is shutting down"
     reason = case.with_volume_error(f"{seen}, which is no proof of death: nothing is forced")
-    return Outcome(gate="no proof", reason=f"{reason}{f' ({instance.detail})' if instance and instance.detail else ''}")
+    return Outcome(
+        gate=Gate.NO_PROOF, reason=f"{reason}{f' ({instance.detail})' if instance and instance.detail else ''}"
+    )
 
 
 def start_under_brake(case: BrokerState, this_pass: FailoverPass, braked: str) -> Outcome:
     """After a mass failure, first try to start the broker where it was."""
     started = start(case, this_pass, f"{braked}, so it is started where it was")
-    return replace(started, gate="brake", reason=started.reason)
+    return replace(started, gate=Gate.BRAKE, reason=started.reason)
 
 
 RESTARTABLE = frozenset({Proof.PROCESS_ENDED, Proof.CONTAINERS_TERMINATED})

@@ -29,6 +29,7 @@ from automq_operator.decide.failover.start_broker import (
 from automq_operator.decide.failover.zone_outage import zones_to_avoid
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
 from automq_operator.decide.rollout.revision_health import STALL_TIMEOUT_S, is_healthy
+from automq_operator.gates import Gate
 from automq_operator.steps import ConfirmDrained, CreateAdopter, DeleteAdopter, GrantRescue, ReleaseVolume
 from automq_operator.world import Adopter, AdopterState, Instance, Proof
 
@@ -48,7 +49,8 @@ def grant(case: BrokerState, this_pass: FailoverPass) -> Outcome:
     grace_left_s = _grace_left_s(case, case.instance, this_pass)
     if case.proof in RESTARTABLE and grace_left_s > 0:
         return Outcome(
-            gate="restart grace", reason=f"waiting for the broker to restart by itself for another {grace_left_s:.0f} s"
+            gate=Gate.RESTART_GRACE,
+            reason=f"waiting for the broker to restart by itself for another {grace_left_s:.0f} s",
         )
     if this_pass.braked is not None:
         return start_under_brake(case, this_pass, this_pass.braked)
@@ -56,7 +58,7 @@ def grant(case: BrokerState, this_pass: FailoverPass) -> Outcome:
         return start_without_survivor(case, this_pass)
     limit = this_pass.limit(case)
     if limit is not None:
-        return Outcome(gate="limit", reason=f"waits, because {limit}")
+        return Outcome(gate=Gate.LIMIT, reason=f"waits, because {limit}")
     if not survivors(case, this_pass.busy_survivors):
         return _survivors_busy(case)
     this_pass.at_work[case.node_id] = case.zone
@@ -111,7 +113,7 @@ def _instead_of_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome |
 
 
 def _survivors_busy(case: BrokerState) -> Outcome:
-    return Outcome(gate="survivors busy", reason=f"every survivor in {zone_name(case)} is already recovering a WAL")
+    return Outcome(gate=Gate.SURVIVORS_BUSY, reason=f"every survivor in {zone_name(case)} is already recovering a WAL")
 
 
 def watch_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome:
@@ -158,7 +160,7 @@ def _replace_ended(case: BrokerState, adopter: Adopter, this_pass: FailoverPass)
     if case.may_start or elapsed(adopter.since, this_pass.now) >= _PAUSE_S:
         return _delete_unless_at_stake(case, adopter, ended)
     way_out = f"only if the WAL is lost for good, give it up with `automq cluster accept-wal-loss {case.node_id}`"
-    return Outcome(gate="backoff", reason=f"{ended}; the next one follows {_PAUSE_S:.0f} s later; {way_out}")
+    return Outcome(gate=Gate.BACKOFF, reason=f"{ended}; the next one follows {_PAUSE_S:.0f} s later; {way_out}")
 
 
 def _let_run(case: BrokerState, adopter: Adopter, this_pass: FailoverPass, doing: str) -> Outcome:
@@ -214,7 +216,7 @@ def _hand_volume_over(case: BrokerState, adopter: Adopter, this_pass: FailoverPa
     is_stuck = free_since is not None and free_s >= this_pass.policy.unschedulable_max_s
     if not is_stuck or not is_without_machine(case):
         return Outcome(
-            gate="volume", reason=case.with_volume_error(f"the adopter waits for the volume{_why(adopter.detail)}")
+            gate=Gate.VOLUME, reason=case.with_volume_error(f"the adopter waits for the volume{_why(adopter.detail)}")
         )
     return _seek_machine(case, adopter)
 
@@ -227,7 +229,7 @@ def _seek_machine(case: BrokerState, adopter: Adopter) -> Outcome:
     if case.world.is_outdated_revision(adopter.revision):
         return _delete(case, adopter, f"{lack}; a new revision is available, which may select other machines")
     reason = f"WAL of broker {case.node_id} unavailable: {lack}"
-    return Outcome(gate="adopter without a machine", reason=reason)
+    return Outcome(gate=Gate.ADOPTER_WITHOUT_A_MACHINE, reason=reason)
 
 
 def _leave_to_kubelet(case: BrokerState, adopter: Adopter) -> Outcome:
@@ -237,7 +239,7 @@ def _leave_to_kubelet(case: BrokerState, adopter: Adopter) -> Outcome:
     """
     if not case.world.is_outdated_revision(adopter.revision):
         reason = f"the adopter cannot start: {adopter.cannot_start}; it is kept, and its kubelet tries again by itself"
-        return Outcome(gate="cannot start", reason=reason)
+        return Outcome(gate=Gate.CANNOT_START, reason=reason)
     return _delete_unless_at_stake(
         case, adopter, f"the adopter cannot start on its revision ({adopter.cannot_start}), and a new one is available"
     )
@@ -260,7 +262,7 @@ def _delete_unless_at_stake(case: BrokerState, adopter: Adopter, reason: str) ->
     if not adopter.is_placed or not is_wal_at_risk(case.world, case.node_id):
         return _delete(case, adopter, reason)
     kept = "its pod is kept: its volume was deleted and may hold the only copy of records"
-    return Outcome(gate="log at stake", reason=f"{reason}; {kept}")
+    return Outcome(gate=Gate.LOG_AT_STAKE, reason=f"{reason}; {kept}")
 
 
 def _delete(case: BrokerState, adopter: Adopter, reason: str) -> Outcome:

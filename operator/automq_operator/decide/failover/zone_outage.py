@@ -5,9 +5,10 @@ from typing import Final
 
 from automq_operator.decide.failover.silence import cut_off_brokers, is_controller_cut_off
 from automq_operator.decide.model import Deferral, ZoneOutage
+from automq_operator.gates import Gate
 from automq_operator.world import Broker, InstanceState, Status, World
 
-GATE: Final = "zone unreachable"
+GATE: Final = Gate.ZONE_UNREACHABLE
 _IDS_MAX: Final = 12
 _COORDINATORS: Final = {
     "__consumer_offsets": "group",

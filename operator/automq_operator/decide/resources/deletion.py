@@ -11,6 +11,7 @@ from dataclasses import replace
 from automq_operator.decide.failover.broker_state import broker_state_of
 from automq_operator.decide.failover.start_broker import release_unwanted, wait_for_proof
 from automq_operator.decide.model import Deferral, Plan
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory
 from automq_operator.steps import DeleteAdopter, DeleteVolume, LetGo, Step
 from automq_operator.world import InstanceState, Status, World
@@ -25,7 +26,7 @@ def plan_end(world: World, *, is_deleting_volumes: bool) -> Plan:
     )
     there = _still_there(world)
     if there:
-        waits = Deferral(subject="end", gate="brokers", reason=f"still there: {', '.join(there)}")
+        waits = Deferral(subject="end", gate=Gate.BROKERS, reason=f"still there: {', '.join(there)}")
         return Plan(steps=(*adopters, *_release_dead(world)), deferrals=(waits, *_unproven(world)), memory=memory)
     go = LetGo(reason="all brokers have stopped")
     if not is_deleting_volumes:
@@ -42,7 +43,11 @@ def _release_dead(world: World) -> list[Step]:
 def _unproven(world: World) -> list[Deferral]:
     silent = (broker_state_of(world, each.node_id) for each in world.instances if each.state is InstanceState.SILENT)
     waits = {each.node_id: wait_for_proof(each) for each in silent if each.proof is None}
-    return [Deferral(subject=f"broker {each}", gate=wait.gate, reason=wait.reason) for each, wait in waits.items()]
+    return [
+        Deferral(subject=f"broker {each}", gate=wait.gate, reason=wait.reason)
+        for each, wait in waits.items()
+        if wait.gate
+    ]
 
 
 def _still_there(world: World) -> list[str]:
@@ -68,7 +73,7 @@ def _delete_volumes(world: World, memory: Memory) -> Plan | None:
     reason = "its broker shut down cleanly, and the cluster is deleted with its volumes"
     steps: list[Step] = [DeleteVolume(node_id=node_id, uid=uid, reason=reason) for uid, node_id in found.items()]
     going = [f"{each.name}{f' ({each.error})' if each.error else ''}" for each in disks]
-    waits = (Deferral(subject="end", gate="volumes", reason=f"being deleted: {', '.join(going)}"),) if going else ()
+    waits = (Deferral(subject="end", gate=Gate.VOLUMES, reason=f"being deleted: {', '.join(going)}"),) if going else ()
     return Plan(steps=tuple(steps), deferrals=waits, memory=memory) if steps or going else None
 
 
@@ -77,7 +82,7 @@ def _kept(world: World, memory: Memory) -> tuple[Deferral, ...]:
     if not kept:
         return ()
     reason = f"not known to be empty: the volumes of brokers {', '.join(map(str, kept))}"
-    return (Deferral(subject="end", gate="volumes kept", reason=reason),)
+    return (Deferral(subject="end", gate=Gate.VOLUMES_KEPT, reason=reason),)
 
 
 def _clean(world: World) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """Plans the correction of Kubernetes objects that differ from the desired state, and the deletion of unused volumes."""
 
 from automq_operator.decide.model import Deferral, Plan
+from automq_operator.gates import Gate
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step
 from automq_operator.world import Status, World
 
@@ -17,12 +18,12 @@ def plan_objects(world: World) -> Plan:
         else:
             steps.append(ApplyObject(kind=each.kind, name=each.name, reason=each.why))
     waits = (
-        [Deferral(subject="cluster", gate="platform", reason=f"waits for {world.waiting_for}")]
+        [Deferral(subject="cluster", gate=Gate.PLATFORM, reason=f"waits for {world.waiting_for}")]
         if world.waiting_for
         else []
     )
     waits += [
-        Deferral(subject=f"broker {node_id}", gate="not placed", reason=f"{_lack(world, node_id)}: {why}")
+        Deferral(subject=f"broker {node_id}", gate=Gate.NOT_PLACED, reason=f"{_lack(world, node_id)}: {why}")
         for node_id, why in world.unschedulable
         if world.is_wanted(node_id)
     ]

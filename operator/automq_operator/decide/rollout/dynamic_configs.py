@@ -4,6 +4,7 @@ import math
 from dataclasses import replace
 
 from automq_operator.decide.model import Deferral, Plan
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory
 from automq_operator.steps import SetConfigs
 from automq_operator.world import World
@@ -18,7 +19,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
     """Plan one step for all differences, if there are any. No broker restarts for it."""
     wanted = dict(world.configs_wanted)
     if world.configs is None:
-        old = Deferral(subject=_SUBJECT, gate="old brokers", reason=f"brokers are too old to take {_listed(wanted)}")
+        old = Deferral(subject=_SUBJECT, gate=Gate.OLD_BROKERS, reason=f"brokers are too old to take {_listed(wanted)}")
         return Plan(deferrals=(old,) if wanted else (), memory=memory)
     present = dict(world.configs)
     upserts = {name: value for name, value in wanted.items() if present.get(name) != value}
@@ -30,7 +31,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
         upserts = {name: value for name, value in upserts.items() if name not in kept}
         deletes = [name for name in deletes if name not in kept]
         reason = f"so that no record is deleted early, until every broker runs the new revision: {_with_values(kept)}"
-        waits = (Deferral(subject=_SUBJECT, gate="old form", reason=reason),)
+        waits = (Deferral(subject=_SUBJECT, gate=Gate.OLD_FORM, reason=reason),)
     if not upserts and not deletes:
         return Plan(deferrals=waits, memory=memory)
     changes = [f"{name} is to be {_shortened(value)}" for name, value in upserts.items()]

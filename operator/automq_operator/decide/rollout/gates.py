@@ -3,7 +3,7 @@
 Each condition is called a gate.
 
 `closed_gate` reads `GATES` from the top and returns the first gate that applies to the restart's reasons and is closed.
-A gate's name appears in `status.blocked`, in metric labels and in alerts, so names must not change.
+`automq_operator.gates` says how each gate is reported.
 
 A broker that cannot start passes no gate here: it serves nobody, so a new revision risks nothing. The waits of a
 takeover and for an init container are in `decide.failover`, because they apply to adopters too.
@@ -31,6 +31,7 @@ from automq_operator.decide.rollout.revision_health import (
     why_updated_unready,
 )
 from automq_operator.decide.scaling.drain import can_move_partitions
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory
 from automq_operator.world import Instance, InstanceState, Pod, Status, World
 
@@ -80,13 +81,13 @@ class OnHalt(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
+class RestartGate:
     """One condition that can delay a broker's restart, such as a closed maintenance window.
 
     `why_closed` returns the message for users, or "" if the gate is open.
     """
 
-    name: str
+    gate: Gate
     applies_to: frozenset[RestartReason]
     why_closed: Callable[[Restart], str]
     bypassed_by: RestartReason | None = None
@@ -97,7 +98,7 @@ class Gate:
     on_halt: OnHalt = OnHalt.KEEP
 
 
-def closed_gate(restart: Restart) -> tuple[Gate, str] | None:
+def closed_gate(restart: Restart) -> tuple[RestartGate, str] | None:
     """Return the first gate that delays this restart and its message, or None if the restart may proceed."""
     is_begun = restart.node_id is not None and restart.node_id == restart.memory.rolling
     for gate in GATES:
@@ -329,22 +330,24 @@ _UPDATE: Final = frozenset({RestartReason.OLD_REVISION})
 _UNSCHEDULED: Final = frozenset({RestartReason.UNSCHEDULED})
 
 GATES: Final = (
-    Gate("not well", ROLLING, _why_unhealthy, blocks_scaling=True),
-    Gate("busy", ROLLING, _why_busy, blocks_scaling=True),
-    Gate("form", ROLLING, _why_template_missing),
-    Gate("failed form", _UPDATE, _why_revision_failed, bypassed_by=RestartReason.MANUAL, on_halt=OnHalt.FORGET),
-    Gate("retention", _UPDATE, _why_retention, on_halt=OnHalt.UNCORDON),
+    RestartGate(Gate.NOT_WELL, ROLLING, _why_unhealthy, blocks_scaling=True),
+    RestartGate(Gate.BUSY, ROLLING, _why_busy, blocks_scaling=True),
+    RestartGate(Gate.FORM, ROLLING, _why_template_missing),
+    RestartGate(
+        Gate.FAILED_FORM, _UPDATE, _why_revision_failed, bypassed_by=RestartReason.MANUAL, on_halt=OnHalt.FORGET
+    ),
+    RestartGate(Gate.RETENTION, _UPDATE, _why_retention, on_halt=OnHalt.UNCORDON),
     # SAFETY: an expansion must not keep a broker writing to a volume that disappears with its pod.
-    Gate("growing", ROLLING, _why_growing, bypassed_by=RestartReason.VOLUME_DELETED, on_halt=OnHalt.UNCORDON),
-    Gate("paused", ROLLING, _why_paused),
-    Gate("volume deleted", ROLLING, _why_cannot_drain),
-    Gate("moving", ROLLING, _why_moving, is_open_once_begun=True, blocks_scaling=True),
-    Gate("window", ROLLING, _why_window_closed, is_open_once_begun=True, on_halt=OnHalt.FORGET),
-    Gate("log at stake", STALLED, _why_wal_at_risk),
-    Gate("not ready", STALLED, _why_start_may_succeed),
-    Gate("not ready", STALLED, _why_another_goes_first),
-    Gate("not ready", STALLED, _why_revision_unproven),
-    Gate("not placed", _UNSCHEDULED, _why_higher_goes_first),
-    Gate("not placed", _UNSCHEDULED, _why_pod_may_start),
+    RestartGate(Gate.GROWING, ROLLING, _why_growing, bypassed_by=RestartReason.VOLUME_DELETED, on_halt=OnHalt.UNCORDON),
+    RestartGate(Gate.PAUSED, ROLLING, _why_paused),
+    RestartGate(Gate.VOLUME_DELETED, ROLLING, _why_cannot_drain),
+    RestartGate(Gate.MOVING, ROLLING, _why_moving, is_open_once_begun=True, blocks_scaling=True),
+    RestartGate(Gate.WINDOW, ROLLING, _why_window_closed, is_open_once_begun=True, on_halt=OnHalt.FORGET),
+    RestartGate(Gate.LOG_AT_STAKE, STALLED, _why_wal_at_risk),
+    RestartGate(Gate.NOT_READY, STALLED, _why_start_may_succeed),
+    RestartGate(Gate.NOT_READY, STALLED, _why_another_goes_first),
+    RestartGate(Gate.NOT_READY, STALLED, _why_revision_unproven),
+    RestartGate(Gate.NOT_PLACED, _UNSCHEDULED, _why_higher_goes_first),
+    RestartGate(Gate.NOT_PLACED, _UNSCHEDULED, _why_pod_may_start),
 )
 """All gates, in order of precedence."""

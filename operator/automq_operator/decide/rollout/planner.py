@@ -1,7 +1,6 @@
 """Plans rolling restarts: one broker at a time, drained first, the active controller last, while all others are healthy."""
 
 from dataclasses import replace
-from typing import Final
 
 from automq_operator.decide.death_proof import is_serving
 from automq_operator.decide.model import Deferral, Plan, Policy
@@ -10,11 +9,10 @@ from automq_operator.decide.rollout.reasons import ROLLING, RestartReason, resta
 from automq_operator.decide.rollout.revision_health import with_failed_revision
 from automq_operator.decide.scaling.cordons import is_ours, uncordon
 from automq_operator.decide.scaling.drain import can_move_partitions
+from automq_operator.gates import ROLLOUT, Gate
 from automq_operator.persisted_state import Memory
 from automq_operator.steps import DeleteObject, DrainBroker, Step, StopBroker
 from automq_operator.world import Instance, World
-
-_SUBJECT: Final = "rollout"
 
 
 def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy: str | None) -> Plan:
@@ -50,14 +48,14 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
         memory = replace(memory, moving_since=None, rolling=target.node_id)
         return Plan(steps=_next_steps(world, target, len(due)), memory=memory)
     gate, why = closed
-    memory = replace(memory, moving_since=(memory.moving_since or now) if gate.name == "moving" else None)
+    memory = replace(memory, moving_since=(memory.moving_since or now) if gate.gate is Gate.MOVING else None)
     if memory.rolling is not None:
         if gate.on_halt is OnHalt.UNCORDON and _may_postpone(world, memory.rolling):
             return _end_turn(world, memory, memory.rolling)
         if gate.on_halt is OnHalt.FORGET or not world.is_wanted(memory.rolling):
             memory = replace(memory, rolling=None)
     count = "1 broker is" if len(due) == 1 else f"{len(due)} brokers are"
-    deferral = Deferral(subject=_SUBJECT, gate=gate.name, reason=f"{count} to be restarted, but {why}")
+    deferral = Deferral(subject=ROLLOUT, gate=gate.gate, reason=f"{count} to be restarted, but {why}")
     return Plan(deferrals=(deferral,), memory=memory)
 
 
@@ -65,12 +63,12 @@ def why_rolling(world: World, rollout: Plan) -> str | None:
     """Return why scaling and feature upgrades must wait for this rollout plan, or None."""
     if rollout.memory.rolling is not None:
         return f"broker {rollout.memory.rolling} is being rolled"
-    blocking = {gate.name for gate in GATES if gate.blocks_scaling}
+    blocking = {each.gate for each in GATES if each.blocks_scaling}
     unavailable = {slot.node_id for slot in world.slots if not is_serving(world, slot.node_id)}
     if unavailable <= dict(world.unschedulable).keys() | world.brokers_without_address:
         # A node or an address may never come, and then only a scale-in lets the rollout go on. Or all brokers serve,
         # and one stays unready.
-        blocking.remove("not well")
+        blocking.remove(Gate.NOT_WELL)
     return next((each.reason for each in rollout.deferrals if each.gate in blocking), None)
 
 

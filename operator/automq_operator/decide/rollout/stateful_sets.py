@@ -81,7 +81,7 @@ def _replace_unscheduled(world: World, pod: Pod, now: float) -> PodAction | Defe
         return _update_out_of_order(world, pod)
     gate, why = closed
     reason = f"its pod has no node, and a new revision is available, but {why}"
-    return Deferral(subject=f"broker {pod.node_id}", gate=gate.name, reason=reason)
+    return Deferral(subject=f"broker {pod.node_id}", gate=gate.gate, reason=reason)
 
 
 def _replace_scheduled(world: World, pod: Pod) -> PodAction | None:

@@ -13,11 +13,11 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.model import Deferral, Plan, ScalePolicy
 from automq_operator.decide.scaling.drain import why_leaving
 from automq_operator.decide.scaling.utilisation import mean_of, measured, network_skew, projected
+from automq_operator.gates import SCALING, Gate
 from automq_operator.persisted_state import Memory, Resource, Saturation, Scaling, Utilisation
 from automq_operator.steps import ScaleTo
 from automq_operator.world import Load, Status, World
 
-_SUBJECT = "scaling"
 _GAP_MAX_S = 120.0
 _SATURATED, _RELIEVED = 0.9, 0.8
 """Saturation begins above the first and ends below the second, so that a load near the limit is reported once."""
@@ -41,7 +41,7 @@ def plan_scale(world: World, memory: Memory, now: float, policy: ScalePolicy | N
         plan = _by_watermark(world, memory, now, policy, busy)
     if not world.autoscaler_range_problem:
         return plan
-    refused = Deferral(subject=_SUBJECT, gate="bounds", reason=world.autoscaler_range_problem)
+    refused = Deferral(subject=SCALING, gate=Gate.BOUNDS, reason=world.autoscaler_range_problem)
     return replace(plan, deferrals=(refused, *plan.deferrals))
 
 
@@ -57,7 +57,7 @@ def _by_watermark(world: World, memory: Memory, now: float, policy: ScalePolicy,
     scaling = replace(memory.scaling, samples=samples, shared_by=len(active))
     plan = Plan(memory=replace(memory, scaling=scaling))
     if busy or not is_complete:
-        return _defer(plan, "busy", busy or f"recent metrics of {len(active) - len(loads)} brokers are missing")
+        return _defer(plan, Gate.BUSY, busy or f"recent metrics of {len(active) - len(loads)} brokers are missing")
     return _decide(world, loads, now, policy, plan)
 
 
@@ -80,7 +80,7 @@ def _saturated(world: World, memory: Memory, now: float) -> tuple[Deferral, ...]
     if found is None or found.largest <= (_RELIEVED if memory.scaling.is_reported_saturated else _SATURATED):
         return ()
     reason = f"the brokers are saturated: {_described(found)}, and the operator does not choose their number"
-    return (Deferral(subject=_SUBJECT, gate="saturated", reason=reason),)
+    return (Deferral(subject=SCALING, gate=Gate.SATURATED, reason=reason),)
 
 
 def _fresh(world: World, node_ids: set[int], now: float, age_max_s: float) -> list[Load]:
@@ -125,13 +125,13 @@ def _decide(world: World, loads: list[Load], now: float, policy: ScalePolicy, pl
     if recent is not None and recent.largest > policy.high:
         return _scale_out(world, recent, now, policy, plan)
     if any(each.baseline <= 0 for each in loads):
-        return _defer(plan, "busy", "the network baseline of a broker is not known")
+        return _defer(plan, Gate.BUSY, "the network baseline of a broker is not known")
     if recent is None:
-        return _defer(plan, "window", f"utilisation was not seen for {policy.window_s:.0f} s yet")
+        return _defer(plan, Gate.WINDOW, f"utilisation was not seen for {policy.window_s:.0f} s yet")
     longest = _mean(plan.memory.scaling, now, policy.in_window_s)
     if longest is not None and longest.largest < policy.low and recent.largest < policy.low:
         if leaving := why_leaving(world, plan.memory):
-            return _defer(plan, "busy", leaving)
+            return _defer(plan, Gate.BUSY, leaving)
         return _scale_in(world, loads, (longest, recent), now, policy, plan)
     return plan
 
@@ -151,18 +151,18 @@ def _scale_out(world: World, recent: Utilisation, now: float, policy: ScalePolic
     )
     usable = min(wanted, max(world.partitions, count))
     if world.brokers_without_address:
-        return _defer(plan, "limit", f"{seen}, but new brokers wait for {world.waiting_for}")
+        return _defer(plan, Gate.LIMIT, f"{seen}, but new brokers wait for {world.waiting_for}")
     if _is_in_every_zone(world, waiting - _failing_alone(world, plan.memory)):
-        return _defer(plan, "limit", f"{seen}, but {_why_waiting(world, waiting)}")
+        return _defer(plan, Gate.LIMIT, f"{seen}, but {_why_waiting(world, waiting)}")
     if usable <= count:
         limit = (
             f"{policy.maximum} brokers are the maximum"
             if wanted <= count
             else f"{world.partitions} partitions cannot use more brokers"
         )
-        return _defer(plan, "limit", f"{seen}, but {limit}")
+        return _defer(plan, Gate.LIMIT, f"{seen}, but {limit}")
     if since_s < policy.out_pause_s:
-        return _defer(plan, "pause", f"{seen}, but the last change was {since_s:.0f} s ago")
+        return _defer(plan, Gate.PAUSE, f"{seen}, but the last change was {since_s:.0f} s ago")
     step = ScaleTo(count=usable, reason=f"{seen}; {usable} brokers bring it near {policy.target:.0%}")
     return _change(plan, now, step, _saturation(plan.memory.scaling.saturation, recent, count, policy))
 
@@ -225,7 +225,7 @@ def _scale_in(
             if growth is None
             else f"broker {world.next_to_remove} is the only one that is ready"
         )
-        return _defer(plan, "simulation", f"{seen}, but {why}")
+        return _defer(plan, Gate.SIMULATION, f"{seen}, but {why}")
     # The CPU share at which the brokers were last saturated counts as the high watermark.
     cpu_weight = max(1.0, policy.high / saturation.cpu) if saturation else 1.0
     skew = network_skew(loads, world.next_to_remove) if growth > 1 else 1.0
@@ -233,11 +233,11 @@ def _scale_in(
     after = max(estimates, key=lambda each: each.largest)
     remaining = f"the {_NAMES[after.limit]} utilisation of {count - 1} brokers"
     if after.largest >= policy.high * policy.in_margin:
-        return _defer(plan, "simulation", f"{seen}, but {remaining} would be at {after.largest:.0%}")
+        return _defer(plan, Gate.SIMULATION, f"{seen}, but {remaining} would be at {after.largest:.0%}")
     if growth > 1 and (busiest := max(each.busiest for each in windows)) > policy.high:
-        return _defer(plan, "simulation", f"{seen}, but the busiest broker is at {busiest:.0%}")
+        return _defer(plan, Gate.SIMULATION, f"{seen}, but the busiest broker is at {busiest:.0%}")
     if since_s < policy.in_pause_s:
-        return _defer(plan, "pause", f"{seen}, but the last change was {since_s:.0f} s ago")
+        return _defer(plan, Gate.PAUSE, f"{seen}, but the last change was {since_s:.0f} s ago")
     step = ScaleTo(count=count - 1, reason=f"{seen}; {remaining} will be at {after.largest:.0%}")
     return _change(plan, now, step, saturation)
 
@@ -256,5 +256,5 @@ def _change(plan: Plan, now: float, step: ScaleTo, saturation: Saturation | None
     return replace(plan, steps=(step,), memory=replace(plan.memory, scaling=changed))
 
 
-def _defer(plan: Plan, gate: str, reason: str) -> Plan:
-    return replace(plan, deferrals=(Deferral(subject=_SUBJECT, gate=gate, reason=reason),))
+def _defer(plan: Plan, gate: Gate, reason: str) -> Plan:
+    return replace(plan, deferrals=(Deferral(subject=SCALING, gate=gate, reason=reason),))

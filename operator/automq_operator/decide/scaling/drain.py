@@ -11,6 +11,7 @@ from dataclasses import replace
 from automq_operator.decide.death_proof import is_alive, is_usable
 from automq_operator.decide.model import Deferral, Plan
 from automq_operator.decide.scaling.cordons import is_ours, uncordon
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory
 from automq_operator.steps import DrainBroker, Step, StopBroker
 from automq_operator.world import Broker, InstanceState, Status, World
@@ -38,13 +39,15 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
             continue
         if broker.node_id in paused:
             deferrals.append(
-                Deferral(subject=f"broker {broker.node_id}", gate="paused", reason=f"{reason}, but paused")
+                Deferral(subject=f"broker {broker.node_id}", gate=Gate.PAUSED, reason=f"{reason}, but paused")
             )
             continue
         wait = busy or ("no broker that is to stay serves" if broker.node_id in stand_ins else None)
         wait = wait or _why_successor_may_come(world, memory, broker.node_id)
         if wait and not is_urgent:
-            deferrals.append(Deferral(subject=f"broker {broker.node_id}", gate="busy", reason=f"{reason}, but {wait}"))
+            deferrals.append(
+                Deferral(subject=f"broker {broker.node_id}", gate=Gate.BUSY, reason=f"{reason}, but {wait}")
+            )
             if not busy and (broker.node_id in spare or not broker.is_cordoned):
                 needed.add(broker.node_id)
             continue

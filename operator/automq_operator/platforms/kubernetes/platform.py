@@ -49,7 +49,7 @@ from automq_operator.platforms.kubernetes.write_scheduler import WriteScheduler
 from automq_operator.report.failures import with_failure
 from automq_operator.report.log_lines import describe
 from automq_operator.report.status import is_worth_writing, stamp, status
-from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step, UntaintHost
+from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step, StepFailure, UntaintHost
 from automq_operator.world import InstanceState, Load, Status, World
 
 Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
@@ -382,14 +382,14 @@ class KubernetesPlatform:
         if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
             await carry_out(step, self._known())
             return
-        group = step.kind if isinstance(step, ApplyObject | DeleteObject) else type(step).__name__
+        group = step.kind if isinstance(step, ApplyObject | DeleteObject) else step.TYPE.name
         try:
             with self._scheduler.take(group, describe(step)):
                 await carry_out(step, self._known())
         except UnavailableError as error:
-            raise StepFailedError(str(error)) from error
+            raise StepFailedError(str(error), reason=error.reason) from error
 
-    async def publish(self, planned: Plan, failures: dict[Step, str]) -> None:
+    async def publish(self, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """Write the status if it has changed.
 
         A resource that has changed meanwhile gets its status in the next reconcile.

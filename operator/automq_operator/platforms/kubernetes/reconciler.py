@@ -7,17 +7,18 @@ from typing import Final
 
 from automq_operator import kube, loop
 from automq_operator.decide.model import Plan
+from automq_operator.event_reasons import EventReason, Severity
+from automq_operator.gates import Gate
 from automq_operator.kube import ConflictError, Kind, KubeApi, KubeError, Object, UnavailableError
 from automq_operator.observe.desired_state import UnreadableError
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.report import metrics
 from automq_operator.report.cluster_gauges import ClusterGauges
-from automq_operator.report.conditions import FENCING_PENDING, NODE_OUT_OF_SERVICE, ZONE_UNREACHABLE
 from automq_operator.report.events import Outbox, event
-from automq_operator.report.log_lines import Changes, describe
+from automq_operator.report.log_lines import Changes, Line, describe
 from automq_operator.report.remedies import awaiting_proof, how_to_untaint, kept_volumes
 from automq_operator.report.serving import is_about_to_serve
-from automq_operator.steps import ApplyObject, LetGo, ScaleTo, Step
+from automq_operator.steps import ApplyObject, LetGo, ScaleTo, Step, StepFailure
 from automq_operator.world import World
 
 _LOG: Final = logging.getLogger("automq_operator")
@@ -32,8 +33,6 @@ _RECONCILE_MAX_S: Final = 300.0
 _TRANSIENT_MAX: Final = 3
 """Number of consecutive transient failures after which the resource's conditions report the failure."""
 _EVENTS_MAX: Final = 20
-_WARNINGS: Final = (" -- not done: ", "no proof", "unavailable", "cannot start", "no place to run", "are saturated")
-"""A line that contains one of these becomes an Event of type Warning."""
 
 
 class Reconciler:
@@ -48,12 +47,12 @@ class Reconciler:
         self._interval_s = interval_s
         self._changes = Changes()
         self._levels = ClusterGauges(platform.title)
-        self._deferred: set[tuple[str, str]] = set()
+        self._deferred: set[tuple[str, Gate]] = set()
         self._again: frozenset[Step] = frozenset()
         """The steps of the last reconcile. A step that repeats until it takes effect is reported only once."""
-        self._advised: set[tuple[str, str]] = set()
-        """Reason and message of the remedies that applied at the last reconcile."""
-        self._last: tuple[World, Plan, dict[Step, str]] | None = None
+        self._advised: set[Line] = set()
+        """The remedies that applied at the last reconcile."""
+        self._last: tuple[World, Plan, dict[Step, StepFailure]] | None = None
         self._failures = 0
         """Number of consecutive failed reconciles."""
         self._is_served = False
@@ -97,7 +96,9 @@ class Reconciler:
             except KubeError as untold:
                 _LOG.warning("%s: the failure could not be written: %s", self._platform.title, untold)
                 if self._failures == _TRANSIENT_MAX and self._platform.resource:
-                    await self._post(f"reconcile the cluster -- not done: {reason}: {why}")
+                    await self._post(
+                        Line(EventReason.RECONCILIATION_FAILED, f"reconcile the cluster -- not done: {reason}: {why}")
+                    )
         return _BUSY_S if isinstance(error, ConflictError) else self._interval_s
 
     def _rest_s(self) -> float:
@@ -142,10 +143,10 @@ class Reconciler:
         is_soon = is_about_to_serve(world, now) or _is_under_way(world, planned)
         return is_new or world.is_deleting or is_soon
 
-    def _count(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    def _count(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """Update the metrics for steps, deferrals and recovery stages."""
         for step in planned.steps:
-            metrics.ACTIONS.labels(type(step).__name__, "failed" if step in failures else "done").inc()
+            metrics.ACTIONS.labels(step.TYPE.name, "failed" if step in failures else "done").inc()
             if isinstance(step, ScaleTo):
                 metrics.SCALES.inc()
         waiting = {(each.subject, each.gate) for each in planned.deferrals}
@@ -158,7 +159,7 @@ class Reconciler:
                 metrics.STAGES.labels(str(each.stage)).inc()
         self._last = world, planned, failures
 
-    async def _report(self, world: World, planned: Plan, failures: dict[Step, str]) -> None:
+    async def _report(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """Log each decision and post it as an Event. Successful applies are combined into one Event."""
         quiet = [each for each in planned.steps if isinstance(each, ApplyObject) and each not in failures]
         quiet = [each for each in quiet if each not in self._again]
@@ -170,27 +171,31 @@ class Reconciler:
         lines = self._changes.of(world, loud, failures)
         lines += [_applied(quiet)] if quiet else []
         for line in lines:
-            _LOG.info("%s: %s", self._platform.title, line)
+            _LOG.info("%s: %s", self._platform.title, line.text)
         await self._post(*lines[:_EVENTS_MAX])
 
     async def _advise(self, world: World, planned: Plan) -> None:
         """Log each new remedy, and post it as a Warning Event."""
         resource = self._platform.resource
-        remedies = [(ZONE_UNREACHABLE, each.message) for each in planned.outages]
-        remedies += [(FENCING_PENDING, each) for each in awaiting_proof(world, planned)]
-        remedies += [(NODE_OUT_OF_SERVICE, how_to_untaint(each)) for each in world.returned_hosts]
+        remedies = [Line(EventReason.ZONE_UNREACHABLE, each.message) for each in planned.outages]
+        remedies += [Line(EventReason.FENCING_PENDING, each) for each in awaiting_proof(world, planned)]
+        remedies += [Line(EventReason.NODE_OUT_OF_SERVICE, how_to_untaint(each)) for each in world.returned_hosts]
         if any(isinstance(each, LetGo) for each in planned.steps):
-            remedies += [
-                ("VolumeKept", each) for each in kept_volumes(world, planned, resource["metadata"]["namespace"])
-            ]
+            kept = kept_volumes(world, planned, resource["metadata"]["namespace"])
+            remedies += [Line(EventReason.VOLUME_KEPT, each) for each in kept]
         new = [each for each in remedies if each not in self._advised]
         self._advised = set(remedies)
-        for _, message in new:
-            _LOG.warning("%s: %s", self._platform.title, message)
-        await self._outbox.post(event(kube.CLUSTER, resource, *each, self._now(), is_bad=True) for each in new)
+        for line in new:
+            _LOG.warning("%s: %s", self._platform.title, line.text)
+        await self._post(*new)
 
-    async def _post(self, *lines: str) -> None:
-        await self._outbox.post(_event(self._platform.resource, each, self._now()) for each in lines)
+    async def _post(self, *lines: Line) -> None:
+        resource = self._platform.resource
+        await self._outbox.post(
+            event(kube.CLUSTER, resource, reason, text, self._now(), is_bad=reason.severity is Severity.WARNING)
+            for reason, text in lines
+            if reason is not None
+        )
 
 
 def _cause(error: Exception) -> tuple[str, str]:
@@ -199,7 +204,7 @@ def _cause(error: Exception) -> tuple[str, str]:
         case UnreadableError():
             return "SpecNotUnderstood", str(error)
         case KubeError():
-            return type(error).__name__.removesuffix("Error"), str(error)
+            return error.reason, str(error)
         case TimeoutError():
             return "Timeout", f"the reconcile took more than {_RECONCILE_MAX_S:.0f} s"
         case _:
@@ -224,20 +229,15 @@ class _CallbackReporter:
     It implements loop.Reporter.
     """
 
-    def __init__(self, tell: Callable[[World, Plan, dict[Step, str]], None]) -> None:
+    def __init__(self, tell: Callable[[World, Plan, dict[Step, StepFailure]], None]) -> None:
         self.reconciled = tell
 
     def decided(self, world: World, planned: Plan) -> None:
         """See loop.Reporter. Nothing is reported yet, because each line includes the step's outcome."""
 
 
-def _applied(steps: list[ApplyObject]) -> str:
+def _applied(steps: list[ApplyObject]) -> Line:
     first = steps[0]
     if len(steps) == 1:
-        return f"{describe(first)}: {first.reason}"
-    return f"applied {len(steps)} objects, starting with {first.kind} {first.name}"
-
-
-def _event(resource: Object, line: str, now: float) -> Object:
-    is_bad = any(each in line for each in _WARNINGS)
-    return event(kube.CLUSTER, resource, "Waiting" if is_bad else "Decided", line, now, is_bad=is_bad)
+        return Line(first.TYPE.event, f"{describe(first)}: {first.reason}")
+    return Line(first.TYPE.event, f"applied {len(steps)} objects, starting with {first.kind} {first.name}")

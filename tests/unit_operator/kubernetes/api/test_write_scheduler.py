@@ -59,7 +59,7 @@ def test_newest_hundred_events_are_kept_while_event_writes_hang() -> None:
 
     async def go() -> None:
         for each in range(150):
-            await outbox.post([event(kube.CLUSTER, resource, "Decided", str(each), 0.0)])
+            await outbox.post([event(kube.CLUSTER, resource, "ObjectApplied", str(each), 0.0)])
         await asyncio.sleep(2000)
 
     run_virtual(go())

@@ -13,7 +13,7 @@ const EPISODES_SHOWN = 6;
 const REBALANCE_GAP_MS = 1000;
 const STAGES = {
   FENCED: ["Fenced", "The broker is out of service until its next heartbeat."],
-  RESCUING: ["Confirmed dead", "A takeover uploads the broker's WAL."],
+  RESCUING: ["Takeover started", "The broker is locked out, and an adopter uploads its WAL."],
   STOPPED: ["Partitions released", "Other brokers can open them from the bucket."],
   RECOVERING: ["Starting", "The broker registers and reads its WAL."],
   ACTIVE: ["Serving", "The broker accepts partitions and clients."],
