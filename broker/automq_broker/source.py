@@ -48,6 +48,10 @@ class SourceLoginFailed(SourceError):
     reason = "login"
 
 
+class LoginFilesMissing(SourceLoginFailed):
+    """Raised when the broker's login directory has no files for the login, for example until a Secret is delivered."""
+
+
 class SourceDenied(SourceError):
     """Raised when the login lacks an ACL that a whole request needs. The message names that ACL."""
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import UUID
 
-from automq_broker.contract.admin.links import LinkProblem
+from automq_broker.contract.admin.links import LOGIN_FILES_MISSING, LinkProblem
 from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
 from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.regex import compiled
@@ -16,6 +16,7 @@ from automq_broker.metadata.links import ChangeLinkedTopics, Link, LinkedTopic
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.ports import Clock, Metadata
 from automq_broker.source import (
+    LoginFilesMissing,
     Source,
     SourceDenied,
     SourceError,
@@ -33,6 +34,7 @@ TRANSIENT: Final = (SourceError, Retry, NotMine, Refused, ClientFault)
 
 _SOURCE_REASONS: Final[dict[type[Exception], str]] = {
     SourceLoginFailed: "SourceLoginFailed",
+    LoginFilesMissing: "SourceLoginFailed",
     SourceDenied: "SourceRefused",
     SourceUnsupported: "SourceRefused",
     WrongCluster: "SourceIsOtherCluster",
@@ -152,15 +154,16 @@ class Context:
             await self.metadata.submit(ChangeLinkedTopics(changes=wanted))
 
 
-def problem(subject: str, reason: str, message: str) -> LinkProblem:
+def problem(subject: str, reason: str, message: str, *, code: str = "") -> LinkProblem:
     """Return a problem of a topic or group, or of the whole link if `subject` is empty."""
-    return LinkProblem(subject=subject, reason=reason, message=message)
+    return LinkProblem(subject=subject, reason=reason, message=message, code=code)
 
 
 def source_problem(error: Exception) -> LinkProblem:
     """Return the problem that a SourceError or a timeout stands for."""
     reason = _SOURCE_REASONS.get(type(error), "SourceUnreachable")
-    return problem("", reason, str(error) or "the source did not answer in time")
+    code = LOGIN_FILES_MISSING if isinstance(error, LoginFilesMissing) else ""
+    return problem("", reason, str(error) or "the source did not answer in time", code=code)
 
 
 def error_name(code: int) -> str:

@@ -25,9 +25,9 @@ SOURCE_TIMEOUT_S: Final = 15.0
 class LinkRefused(Refused):
     """Raised when a link cannot be created or changed as requested."""
 
-    def __init__(self, reason: str, message: str) -> None:
+    def __init__(self, reason: str, message: str, *, code: str = "") -> None:
         super().__init__(message)
-        self.problem = problem("", reason, message)
+        self.problem = problem("", reason, message, code=code)
 
 
 async def apply(context: Context, request: api.LinksRequest) -> api.LinksChanged:
@@ -94,7 +94,8 @@ async def connected(context: Context, link: Link) -> AsyncIterator[tuple[Source,
             yield source, metadata
     except (SourceError, TimeoutError) as error:
         found = source_problem(error)
-        raise LinkRefused(found.reason, f"the source {link.bootstrap} cannot be used: {found.message}") from error
+        message = f"the source {link.bootstrap} cannot be used: {found.message}"
+        raise LinkRefused(found.reason, message, code=found.code or "") from error
     finally:
         source.close()
 

@@ -15,7 +15,7 @@ from automq_broker.links.progress import PartitionProgress
 from automq_broker.metadata import features, json_rows, links
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import LINK_CONFIG, ResourceType
-from automq_broker.source import SourceLoginFailed
+from automq_broker.source import LoginFilesMissing
 from automq_operator.broker_api import NoAnswerError, NotServedError
 from automq_operator.platforms.kubernetes.entities.links import LinkReconciler
 from fakes.kubernetes.entities import EntityFixture
@@ -139,7 +139,7 @@ class Links(EntityFixture):
         source = self.source
         if login and f"{login}.client.properties" not in self.mounted:
             source = FakeCluster()
-            source.error = SourceLoginFailed(f"the login {login} does not exist")
+            source.error = LoginFilesMissing(f"there are no files for {login}")
         return FakeSources({"old:9092": source}).open(bootstrap, login)
 
     async def _progress(self, link_name):

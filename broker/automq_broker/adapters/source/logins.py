@@ -26,7 +26,7 @@ from automq_broker.kernel.properties import check_pem_is_whole, parse_properties
 from automq_broker.kernel.spelling import nearest
 from automq_broker.security.jaas import parse_jaas
 from automq_broker.security.oauth import OAUTHBEARER
-from automq_broker.source import SourceLoginFailed
+from automq_broker.source import LoginFilesMissing, SourceLoginFailed
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*")
 _MAIN_FILE: Final = "client.properties"
@@ -92,7 +92,7 @@ class LoginFiles:
         files = _Files(self._directory, self._name)
         try:
             if files.find(_MAIN_FILE) is None:
-                raise SourceLoginFailed(
+                raise LoginFilesMissing(
                     f"the login {self._name} does not exist: {self._directory} has neither {self._name}/{_MAIN_FILE} "
                     f"nor {self._name}.properties"
                 )

@@ -19,6 +19,9 @@ LINKS_MAX: Final = 32
 """Maximum number of links in a cluster."""
 PATTERNS_MAX: Final = 100
 
+LOGIN_FILES_MISSING: Final = "LoginFilesMissing"
+"""The `code` of a problem with the reason SourceLoginFailed, if the broker does not have the login's files."""
+
 LINKED_PREFIX: Final = "Linked: "
 """The beginning of a refusal of POST /v1/apply-topics that is due to a link."""
 
@@ -105,6 +108,11 @@ class LinkProblem(Answer):
     subject: str = Field(description="The topic, group or principal concerned. Empty for the whole link.")
     reason: str = Field(description="A fixed word in CamelCase, such as SourceUnreachable or Diverged.")
     message: str = Field(description="What is wrong and what to do.")
+    code: str | None = Field(
+        default=None,
+        description=f"A fixed word that narrows the reason down, or empty. {LOGIN_FILES_MISSING}: the broker's login "
+        "directory has no files for the login. Older brokers send none.",
+    )
 
 
 class LinksChanged(Answer):

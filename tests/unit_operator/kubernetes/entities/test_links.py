@@ -1,12 +1,17 @@
 """AutoMQLinks: the operator creates links, delivers their logins, reports their state and promotes their topics."""
 
+import asyncio
 import copy
+from pathlib import Path
 
 import pytest
+from automq_broker.adapters.source.logins import LoginFiles
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
-from automq_broker.source import SourceUnavailable
+from automq_broker.link_control.context import source_problem
+from automq_broker.source import SourceLoginFailed, SourceUnavailable
 from automq_operator import kube, names
+from automq_operator.platforms.kubernetes.entities import link_planner
 from automq_operator.spec import link as link_spec
 from fakes.kubernetes.admission import admit
 from fakes.kubernetes.links import SOURCE, TOPICS, Links
@@ -55,6 +60,27 @@ def test_a_new_link_is_not_caught_up_before_its_topics_are_linked():
     kafka.apply()
     assert kafka.reconcile() < 5
     assert (kafka.reasons()["CaughtUp"], kafka.status()["failed"]) == ("!Pending", [])
+
+
+@pytest.mark.parametrize(
+    ("directory", "reason"), [(Path(__file__).parent, "LoginPending"), (None, "SourceLoginFailed")]
+)
+def test_only_missing_login_files_are_reported_as_pending(directory, reason):
+    with pytest.raises(SourceLoginFailed) as raised:
+        asyncio.run(LoginFiles(directory, names.login("old")).current())
+    assert link_planner.condition_of(source_problem(raised.value), "old").reason == reason
+
+
+@pytest.mark.parametrize(
+    ("cause", "reason"),
+    [
+        ("/etc/automq/secrets has neither link-old/client.properties nor link-old.properties", "LoginPending"),
+        ("automq.link.login.dir is not set", "SourceLoginFailed"),
+    ],
+)
+def test_the_login_problem_of_an_older_broker_has_no_code_and_is_understood(cause, reason):
+    sent = {"subject": "", "reason": "SourceLoginFailed", "message": f"the login link-old does not exist: {cause}"}
+    assert link_planner.condition_of(api.LinkProblem.model_validate(sent), "old").reason == reason
 
 
 def test_a_login_reaches_the_brokers_and_is_rotated_without_a_restart():

@@ -47,10 +47,17 @@ def failures(link: links.Link) -> list[links.LinkProblem]:
 
 def condition_of(problem: links.LinkProblem, link_name: str) -> ReadyCondition:
     """Return the false condition for a problem that the brokers report."""
-    if f"the login {names.login(link_name)} does not exist" in problem.message:
+    if _lacks_login_files(problem, link_name):
         message = "the kubelet has not delivered the login to the brokers yet, which takes up to two minutes"
         return ReadyCondition(False, LOGIN_PENDING, message)
     return ReadyCondition(False, problem.reason, _described(problem))
+
+
+def _lacks_login_files(problem: links.LinkProblem, link_name: str) -> bool:
+    if problem.code is not None:
+        return problem.code == links.LOGIN_FILES_MISSING
+    # Older brokers send no code. Their message is released, so it can no longer change.
+    return f"the login {names.login(link_name)} does not exist: {names.SECRETS_DIR} " in problem.message
 
 
 def link_conditions(link: links.Link, refusal: ReadyCondition | None) -> dict[str, ReadyCondition]:
