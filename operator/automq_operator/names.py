@@ -1,4 +1,6 @@
-"""All labels, annotations, keys, paths, ports and object names that the operator uses. No other module defines any.
+"""The labels, annotations, keys, paths, ports and object names that the operator defines.
+
+The ports of the relay and the table worker are in `automq_broker.contract`.
 
 Each object name is the cluster's name plus a fixed suffix, so two clusters in a namespace never share a name. The
 exception is `outer_bootstrap_service`; the operator reports such a collision.
@@ -97,12 +99,7 @@ POD_REVISION: Final = "controller-revision-hash"
 
 INTERNAL_PORT: Final = 9091
 ADMIN_PORT: Final = 9644
-RELAY_ADMIN_PORT: Final = 9645
 RELAY_ADMIN_PORT_NAME: Final = "relay-admin"
-RELAY_PORT: Final = 9646
-"""The port on which a relay accepts other relays and the brokers."""
-TABLES_PORT: Final = 9647
-RELAY_PORTS_PER_LISTENER: Final = 1000
 RELAY_CLIENT_PORTS: Final = range(20_000, 28_000)
 """The ports on which a relay accepts clients. They are enough for the eight listeners that a cluster may have."""
 

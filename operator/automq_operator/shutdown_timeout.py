@@ -3,8 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
+from automq_broker.contract.environment import variable_name
+
 SETTING: Final = "automq.shutdown.timeout.ms"
-VARIABLE: Final = "AUTOMQ_SHUTDOWN_TIMEOUT_MS"
+VARIABLE: Final = variable_name(SETTING)
 
 _MOST_MS: Final = 10**12
 """About thirty years. The setting allows more, but timers would overflow."""

@@ -1,5 +1,7 @@
 """The PodDisruptionBudget, ServiceAccounts, NetworkPolicies and PodMonitors of a cluster's brokers and table worker."""
 
+from automq_broker.contract import relay, tables
+
 from automq_operator import names
 from automq_operator.manifests.cluster import Cluster, Manifest
 
@@ -51,8 +53,8 @@ def network_policies(cluster: Cluster) -> list[Manifest]:
     if _has_relays(cluster):
         brokers += [
             {"ports": [_port(names.RELAY_CLIENT_PORTS[0]) | {"endPort": names.RELAY_CLIENT_PORTS[-1]}]},
-            {"from": own[:1], "ports": [_port(names.RELAY_PORT)]},
-            {"from": _admin_peers(cluster, own), "ports": [_port(names.RELAY_ADMIN_PORT)]},
+            {"from": own[:1], "ports": [_port(relay.PORT)]},
+            {"from": _admin_peers(cluster, own), "ports": [_port(relay.ADMIN_PORT)]},
         ]
     return [
         _policy(cluster, names.CONTAINER, names.selector(cluster.name), brokers),
@@ -62,7 +64,7 @@ def network_policies(cluster: Cluster) -> list[Manifest]:
 
 def table_worker_policy(cluster: Cluster) -> Manifest:
     """Return the table worker's NetworkPolicy. Its only port is open to those who may reach the brokers' admin port."""
-    metrics = {"from": _admin_peers(cluster, []), "ports": [_port(names.TABLES_PORT)]}
+    metrics = {"from": _admin_peers(cluster, []), "ports": [_port(tables.PORT)]}
     return _policy(cluster, names.TABLES, names.table_worker_selector(cluster.name), [metrics])
 
 

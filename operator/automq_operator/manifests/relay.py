@@ -5,6 +5,8 @@ Clients reach a relay under its broker's host name, so relays need no Service an
 
 from typing import Final
 
+from automq_broker.contract import relay as contract
+
 from automq_operator import names
 from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.quantity import size_bytes
@@ -33,16 +35,16 @@ def settings(cluster: Cluster) -> dict[str, object]:
         return {}
     # A relay cannot serve external clients: they reach one port of each broker, through its Service.
     internal = [each.name.upper() for each in cluster.spec.listeners if each.type == "Internal"]
-    ranges = zip(internal, names.RELAY_CLIENT_PORTS[:: names.RELAY_PORTS_PER_LISTENER], strict=False)
+    ranges = zip(internal, names.RELAY_CLIENT_PORTS[:: contract.PORTS_PER_LISTENER], strict=False)
     given: dict[str, object] = {
-        "automq.relay.listeners": ",".join(f"{name}:{first}" for name, first in ranges),
-        "automq.relay.port": names.RELAY_PORT,
-        "automq.relay.admin.listener": f":{names.RELAY_ADMIN_PORT}",
+        contract.LISTENERS_SETTING: ",".join(f"{name}:{first}" for name, first in ranges),
+        contract.PORT_SETTING: contract.PORT,
+        contract.ADMIN_LISTENER_SETTING: f":{contract.ADMIN_PORT}",
     }
     if cluster.relay_bucket:
-        given["automq.relay.bucket"] = cluster.relay_bucket
+        given[contract.BUCKET_SETTING] = cluster.relay_bucket
     if (limit := (relay.resources.get("limits") or {}).get("memory")) is not None:
-        given["automq.relay.memory.size"] = max(_MEMORY_MIN, size_bytes(limit) // 3 // _MIB * _MIB)
+        given[contract.MEMORY_SETTING] = max(_MEMORY_MIN, size_bytes(limit) // 3 // _MIB * _MIB)
     return given
 
 
@@ -62,8 +64,8 @@ def containers(cluster: Cluster, broker: Manifest) -> list[Manifest]:
             "command": ["/bin/sh", "-c", _RESTART_LOOP, "sh"],
             "args": ["relay", *broker["args"][1:]],
             "ports": [
-                {"name": "relay-peers", "containerPort": names.RELAY_PORT},
-                {"name": names.RELAY_ADMIN_PORT_NAME, "containerPort": names.RELAY_ADMIN_PORT},
+                {"name": "relay-peers", "containerPort": contract.PORT},
+                {"name": names.RELAY_ADMIN_PORT_NAME, "containerPort": contract.ADMIN_PORT},
             ],
             "resources": cluster.relay.resources,
             "volumeMounts": [each for each in broker["volumeMounts"] if each.get("name") not in unneeded],

@@ -3,15 +3,12 @@
 The worker's user is an ordinary AutoMQUser, so its password, certificate and CA are renewed like any other user's.
 """
 
-from typing import Final
+from automq_broker.contract import tables as contract
 
 from automq_operator import names
 from automq_operator.manifests import config
 from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.spec import GROUP, VERSION, Listener
-
-STATUS_GROUP: Final = "automq-tables"
-"""The consumer group in which the worker publishes each table's state, as in the broker's contract."""
 
 
 def listener(cluster: Cluster) -> Listener | None:
@@ -67,7 +64,7 @@ def manifests(cluster: Cluster, chosen: Listener, topics: list[str]) -> list[Man
                 "listener": chosen.name,
                 "allow": [
                     {"topics": topics, "to": ["Read", "DescribeConfigs"]},
-                    {"groups": [STATUS_GROUP], "to": ["Read"]},
+                    {"groups": [contract.GROUP], "to": ["Read"]},
                     # The worker compares the partitions' sizes with retention.bytes.
                     {"cluster": True, "to": ["Describe"]},
                 ],

@@ -6,17 +6,14 @@ holds a secret. The worker reloads its mounted files, so a changed Secret needs 
 
 from typing import Final
 
+from automq_broker.contract import tables as contract
+
 from automq_operator import names
 from automq_operator.manifests import pods, policies, table_login
 from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.spec import Listener, Tables
 
-# These follow the broker's contract, which this package may not import. A test compares them.
-GRACE_S: Final = 30
-_VARIABLE_PREFIX: Final = "AUTOMQ_TABLES_"
-_PROCESS_MIB: Final = 512
-_SUPERVISOR_MIB: Final = 128
-
+_GRACE_S: Final = contract.STOP_SECONDS + 5
 _AWS_VARIABLE: Final = "AWS_SHARED_CREDENTIALS_FILE"
 
 
@@ -67,7 +64,7 @@ def _template(cluster: Cluster, tables: Tables, listener: Listener) -> Manifest:
         "spec": {
             **pods.restricted_pod(names.table_worker(cluster.name)),
             **{key: value for key, value in optional.items() if value},
-            "terminationGracePeriodSeconds": GRACE_S,
+            "terminationGracePeriodSeconds": _GRACE_S,
             "containers": [_container(cluster, tables, listener, mounts)],
             "volumes": [
                 {
@@ -84,7 +81,7 @@ def _template(cluster: Cluster, tables: Tables, listener: Listener) -> Manifest:
 
 def _container(cluster: Cluster, tables: Tables, listener: Listener, mounts: list[Manifest]) -> Manifest:
     image = tables.image or cluster.installation.tables_image
-    variables = {_VARIABLE_PREFIX + name: value for name, value in _options(cluster, tables, listener).items()}
+    variables = {contract.VARIABLE_PREFIX + name: value for name, value in _options(cluster, tables, listener).items()}
     variables[_AWS_VARIABLE] = _path(tables, "aws", "credentials")
     # The kubelet expands $(NAME) in a value, and turns $$ into $.
     env = [{"name": name, "value": value.replace("$", "$$")} for name, value in variables.items() if value]
@@ -95,7 +92,7 @@ def _container(cluster: Cluster, tables: Tables, listener: Listener, mounts: lis
         "imagePullPolicy": "Never" if names.is_loaded_image(image) else cluster.spec.image_pull_policy,
         "args": ["tables", "run", "--log-format", "json", *([] if tables.upkeep else ["--no-upkeep"])],
         "env": [*env, *tables.template.env],
-        "ports": [{"name": "admin", "containerPort": names.TABLES_PORT}],
+        "ports": [{"name": "admin", "containerPort": contract.PORT}],
         "resources": tables.resources if tables.resources is not None else _resources(tables.processes),
         **pods.probes(),
         "terminationMessagePolicy": "FallbackToLogsOnError",
@@ -123,7 +120,7 @@ def _options(cluster: Cluster, tables: Tables, listener: Listener) -> dict[str, 
         "SCHEMA_REGISTRY_CA_FILE": _path(tables, "registry-ca", names.CA_KEY),
         "NAMESPACE": " ".join(tables.namespaces),
         "PROCESSES": str(tables.processes),
-        "LISTEN": f":{names.TABLES_PORT}",
+        "LISTEN": f":{contract.PORT}",
     }
 
 
@@ -147,7 +144,7 @@ def _path(tables: Tables, volume: str, *file: str) -> str:
 
 
 def _resources(processes: int) -> Manifest:
-    memory_mib = _SUPERVISOR_MIB + processes * _PROCESS_MIB
+    memory_mib = (contract.SUPERVISOR_MEMORY_BYTES + processes * contract.PROCESS_MEMORY_BYTES) >> 20
     return {
         "requests": {"cpu": f"{250 * processes}m", "memory": f"{memory_mib}Mi"},
         "limits": {"memory": f"{memory_mib * 3 // 2}Mi"},

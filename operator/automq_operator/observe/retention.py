@@ -4,6 +4,8 @@ import math
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from automq_broker.contract.environment import variable_name
+
 from automq_operator import names
 from automq_operator.manifests import config
 from automq_operator.manifests.cluster import Cluster, Manifest
@@ -14,9 +16,7 @@ from automq_operator.observe.drift import pod_specs
 _UNITS_MS: Final = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 """The retention settings in order of precedence, with their unit in milliseconds."""
 _DEFAULT_MS: Final = 7 * 24 * 3_600_000
-_IN_ENVIRONMENT: Final = frozenset(
-    f"AUTOMQ_{name.upper().replace('.', '_')}" for name in (*_UNITS_MS, "log.cleanup.policy")
-)
+_IN_ENVIRONMENT: Final = frozenset(variable_name(name) for name in (*_UNITS_MS, "log.cleanup.policy"))
 """The environment variables that affect retention. The cleanup policy decides whether age counts at all."""
 
 

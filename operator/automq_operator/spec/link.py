@@ -2,14 +2,13 @@
 
 from typing import Annotated, Final
 
+from automq_broker.contract.admin import TOPICS_MAX
+from automq_broker.contract.admin.links import PATTERNS_MAX
 from pydantic import AwareDatetime, Field
 
 from automq_operator.spec.base import ObjectName, Part, with_rules
 from automq_operator.spec.user import Rate
 
-PATTERNS_MAX: Final = 100
-TOPICS_MAX: Final = 500
-"""The limits of one request to the brokers' admin API."""
 _ADDRESS: Final = r"[^\s,/]+:[0-9]{1,5}"
 _Pattern = Annotated[str, Field(min_length=1, max_length=1024)]
 _TopicName = Annotated[str, Field(pattern=r"^[a-zA-Z0-9._-]+$", max_length=249)]

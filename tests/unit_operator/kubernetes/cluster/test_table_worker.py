@@ -83,7 +83,6 @@ def test_the_pod_is_restricted_follows_the_contract_and_mounts_every_file_that_i
     assert container["securityContext"]["readOnlyRootFilesystem"]
     assert not pod["automountServiceAccountToken"]
     assert pod["terminationGracePeriodSeconds"] > contract.STOP_SECONDS
-    assert (table_login.STATUS_GROUP, names.TABLES_PORT) == (contract.GROUP, contract.PORT)
     planned = contract.SUPERVISOR_MEMORY_BYTES + 3 * contract.PROCESS_MEMORY_BYTES
     assert size_bytes(container["resources"]["requests"]["memory"]) == planned
 

@@ -6,13 +6,11 @@ from pathlib import Path
 
 import pytest
 from automq_broker.adapters.source.logins import LoginFiles
-from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
 from automq_broker.link_control.context import source_problem
 from automq_broker.source import SourceLoginFailed, SourceUnavailable
 from automq_operator import kube, names
 from automq_operator.platforms.kubernetes.entities import link_planner
-from automq_operator.spec import link as link_spec
 from fakes.kubernetes.admission import admit
 from fakes.kubernetes.links import SOURCE, TOPICS, Links
 from unit_operator.kubernetes.entities.support import Topics
@@ -304,4 +302,3 @@ def test_the_crd_lets_promote_only_grow_and_has_the_limits_of_the_admin_api():
     assert admit(link(), stored)[1] == ["names cannot be removed from promote, because a promotion cannot be undone"]
     for wrong in (link(failover=True), link("a.b"), link(source={"bootstrap": "SSL://old:9092"})):
         assert admit(wrong)[1]
-    assert (link_spec.PATTERNS_MAX, link_spec.TOPICS_MAX) == (api.PATTERNS_MAX, admin.TOPICS_MAX)

@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from automq_broker.settings import load_settings, variable_name
+from automq_broker.settings import load_settings
 from automq_operator import shutdown_timeout
 from automq_operator.manifests import pods
 from fakes.kubernetes.world import KubeWorld
@@ -55,4 +55,3 @@ def test_a_new_operator_restarts_no_broker_for_a_longer_grace(monkeypatch: pytes
 
 def test_the_operator_names_the_setting_as_brokers_do() -> None:
     assert shutdown_timeout.SETTING in {row.name for row in load_settings().describe()}
-    assert variable_name(shutdown_timeout.SETTING) == shutdown_timeout.VARIABLE

@@ -126,14 +126,14 @@ def test_relay_is_turned_on_and_off_one_broker_at_a_time_and_its_ports_close_las
         for _ in range(120):
             world.run(reconciler, 1)
             rules = world.api.objects["NetworkPolicy", "shop", "orders-broker"]["spec"]["ingress"]
-            assert not any(with_relays(world)) or is_open(rules, names.RELAY_PORT, to_anyone=False)
+            assert not any(with_relays(world)) or is_open(rules, contract.PORT, to_anyone=False)
             assert sum(each.status == "ACTIVE" for each in world.brokers.values()) >= 2
             if with_relays(world) == [is_enabled] * 3:
                 break
         world.settle(reconciler)
         assert with_relays(world) == [is_enabled] * 3
     rules = world.api.objects["NetworkPolicy", "shop", "orders-broker"]["spec"]["ingress"]
-    assert not is_open(rules, names.RELAY_PORT, to_anyone=False)
+    assert not is_open(rules, contract.PORT, to_anyone=False)
     assert world.harmed == []
 
 
