@@ -86,7 +86,8 @@ class Changes:
             subject, before = f"broker {each.key.node_id}", previous.pop(each.key, None)
             if each.is_done:
                 if before is not None and each.key.node_id not in still_down:
-                    lines.append(Line(EventReason.FAILOVER_COMPLETED, f"{subject}: recovered in {each.seconds:.1f} s"))
+                    text = f"broker {each.key.node_id}: recovered in {each.seconds:.1f} s"
+                    lines.append(Line(EventReason.FAILOVER_COMPLETED, text))
             elif is_first or before is None or before.stage is not each.stage:
                 same = [wait for wait in planned.deferrals if (wait.subject, wait.reason) == (subject, each.reason)]
                 event = _stage_event(each, before, same)
