@@ -38,8 +38,13 @@ Parameters:
     Default: "false"
     AllowedValues: ["true", "false"]
     Description: For failover.proof.terminateInstance. Covers the instances that Karpenter launched for this EKS cluster.
+  AutoModeClusterRole:
+    Type: String
+    Default: ""
+    Description: On Auto Mode, the name of the EKS cluster's IAM role, which then may create tagged WAL volumes. Otherwise empty.
 
 Conditions:
+  IsAutoMode: !Not [!Equals [!Ref AutoModeClusterRole, ""]]
   HasKmsKey: !Not [!Equals [!Ref KmsKeyArn, ""]]
   HasRelayBucket: !Not [!Equals [!Ref RelayBucketName, ""]]
   HasOperator: !Not [!Equals [!Ref OperatorServiceAccount, ""]]
@@ -190,6 +195,15 @@ Resources:
             Action: ["ec2:DescribeInstances", "ec2:DescribeVolumes"]
             Resource: "*"
             Condition: {StringEquals: {"aws:RequestedRegion": !Ref AWS::Region}}
+          # For the forced detach from a hung instance. EC2 authorizes the volume and the instance separately, and
+          # only the volume has the tag, so each needs its own statement.
+          - Effect: Allow
+            Action: ["ec2:DetachVolume"]
+            Resource: !Sub "arn:${AWS::Partition}:ec2:${AWS::Region}:${AWS::AccountId}:volume/*"
+            Condition: {StringEquals: {"aws:ResourceTag/automq.io/wal": "true"}}
+          - Effect: Allow
+            Action: ["ec2:DetachVolume"]
+            Resource: !Sub "arn:${AWS::Partition}:ec2:${AWS::Region}:${AWS::AccountId}:instance/*"
           - !If
             - MayTerminate
             - Effect: Allow
@@ -223,6 +237,23 @@ Resources:
       Namespace: !Ref OperatorNamespace
       ServiceAccount: !Ref OperatorServiceAccount
       RoleArn: !GetAtt OperatorRole.Arn
+
+  # AWS's managed policy for Auto Mode refuses to create a volume that has any tag other than its own.
+  AutoModeVolumePolicy:
+    Type: AWS::IAM::ManagedPolicy
+    Condition: IsAutoMode
+    Properties:
+      Roles: [!Ref AutoModeClusterRole]
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Action: ["ec2:CreateVolume"]
+            Resource: !Sub "arn:${AWS::Partition}:ec2:${AWS::Region}:${AWS::AccountId}:volume/*"
+            Condition:
+              StringEquals:
+                aws:RequestTag/eks:eks-cluster-name: !Ref EksCluster
+                aws:RequestTag/automq.io/wal: "true"
 
 Outputs:
   BrokerPolicyArn:

@@ -1,4 +1,4 @@
-# Four brokers on Spot nodes in two zones, with TLS, SCRAM and ACLs (the defaults of v1alpha2). See docs/get-started/eks.md.
+# Three brokers on Spot nodes in three zones, with TLS, SCRAM and ACLs (the defaults of v1alpha2). See docs/get-started/eks.md.
 apiVersion: automq.io/v1alpha2
 kind: AutoMQCluster
 metadata:
@@ -11,10 +11,10 @@ spec:
     type: EBS
     storageClassName: automq-wal
     size: 10Gi
-  # An EBS volume lives in one zone. With two brokers in each, one can take over the other's WAL.
-  zones: [eu-central-1a, eu-central-1b]
+  # An EBS volume lives in one zone, so a failover needs another node of the pool in that zone.
+  zones: [eu-central-1a, eu-central-1b, eu-central-1c]
   brokers:
-    replicas: 4
+    replicas: 3
     template:
       nodeSelector: {karpenter.sh/nodepool: kafka}
       tolerations:

@@ -41,6 +41,7 @@ class EventReason(StrEnum):
     FAILOVER_COMPLETED = "FailoverCompleted", _NORMAL, "A failed broker is replaced. Its partitions were back earlier"
     BROKER_FENCED = "BrokerFenced", _NORMAL, "A failed broker is locked out, so that its WAL can be taken over"
     RELEASING_VOLUME = "ReleasingVolume", _NORMAL, "A stopped or failed broker's pod is removed, to free its volume"
+    VOLUME_DETACH_FORCED = "VolumeDetachForced", _WARNING, "A volume was taken from a hung machine; replace that node"
     ADOPTER_CREATED = "AdopterCreated", _NORMAL, "A pod was created to upload a failed broker's WAL"
     ADOPTER_DELETED = "AdopterDeleted", _NORMAL, "An adopter has finished, is stuck or is no longer needed"
     WAL_RECOVERED = "WALRecovered", _NORMAL, "The operator has told the controller that a WAL is uploaded"

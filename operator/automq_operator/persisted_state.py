@@ -90,7 +90,7 @@ class Recovery:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Silence:
-    """Since when the operator has seen a broker cut off whose WAL is in a bucket."""
+    """Since when the operator has seen a broker cut off whose WAL needs no proof of death."""
 
     node_id: int
     broker_epoch: int

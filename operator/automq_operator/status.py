@@ -154,6 +154,10 @@ class AutoMQClusterStatus(_Part):
     """Image version that all brokers run or are being updated to."""
     default_version: str = ""
     """The version used while spec.version is unset. Empty if it is set."""
+    default_unattended: bool | None = None
+    """The value used while spec.failover.unattended is unset. It is absent, and so false, if an older release created the
+    cluster.
+    """
     zones: list[ZoneStatus] = []
     """The zones with their ranges of broker ids."""
     zone_spread: str = ""

@@ -3,8 +3,8 @@
 Each action is a step of a plan. Every step may be repeated, and may follow any interrupted step.
 
 `Step` is a closed union, and each platform matches all of its members. DESTRUCTIVE steps would harm a live broker, so
-they are planned only with proof of its death, and carry that proof. The one exception is the takeover of a WAL in a
-bucket, which costs a live broker only a restart.
+they are planned only with proof of its death, and carry that proof. The exceptions are WALs in a bucket and on exclusive
+volumes, whose takeover costs a live broker only a restart.
 """
 
 from dataclasses import dataclass, field
@@ -97,7 +97,7 @@ class GrantRescue:
 
     key: RecoveryKey
     proof: Proof | None
-    """None for a broker that is only cut off, if its WAL is in a bucket."""
+    """None for a broker that is only cut off, if its WAL needs no proof."""
     reason: str
 
 
@@ -109,18 +109,36 @@ class ReleaseVolume:
     """
 
     TYPE: ClassVar = StepType(
-        "ReleaseVolume", EventReason.RELEASING_VOLUME, "release the volume of broker {step.node_id}"
+        "ReleaseVolume", EventReason.RELEASING_VOLUME, "release the volume of broker {step.node_id}", is_lasting=True
     )
 
     node_id: int
     holder: str
-    proof: Proof
+    proof: Proof | None
+    """None for a silent broker whose epoch is revoked, on a host that still responds and so can stop it."""
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForceDetach:
+    """A planned action that has the cloud provider detach a WAL volume from a silent host that still has it open."""
+
+    TYPE: ClassVar = StepType(
+        "ForceDetach",
+        EventReason.VOLUME_DETACH_FORCED,
+        "detach the volume of broker {step.node_id} from node {step.host} by force",
+        is_lasting=True,
+    )
+
+    node_id: int
+    host: str
+    handle: str
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateAdopter:
-    """A planned action that starts a pod or process beside a surviving broker to recover a dead broker's WAL.
+    """A planned action that starts a pod or process to recover a dead broker's WAL.
 
     It is safe: epochs fence whichever process gets the volume.
     """
@@ -128,14 +146,17 @@ class CreateAdopter:
     TYPE: ClassVar = StepType(
         "CreateAdopter",
         EventReason.ADOPTER_CREATED,
-        "recover the WAL of broker {step.key.node_id} on the host of broker {step.beside} (attempt {step.attempt})",
+        "start an adopter to recover the WAL of broker {step.key.node_id} (attempt {step.attempt})",
     )
 
     key: RecoveryKey
     granted_epoch: int
-    beside: int
+    beside: int | None
+    """The surviving broker whose host is preferred; None if the volume's zone has none."""
     attempt: int
     reason: str
+    avoided_host: str = ""
+    """The silent broker's host, which the platform may still regard as ready."""
     avoided_zones: tuple[str, ...] = ()
     """The unreachable zones, whose hosts the platform may still regard as ready."""
 
@@ -331,6 +352,7 @@ class LetGo:
 Step = (
     GrantRescue
     | ReleaseVolume
+    | ForceDetach
     | CreateAdopter
     | DeleteAdopter
     | ConfirmDrained
@@ -349,7 +371,7 @@ Step = (
     | LetGo
 )
 
-DESTRUCTIVE = (GrantRescue, ReleaseVolume)
+DESTRUCTIVE = (GrantRescue, ReleaseVolume, ForceDetach)
 
 
 def node_of(step: Step) -> int | None:

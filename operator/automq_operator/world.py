@@ -30,7 +30,7 @@ class Status(StrEnum):
 
 
 class Proof(StrEnum):
-    """The evidence that a broker is dead. Silence is never evidence."""
+    """The reason why a broker's pod and volume may be taken from it. All but LEASE_STALE are evidence that it is dead."""
 
     PROCESS_ENDED = "its process ended"
     """The kernel reported the exit, or the lock that the process held for its lifetime is free."""
@@ -42,10 +42,12 @@ class Proof(StrEnum):
     """A WAL in a bucket is fenced by a seal: its old writer can acknowledge no append after that."""
     DETACHED = "its volume is attached nowhere"
     """A WAL that no process can write to acknowledges nothing, so a clean detach is a fence by itself."""
+    LEASE_STALE = "its node has stopped renewing its Lease"
+    """The broker may still run, but its volume is exclusive, so the detach fences it (observe.unattended)."""
 
 
-PROOFS_ABOUT_HOSTS: Final = frozenset({Proof.OUT_OF_SERVICE, Proof.MACHINE_STOPPED, Proof.NODE_GONE})
-"""The proofs that a host is dead. They are void while that host is ready."""
+PROOFS_ABOUT_HOSTS: Final = frozenset({Proof.OUT_OF_SERVICE, Proof.MACHINE_STOPPED, Proof.NODE_GONE, Proof.LEASE_STALE})
+"""The proofs that a host is lost. They are void while that host is ready."""
 
 
 class InstanceState(StrEnum):
@@ -287,6 +289,14 @@ class Volume:
     disk: str = ""
     """Name of its PersistentVolume; "" on platforms that have none."""
     is_in_bucket: bool = False
+    driver: str = ""
+    handle: str = ""
+    """The PV's CSI driver, and the driver's id of the volume."""
+    is_exclusive: bool = False
+    """Whether no write of the old host can succeed once the volume is attached to another."""
+    can_force_detach: bool = False
+    """Whether the cloud provider can detach the volume from a host that still has it open."""
+    detaching_since: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -318,13 +328,13 @@ class AdopterState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Adopter:
-    """A short-lived process or pod that uploads a dead broker's WAL, on the host of a surviving broker."""
+    """A short-lived process or pod that uploads a dead broker's WAL, preferably on a surviving broker's host."""
 
     key: RecoveryKey
     uid: str
     granted_epoch: int
-    beside: int
-    """Node id of the survivor."""
+    beside: int | None
+    """Node id of the survivor; None if the volume's zone has none."""
     host: str
     state: AdopterState
     since: float
@@ -398,6 +408,8 @@ class World:
 
     While all is well, only the controller may have been asked.
     """
+    metadata_at: float | None = None
+    """When the metadata was requested; None if that was just now. A silent broker delays the rest of an observation."""
     brokers: tuple[Broker, ...] = ()
     instances: tuple[Instance, ...] = ()
     volumes: tuple[Volume, ...] = ()
@@ -405,6 +417,10 @@ class World:
     hosts: tuple[Host, ...] = ()
     gone_hosts: tuple[str, ...] = ()
     """The hosts that the platform no longer knows, but that still have pods or volumes of the cluster."""
+    is_unattended: bool = False
+    """Whether exclusive volumes are taken over after silence, without proof of death."""
+    silent_hosts: frozenset[str] = frozenset()
+    """The hosts whose Lease is certainly stale. Only the hosts that a failover concerns are checked."""
     zones_without_hosts: frozenset[str] = frozenset()
     """The cluster's zones in which the platform has no ready host at all."""
     returned_hosts: tuple[str, ...] = ()
@@ -484,6 +500,11 @@ class World:
         """Whether the broker's WAL is in a bucket instead of on a disk."""
         volume = self.volume(node_id)
         return volume is not None and volume.is_in_bucket
+
+    def needs_no_proof(self, node_id: int) -> bool:
+        """Whether silence is enough to take over the broker's WAL, because the takeover locks out the old process."""
+        volume = self.volume(node_id)
+        return volume is not None and (volume.is_in_bucket or (self.is_unattended and volume.is_exclusive))
 
     def is_volume_deleted(self, node_id: int) -> bool:
         """Whether the broker's volume was deleted, so that it disappears with the pod that uses it."""

@@ -20,6 +20,7 @@ from fakes.kubernetes.admission import admit
 
 EXAMPLE = ROOT / "examples" / "eks"
 PAGE = ROOT / "docs" / "get-started" / "eks.md"
+FOLDERS = ("karpenter", "auto-mode")
 MIB_PER_MB = 1e6 / 2**20
 
 ACTIONS = {
@@ -86,6 +87,19 @@ def test_a_policy_allows_exactly_the_calls_in_the_source(policy: str, service: s
     assert allowed == set(re.findall(rf"`({service}:\w+)`", PAGE.read_text()))
 
 
+def test_the_operator_may_detach_only_volumes_with_the_tag_of_the_storage_classes() -> None:
+    (tag,) = {read(f"{each}/storageclass.yaml")["parameters"]["tagSpecification_1"] for each in FOLDERS}
+    key, value = tag.split("=")
+    detaching = [each for each in resource("OperatorPolicy")["PolicyDocument"]["Statement"] if "Detach" in str(each)]
+    assert [(each["Resource"].rpartition(":")[2], each.get("Condition")) for each in detaching] == [
+        ("volume/*", {"StringEquals": {f"aws:ResourceTag/{key}": value}}),
+        ("instance/*", None),
+    ]
+    (creating,) = resource("AutoModeVolumePolicy")["PolicyDocument"]["Statement"]
+    assert creating["Condition"]["StringEquals"][f"aws:RequestTag/{key}"] == value
+    assert f"--tags Key={key},Value={value}" in PAGE.read_text()
+
+
 def test_brokers_do_not_warn_of_the_lifecycle() -> None:
     (rule,) = resource("Bucket")["LifecycleConfiguration"]["Rules"]
     rule |= {"ID": rule.pop("Id"), "Expiration": {"ExpiredObjectDeleteMarker": rule.pop("ExpiredObjectDeleteMarker")}}
@@ -117,7 +131,7 @@ def test_the_chart_takes_the_values_and_the_operator_has_the_role() -> None:
     assert deployment["spec"]["template"]["spec"]["serviceAccountName"] == default("OperatorServiceAccount")
 
 
-@pytest.mark.parametrize("folder", ["karpenter", "auto-mode"])
+@pytest.mark.parametrize("folder", FOLDERS)
 def test_volumes_and_nodes_fit_the_cluster(folder: str, instance_types: dict[str, Any]) -> None:
     spec = AutoMQClusterSpec.model_validate(read("cluster.yaml")["spec"])
     storage, pool = read(f"{folder}/storageclass.yaml"), read(f"{folder}/nodepool.yaml")

@@ -129,3 +129,14 @@ def test_unresponsive_endpoint_proves_nothing(monkeypatch: pytest.MonkeyPatch) -
     with pytest.raises(ProviderError):
         state("i-0123456789abcdef0", "")
     ec2._client.cache_clear()
+
+
+@pytest.mark.thorough
+def test_a_forced_detach_frees_the_volume_and_its_dry_run_does_not(cloud: Any) -> None:
+    instance, volume = made(cloud)
+    cloud.attach_volume(Device="/dev/sdf", InstanceId=instance, VolumeId=volume)
+    states = []
+    for call in (Ec2().check_detach, Ec2().force_detach, Ec2().force_detach):
+        asyncio.run(call(f"aws:///{ZONE}/{instance}", None, volume))
+        states.append(cloud.describe_volumes(VolumeIds=[volume])["Volumes"][0]["State"])
+    assert states == ["in-use", "available", "available"]

@@ -23,7 +23,7 @@ def figure(name: str, **labels: str) -> float | None:
 
 def test_conditions_waits_and_recoveries_of_an_unresponsive_node_are_exported() -> None:
     world = KubeWorld.of()
-    world.create()
+    world.create(failover={"unattended": False})
     reconciler = world.operator()
     world.settle(reconciler)
     assert figure("condition", type="Ready") == 1

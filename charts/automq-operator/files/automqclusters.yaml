@@ -1557,6 +1557,12 @@ spec:
                   release:
                     taintNode: false
                 properties:
+                  unattended:
+                    type: boolean
+                    description: If true, a broker that has been silent for 12 s loses its pod and its WAL volume without
+                      proof of death, provided that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent
+                      Disk, Azure Disk). No record is lost if the broker still runs. If false, the failover of a volume waits
+                      for proof. If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
                   restartGraceSeconds:
                     type: integer
                     minimum: 0
@@ -1570,8 +1576,8 @@ spec:
                     minimum: 5
                     maximum: 86400
                     description: 'With wal.type S3: seconds for which a broker may be fenced before the operator takes over
-                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. WALs on
-                      volumes always need proof.'
+                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. For WALs
+                      on volumes, see unattended.'
                     default: 30
                   maxConcurrent:
                     type: integer
@@ -1619,7 +1625,7 @@ spec:
                         description: If true, the operator taints the NotReady node out-of-service until no volume is attached
                           to it. Kubernetes then releases its volumes within a second, and also evicts all other pods on it.
                           This needs the permission to patch nodes. If false, the operator deletes the VolumeAttachment, which
-                          takes 13 to 60 s.
+                          takes 13 to 60 s. Both need proof of death; an unattended failover never taints a node.
                         default: false
               disruption:
                 type: object
@@ -1756,6 +1762,10 @@ spec:
               defaultVersion:
                 type: string
                 description: The version used while spec.version is unset. Empty if it is set.
+              defaultUnattended:
+                type: boolean
+                description: The value used while spec.failover.unattended is unset. It is absent, and so false, if an older
+                  release created the cluster.
               zones:
                 type: array
                 description: The zones with their ranges of broker ids.
@@ -3603,6 +3613,12 @@ spec:
                   release:
                     taintNode: false
                 properties:
+                  unattended:
+                    type: boolean
+                    description: If true, a broker that has been silent for 12 s loses its pod and its WAL volume without
+                      proof of death, provided that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent
+                      Disk, Azure Disk). No record is lost if the broker still runs. If false, the failover of a volume waits
+                      for proof. If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
                   restartGraceSeconds:
                     type: integer
                     minimum: 0
@@ -3616,8 +3632,8 @@ spec:
                     minimum: 5
                     maximum: 86400
                     description: 'With wal.type S3: seconds for which a broker may be fenced before the operator takes over
-                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. WALs on
-                      volumes always need proof.'
+                      its WAL without proof of death. No record is lost if the broker still runs; it only restarts. For WALs
+                      on volumes, see unattended.'
                     default: 30
                   maxConcurrent:
                     type: integer
@@ -3665,7 +3681,7 @@ spec:
                         description: If true, the operator taints the NotReady node out-of-service until no volume is attached
                           to it. Kubernetes then releases its volumes within a second, and also evicts all other pods on it.
                           This needs the permission to patch nodes. If false, the operator deletes the VolumeAttachment, which
-                          takes 13 to 60 s.
+                          takes 13 to 60 s. Both need proof of death; an unattended failover never taints a node.
                         default: false
               disruption:
                 type: object
@@ -3802,6 +3818,10 @@ spec:
               defaultVersion:
                 type: string
                 description: The version used while spec.version is unset. Empty if it is set.
+              defaultUnattended:
+                type: boolean
+                description: The value used while spec.failover.unattended is unset. It is absent, and so false, if an older
+                  release created the cluster.
               zones:
                 type: array
                 description: The zones with their ranges of broker ids.

@@ -18,7 +18,7 @@ spec:
         - key: node.kubernetes.io/instance-type
           operator: In
           values: [m6in.large, r6in.large, c6in.large, c6gn.large, c8gn.large]
-        - {key: topology.kubernetes.io/zone, operator: In, values: [eu-central-1a, eu-central-1b]}
+        - {key: topology.kubernetes.io/zone, operator: In, values: [eu-central-1a, eu-central-1b, eu-central-1c]}
   disruption:
     consolidationPolicy: WhenEmpty
     consolidateAfter: 5m

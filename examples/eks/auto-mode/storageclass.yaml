@@ -7,6 +7,9 @@ provisioner: ebs.csi.eks.amazonaws.com
 parameters:
   type: gp3
   encrypted: "true"
+  # The operator's IAM role may detach only volumes with this tag. Auto Mode may create them only if aws.yaml was
+  # deployed with AutoModeClusterRole.
+  tagSpecification_1: automq.io/wal=true
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
 allowedTopologies:

@@ -7,5 +7,7 @@ provisioner: ebs.csi.aws.com
 parameters:
   type: gp3
   encrypted: "true"
+  # The operator's IAM role may detach only volumes with this tag.
+  tagSpecification_1: automq.io/wal=true
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from automq_operator import kube, names
+from automq_operator.act import silent_hosts
 from automq_operator.act.context import StepContext
 from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
 from automq_operator.loop import StepFailedError
@@ -29,6 +30,8 @@ from automq_operator.steps import (
 from automq_operator.world import PROOFS_ABOUT_HOSTS, InstanceState, Proof, Status
 
 _LOG: Final = logging.getLogger("automq_operator")
+_SILENT_GRACE_S: Final = 1
+"""The grace period of a silent broker's pod. It cannot shut down cleanly, because its epoch is revoked."""
 
 
 async def create_adopter(step: CreateAdopter, context: StepContext) -> None:
@@ -65,11 +68,11 @@ async def _create_adopter(step: CreateAdopter, context: StepContext, *, is_modes
 def _survivors(step: CreateAdopter, context: StepContext) -> tuple[list[str], str]:
     """Return the nodes of healthy brokers in the volume's zone, and the preferred node.
 
-    After a failed first attempt any node in the zone is allowed. The second attempt still prefers a node that has the
-    image.
+    Without a survivor, or after a failed first attempt, any node in the zone is allowed. The second attempt still
+    prefers a node that has the image.
     """
     world = context.world
-    beside = world.instance(step.beside)
+    beside = None if step.beside is None else world.instance(step.beside)
     if beside is None or step.attempt > 2:
         return [], ""
     if step.attempt > 1:
@@ -82,7 +85,7 @@ def _survivors(step: CreateAdopter, context: StepContext) -> tuple[list[str], st
         is_well = instance is not None and instance.state is InstanceState.RUNNING and broker.status is Status.ACTIVE
         if is_well and host is not None and host.is_ready and not host.is_leaving and host.zone == zone:
             hosts.add(host.name)
-    return sorted(hosts | {beside.host}), beside.host
+    return sorted(hosts - {step.avoided_host} | {beside.host}), beside.host
 
 
 async def delete_adopter(step: DeleteAdopter, context: StepContext) -> None:
@@ -91,6 +94,9 @@ async def delete_adopter(step: DeleteAdopter, context: StepContext) -> None:
     if pod is None:
         return
     found = next((each for each in context.world.adopters if each.uid == step.uid), None)
+    if found is not None and found.proof is Proof.LEASE_STALE:
+        await silent_hosts.remove_pod(pod, context)
+        return
     grace_s = 0 if found is not None and found.proof in PROOFS_ABOUT_HOSTS else None
     await context.api.delete(kube.POD, context.cluster.namespace, pod["metadata"]["name"], step.uid, grace_s)
 
@@ -132,17 +138,18 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
     """Release a dead broker's volume: delete its pod first, as a pod would get the volume reattached, then its
     VolumeAttachment.
 
-    SAFETY: force is used only with proof that the node is dead, and never on a Ready node.
+    SAFETY: force is used only on a node that is proven dead or whose Lease is stale.
     """
     pod = context.pod(step.holder)
     attachment = next(
         (each for each in context.snapshot.attachments or () if each["metadata"]["uid"] == step.holder), None
     )
-    if pod is not None and step.proof in PROOFS_ABOUT_HOSTS:
+    if pod is not None and step.proof is not None and step.proof in PROOFS_ABOUT_HOSTS:
         await take_from_dead_host(kube.POD, pod, step.proof, context)
     elif pod is not None:
-        await context.api.delete(kube.POD, context.cluster.namespace, pod["metadata"]["name"], step.holder)
-    elif attachment is not None:
+        grace_s = _SILENT_GRACE_S if step.proof is None else None
+        await context.api.delete(kube.POD, context.cluster.namespace, pod["metadata"]["name"], step.holder, grace_s)
+    elif attachment is not None and step.proof is not None:
         await take_from_dead_host(kube.ATTACHMENT, attachment, step.proof, context)
     else:
         raise StepFailedError("the pod that held the volume is gone")
@@ -150,7 +157,12 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
 
 async def take_from_dead_host(kind: kube.Kind, obj: Object, proof: Proof, context: StepContext) -> None:
     """Force-delete a pod or delete a VolumeAttachment. The taint only saves time: a failure to set it is just reported."""
+    if proof is Proof.LEASE_STALE:
+        await (silent_hosts.remove_pod if kind is kube.POD else silent_hosts.detach)(obj, context)
+        return
     node = await _confirm_dead(node_name(obj), proof, context)
+    if kind is kube.ATTACHMENT and context.world.is_unattended and node is not None:
+        await silent_hosts.mark_unused(obj, context)
     refusal = None
     if context.cluster.spec.failover.release.taint_node and node is not None:
         try:

@@ -8,7 +8,7 @@ from typing import assert_never
 from automq_broker.contract import admin
 
 from automq_operator import broker_api
-from automq_operator.act import brokers, objects, pods, scaling
+from automq_operator.act import brokers, objects, pods, scaling, silent_hosts
 from automq_operator.act.context import StepContext
 from automq_operator.broker_api import NoAnswerError, RefusedError
 from automq_operator.kube import KubeError
@@ -21,6 +21,7 @@ from automq_operator.steps import (
     DeleteObject,
     DeleteVolume,
     DrainBroker,
+    ForceDetach,
     GrantRescue,
     LetGo,
     RaiseFeatures,
@@ -54,6 +55,8 @@ async def _carry_out(step: Step, context: StepContext) -> None:
             await pods.delete_adopter(step, context)
         case ReleaseVolume():
             await pods.release_volume(step, context)
+        case ForceDetach():
+            await silent_hosts.force_detach(step, context)
         case StartBroker() | StopBroker():
             await brokers.carry_out(step, context)
         case UntaintHost():

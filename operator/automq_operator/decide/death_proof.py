@@ -1,6 +1,6 @@
 """Decides whether a broker is certainly dead and can no longer write to its WAL, so that failover is safe.
 
-Silence alone is never proof.
+Silence alone is never proof. `failover.silence` handles the WALs that need none.
 """
 
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Adopter, Host, Instance, InstanceState, Proof, Status, World

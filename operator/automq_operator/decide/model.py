@@ -69,6 +69,9 @@ class FailoverPolicy:
     silence_s: float = 30.0
     """How long a broker whose WAL is in a bucket may be cut off before it is taken over without proof of death."""
 
+    adopts_without_survivor: bool = False
+    """Whether an adopter can run on any host of its zone. Otherwise it needs a surviving broker there."""
+
     recoveries_max: int = 2
     """The most WALs that are recovered at the same time in the cluster."""
 

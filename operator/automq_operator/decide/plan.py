@@ -54,7 +54,7 @@ def _plan(world: World, now: float, policy: Policy) -> Plan:
         return merge((objects, hosts, end), end.memory)
     failover = plan_failover(world, now, policy.failover, policy.paused)
     failover = replace(failover, memory=with_postponed_revision(world, failover.memory, policy.rollout.windows, now))
-    if policy.failover.remembers_machines:
+    if policy.failover.remembers_machines or world.is_unattended:
         failover = replace(failover, memory=with_machines(world, failover.memory))
     overdue = _overdue(world, failover.memory, now)
     busy = _why_busy(world, failover, overdue)

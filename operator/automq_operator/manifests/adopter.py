@@ -1,6 +1,6 @@
 """Builds the manifest of the one-shot pod that mounts a dead broker's PVC to upload its WAL to S3.
 
-This small pod, the adopter, runs beside a surviving broker.
+This small pod, the adopter, runs in the volume's zone, beside a surviving broker if there is one.
 
 None of the brokers' selectors matches it. With the WAL in a bucket it has no PVC, and runs as soon as it is created.
 """
@@ -68,7 +68,7 @@ def adopter(
             "terminationGracePeriodSeconds": 5,
             **({"priorityClassName": priority} if priority else {}),
             **({"readinessGates": [{"conditionType": _NEVER_READY}]} if labels else {}),
-            **_affinity(beside, hosts, step.avoided_zones),
+            **_affinity(beside, hosts, step),
             "containers": [_container(cluster, step, _LEAST_CPU if is_modest else _CPU)],
             "volumes": [*_own_files(cluster), *_given_files(cluster), *_log(cluster, key.node_id)],
         },
@@ -165,14 +165,16 @@ def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
     }
 
 
-def _affinity(preferred: str, hosts: Sequence[str], avoided_zones: Sequence[str]) -> Manifest:
-    def on(host: str) -> Manifest:
-        return {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [host]}]}
+def _affinity(preferred: str, hosts: Sequence[str], step: CreateAdopter) -> Manifest:
+    def on(host: str, operator: str = "In") -> Manifest:
+        return {"matchFields": [{"key": "metadata.name", "operator": operator, "values": [host]}]}
 
     # matchFields takes one name at a time, and terms are alternatives.
     terms = [on(each) for each in sorted(hosts)]
-    if avoided_zones:
-        elsewhere = {"key": names.TOPOLOGY_ZONE, "operator": "NotIn", "values": list(avoided_zones)}
+    if step.avoided_host and not terms:
+        terms = [on(step.avoided_host, "NotIn")]
+    if step.avoided_zones:
+        elsewhere = {"key": names.TOPOLOGY_ZONE, "operator": "NotIn", "values": list(step.avoided_zones)}
         terms = [each | {"matchExpressions": [elsewhere]} for each in terms or [{}]]
     rules: Manifest = {}
     if terms:

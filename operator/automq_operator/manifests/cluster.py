@@ -102,6 +102,14 @@ class Cluster:
     """Whether a pod runs a relay, as pods do until their turn in the rollout that turns it off."""
     served_ports: frozenset[str] = frozenset()
     """The names of the ports that all broker pods have. A new listener is among them only after the rollout."""
+    is_unattended_by_default: bool = False
+    """False for a cluster that a release without unattended failover created: it was promised that nothing is forced."""
+
+    @property
+    def is_unattended(self) -> bool:
+        """Whether exclusive WAL volumes are taken over without proof of death."""
+        given = self.spec.failover.unattended
+        return self.is_unattended_by_default if given is None else given
 
     @property
     def relay(self) -> Relay | None:

@@ -167,9 +167,16 @@ def cluster_of(snapshot: Snapshot, installation: Installation, memory: Memory) -
         needed_millicores=millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0,
         has_relay_pods=any(relay.is_in(each["spec"]) for each in snapshot.pods),
         served_ports=frozenset(common_ports(snapshot.pods)),
+        is_unattended_by_default=_is_unattended_by_default(snapshot),
     )
     cluster = _as_it_runs(replace(cluster, is_relay_withheld=is_relay_withheld(snapshot, cluster)), snapshot)
     return replace(cluster, cluster_id=configured_id(snapshot, cluster))
+
+
+def _is_unattended_by_default(snapshot: Snapshot) -> bool:
+    """Whether the cluster is new, or its status says that a release with unattended failover created it."""
+    status = snapshot.resource.get("status") or {}
+    return bool(status.get("defaultUnattended")) or not ("zones" in status or snapshot.stateful_sets or snapshot.pods)
 
 
 def _has_ipv6_pods(snapshot: Snapshot) -> bool:

@@ -17,6 +17,7 @@ from automq_operator.observe.listeners.exposure import guarded
 from automq_operator.observe.listeners.load_balancers import with_existing_classes
 from automq_operator.observe.listeners.old_config_maps import older_configurations
 from automq_operator.observe.listeners.retained_ports import with_former_ports
+from automq_operator.observe.nodes.leases import only_looks_ready
 from automq_operator.observe.pods.brokers import certificate_secrets, node_id_of
 from automq_operator.observe.secrets import rotation
 from automq_operator.observe.secrets.certificates import stale_certificates
@@ -96,7 +97,16 @@ def stale_objects(snapshot: Snapshot, cluster: Cluster, wanted: list[Manifest], 
         if where and not (key in live and snapshot.admitted.get(key) == outcome(manifest, live[key])):
             why = where if key not in live else f"{where} differs"
             found.append(StaleObject(kind=key[0], name=key[1], why=why))
-    return (*found, *abandoned_pods(snapshot), *_superfluous(snapshot, cluster, wanted), *_volumes(snapshot, cluster))
+    pods = *abandoned_pods(snapshot), *_spent_blockers(snapshot)
+    return (*found, *pods, *_superfluous(snapshot, cluster, wanted), *_volumes(snapshot, cluster))
+
+
+def _spent_blockers(snapshot: Snapshot) -> list[StaleObject]:
+    """Return the blockers whose node has renewed its Lease, or is now avoided by the scheduler itself."""
+    dead = {each["metadata"]["name"] for each in snapshot.nodes or () if snapshot.blockers and only_looks_ready(each)}
+    spent = (each["metadata"] for each in snapshot.blockers if node_name(each) not in dead)
+    why = "its node has returned, or Kubernetes has marked it NotReady"
+    return [StaleObject(kind="Pod", name=each["name"], why=why, uid=each["uid"]) for each in spent]
 
 
 def _why_internal_secret(snapshot: Snapshot) -> str:

@@ -25,7 +25,7 @@ from automq_operator.observe.brokers import cluster_id
 from automq_operator.observe.deletion import disks
 from automq_operator.observe.desired_state import is_ending, wanted_count
 from automq_operator.observe.drift import missing_settings
-from automq_operator.observe.fields import is_ready
+from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.listeners.advertised import with_old_address
 from automq_operator.observe.listeners.exposure import old_copies, shut_listeners
 from automq_operator.observe.listeners.listeners import listener_problem
@@ -36,11 +36,13 @@ from automq_operator.observe.pods.missing import leftover, unplaced, unplaced_br
 from automq_operator.observe.retention import may_change_at_start, shortest_at_start_ms
 from automq_operator.observe.secrets import rotation
 from automq_operator.observe.stateful_sets import broker_pods, stateful_set_of
+from automq_operator.observe.unattended import HostProofs, is_unattended
 from automq_operator.observe.volumes.attachments import by_volume, volume_of
-from automq_operator.observe.volumes.volumes import volumes_of
+from automq_operator.observe.volumes.exclusive import driver_of, handle_of
+from automq_operator.observe.volumes.volumes import claims_of, volumes_of
 from automq_operator.observe.zone_traffic import config_problem, zone_map_config
 from automq_operator.persisted_state import Memory
-from automq_operator.world import Broker, Host, Instance, Load, Slot, StaleObject, Volume, World
+from automq_operator.world import Broker, Host, Instance, Load, Proof, Slot, StaleObject, Volume, World
 
 _LATE_S: Final = 300.0
 """The time after which a load balancer or a node counts as late. Clouds take some minutes to provide either."""
@@ -70,11 +72,13 @@ def world_of(
     loads: tuple[Load, ...],
     waited: Mapping[str, float] = MappingProxyType({}),
     responding: frozenset[int] | None = None,
+    metadata_at: float | None = None,
 ) -> World:
     """Build the world. `waited` has the seconds that unscheduled pods (by uid) and the entries of `lacking` have waited."""
     nodes = None if snapshot.nodes is None else {each["metadata"]["name"]: each for each in snapshot.nodes}
-    seen = _InstanceCollector(snapshot, nodes, waited, _missed(metadata))
-    adopters = [adopter(each, nodes, snapshot.proofs) for each in snapshot.pods if pods.node_id_of(each) is None]
+    proofs = HostProofs(snapshot, metadata)
+    seen = _InstanceCollector(snapshot, nodes, proofs, waited, _missed(metadata))
+    adopters = [adopter(each, nodes, proofs.for_adopter) for each in snapshot.pods if pods.node_id_of(each) is None]
     volumes = _claimed(snapshot, cluster, seen.ghosts)
     if not cluster.has_volumes:
         volumes = _logs(cluster, metadata, memory)
@@ -90,12 +94,15 @@ def world_of(
         is_metadata_known=metadata is not None,
         controller=metadata.cluster.controller.node_id if metadata else None,
         responding=responding,
+        metadata_at=metadata_at,
         brokers=_brokers(snapshot, metadata) if metadata else (),
         instances=_instances(seen.instances, with_old_address(snapshot, metadata)),
         volumes=volumes,
         disks=disks(snapshot, memory.clean) if ends else (),
         hosts=_hosts(snapshot, cluster, volumes),
         gone_hosts=() if nodes is None else tuple(sorted(hosts_in_use(snapshot) - nodes.keys())),
+        is_unattended=is_unattended(snapshot, cluster),
+        silent_hosts=frozenset(host for host, each in snapshot.stale_leases.items() if each.is_confirmed),
         zones_without_hosts=zones_without_hosts(snapshot.nodes, cluster.spec.zones),
         returned_hosts=returned_hosts(snapshot.nodes),
         adopters=tuple(each for each in adopters if each is not None),
@@ -330,10 +337,7 @@ def replacements(snapshot: Snapshot, asked: Mapping[str, tuple[str, str]]) -> di
 
 def _handles(snapshot: Snapshot) -> dict[str, str]:
     """Handle of a volume of the cluster by the node that its pod is on, or that it is attached to."""
-    of_volume = {
-        each["metadata"]["name"]: str(each["spec"].get("csi", {}).get("volumeHandle", ""))
-        for each in snapshot.volumes or ()
-    }
+    of_volume = {each["metadata"]["name"]: handle_of(each) for each in snapshot.volumes or ()}
     of_claim = {each["metadata"]["name"]: of_volume.get(each["spec"].get("volumeName", "")) for each in snapshot.claims}
     found = {}
     for each in snapshot.attachments or ():
@@ -371,6 +375,7 @@ class _InstanceCollector:
         self,
         snapshot: Snapshot,
         nodes: Mapping[str, Object] | None,
+        proofs: HostProofs,
         waited: Mapping[str, float],
         missed: frozenset[int],
     ) -> None:
@@ -382,7 +387,7 @@ class _InstanceCollector:
         by_node = {node_id: each for each in snapshot.pods if (node_id := pods.node_id_of(each)) is not None}
         bound = {each["metadata"]["name"]: each["spec"].get("volumeName", "") for each in snapshot.claims}
         for node_id, pod in by_node.items():
-            found = pods.instance(pod, node_id, nodes, snapshot.proofs)
+            found = pods.instance(pod, node_id, nodes, proofs.for_pod(node_id))
             if found is not None:
                 self.instances[node_id] = _with_refusal(
                     _with_stranding(_with_update(found, pod, snapshot), snapshot), snapshot
@@ -390,15 +395,15 @@ class _InstanceCollector:
         if snapshot.attachments is None:
             return
         # If a driver creates no attachments even for live brokers, a missing attachment proves nothing.
-        driver_of = {each["metadata"]["name"]: _driver(each) for each in snapshot.volumes or ()}
-        drivers = {driver_of.get(volume, "") for volume in attached} - {""}
+        by_name = {each["metadata"]["name"]: driver_of(each) for each in snapshot.volumes or ()}
+        drivers = {by_name.get(volume, "") for volume in attached} - {""}
         for claim, volume in bound.items():
             node_id = int(claim.rpartition("-")[2]) if claim.rpartition("-")[2].isdigit() else -1
             if node_id < 0 or not volume:
                 continue
             if node_id in self.instances and not waits_for_volume(by_node.get(node_id), attached.get(volume)):
                 continue
-            if attached.get(volume) is None and driver_of.get(volume, "") not in drivers:
+            if attached.get(volume) is None and by_name.get(volume, "") not in drivers:
                 continue
             left = leftover(
                 by_node.get(node_id),
@@ -406,12 +411,13 @@ class _InstanceCollector:
                 attached.get(volume),
                 nodes,
                 waited,
-                snapshot.proofs,
+                proofs.for_attachment(node_id),
                 is_missed=node_id in missed,
             )
             if left is not None:
                 self.instances[node_id] = _with_refusal(left, snapshot)
-                if volume in attached:
+                # Without proof of death, the volume stays where it is until a pod on another node can use it.
+                if volume in attached and (left.proof is not Proof.LEASE_STALE or _is_awaited(snapshot, claim)):
                     self.ghosts[volume] = left.uid
 
     def add_unplaced(self, metadata: Metadata | None) -> None:
@@ -427,5 +433,7 @@ class _InstanceCollector:
                 self.instances[node_id] = found
 
 
-def _driver(volume: Object) -> str:
-    return str(volume["spec"].get("csi", {}).get("driver", ""))
+def _is_awaited(snapshot: Snapshot, claim: str) -> bool:
+    """Whether a pod that uses this PVC is scheduled to a node whose Lease is not stale."""
+    hosts = {node_name(each) for each in snapshot.pods if claim in claims_of(each)}
+    return bool(hosts - {""} - snapshot.stale_leases.keys())

@@ -65,6 +65,7 @@ def status(
         selector=names.selector_text(names.selector(cluster.name)),
         version=cluster.version if cluster.spec.image is None else str(before.get("version", cluster.version)),
         default_version="" if cluster.spec.version is not None else cluster.installation.version,
+        default_unattended=cluster.is_unattended_by_default or None,
         zones=[ZoneStatus(name=zone, base=base) for zone, base in bases.items()],
         zone_spread=", ".join(f"{zone.name or 'any'}: {zone.replicas}" for zone in cluster.zones),
         bootstrap=listeners[0].bootstrap,

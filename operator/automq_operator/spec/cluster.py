@@ -44,7 +44,7 @@ class AutoMQClusterSpec(Part):
     """Zones (topology.kubernetes.io/zone) over which the brokers are spread. Each zone keeps its range of broker ids
     permanently.
 
-    Run at least two brokers per zone, so that one can recover the other's WAL. If empty, the scheduler chooses the
+    A failover needs another node in the broker's zone, which need not run a broker. If empty, the scheduler chooses the
     zones.
     """
     client_zones: ClientZones | None = None

@@ -8,7 +8,7 @@ from automq_operator.spec.base import Part, with_rules
 
 
 class FailoverProof(Part):
-    """How the operator confirms that an unresponsive node is dead. For a WAL on a volume, silence is never enough."""
+    """How the operator confirms that an unresponsive node is dead, for failovers that are not unattended."""
 
     cloud_api: Literal["None", "EC2"] = "None"
     """EC2: the node counts as dead if two checks 10 s apart show its instance as stopped or terminated. The operator's own
@@ -35,13 +35,21 @@ class FailoverRelease(Part):
     """If true, the operator taints the NotReady node out-of-service until no volume is attached to it. Kubernetes then
     releases its volumes within a second, and also evicts all other pods on it. This needs the permission to patch nodes.
 
-    If false, the operator deletes the VolumeAttachment, which takes 13 to 60 s.
+    If false, the operator deletes the VolumeAttachment, which takes 13 to 60 s. Both need proof of death; an unattended
+    failover never taints a node.
     """
 
 
 class Failover(Part):
     """How the operator recovers a failed broker."""
 
+    unattended: bool | None = None
+    """If true, a broker that has been silent for 12 s loses its pod and its WAL volume without proof of death, provided
+    that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent Disk, Azure Disk). No record is
+    lost if the broker still runs. If false, the failover of a volume waits for proof.
+
+    If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
+    """
     restart_grace_seconds: Annotated[int, Field(ge=0, le=3600)] = 60
     """Seconds to wait for an exited broker container to restart before the operator recovers its WAL elsewhere.
 
@@ -52,7 +60,7 @@ class Failover(Part):
     """With wal.type S3: seconds for which a broker may be fenced before the operator takes over its WAL without proof of
     death.
 
-    No record is lost if the broker still runs; it only restarts. WALs on volumes always need proof.
+    No record is lost if the broker still runs; it only restarts. For WALs on volumes, see unattended.
     """
     max_concurrent: Annotated[int, Field(ge=1, le=50)] = 2
     """Maximum number of WALs that are recovered at the same time. At most one runs per zone."""

@@ -177,7 +177,7 @@ class FakeKubeApi:
         return self._write("apply", kind, obj["metadata"]["name"], do)
 
     async def patch(self, kind: Kind, namespace: str, name: str, operations: list[Object], part: str = "") -> Object:
-        """Apply a JSON patch with test, add and replace operations."""
+        """Apply a JSON patch with test, add and replace operations. List elements can only be tested and removed."""
 
         def do() -> Object:
             draft = copied(self._find(kind, namespace, name))
@@ -277,6 +277,7 @@ class FakeKubeApi:
 
         A pod also waits for its kubelet unless forced.
         """
+        is_forced = is_forced or obj.get("spec", {}).get("terminationGracePeriodSeconds") == 0
         before = dict(obj["metadata"])
         obj["metadata"].setdefault("deletionTimestamp", self.stamp())
         if "generation" in before and "deletionTimestamp" not in before:
@@ -353,7 +354,13 @@ def _operate(draft: Object, operation: Object) -> None:
         if part not in target:
             raise InvalidError(f"no such path: {operation['path']}")
         target = target[part]
-    if operation["op"] == "test":
+    if isinstance(target, list):
+        index = int(parts[-1])
+        if operation["op"] == "remove":
+            del target[index]
+        elif target[index : index + 1] != [operation["value"]]:
+            raise ConflictError(f"test failed: {operation['path']}")
+    elif operation["op"] == "test":
         if target.get(parts[-1]) != operation["value"]:
             raise ConflictError(f"test failed: {operation['path']}")
     else:

@@ -10,7 +10,9 @@ from dataclasses import dataclass, field
 from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.manifests import config
+from automq_operator.manifests.blocker import is_blocker
 from automq_operator.observe.fields import seconds
+from automq_operator.observe.nodes import leases
 from fakes.kubernetes.api import FakeKubeApi, copied
 
 _ADOPTERS_FIRST = {names.ADOPTER: 0}
@@ -23,6 +25,14 @@ class Controllers:
     api: FakeKubeApi
     dead: set[str] = field(default_factory=set)
     frozen: set[str] = field(default_factory=set)
+    not_ready_after_s: float = 0.0
+    """How long a dead or frozen node still looks Ready. Kubernetes' default is 50 s."""
+    silent_since: dict[str, float] = field(default_factory=dict)
+    """The dead and frozen nodes that still look Ready."""
+    holding: set[str] = field(default_factory=set)
+    """Nodes whose machine keeps its disks open, so that only a forced detach completes."""
+    forced: list[tuple[str, str]] = field(default_factory=list)
+    """The PV and the node of each forced detach."""
     templates: dict[str, tuple[Object, Object]] = field(default_factory=dict)
     """StatefulSet uid to the current and the new pod template."""
     removed: dict[str, float] = field(default_factory=dict)
@@ -70,6 +80,7 @@ class Controllers:
     """Secrets that do not exist."""
     missing_classes: set[str] = field(default_factory=set)
     """StorageClasses that are not there; "" is the default one."""
+    driver: str = "ebs.csi.aws.com"
     has_driver: bool = True
     """Whether a provisioner creates the requested volumes."""
     cores_max: int | None = None
@@ -93,6 +104,19 @@ class Controllers:
                 "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": self.api.stamp()}]},
             }
         )
+
+    def _renew_leases(self) -> None:
+        """Renew each responsive node's Lease every 10 s, and mark nodes NotReady that have been silent for long."""
+        for name in [
+            each for each, since in self.silent_since.items() if self.api.now - since >= self.not_ready_after_s
+        ]:
+            self._mark_unready(name)
+        for name in (each["metadata"]["name"] for each in self.api.of("Node")):
+            lease = self.api.objects.get(key := ("Lease", leases.NAMESPACE, name))
+            if self._is_up(name) and (lease is None or self.api.now - seconds(lease["spec"]["renewTime"]) >= 10):
+                metadata = {"name": name, "namespace": leases.NAMESPACE}
+                spec = {"renewTime": self.api.stamp(), "leaseDurationSeconds": 40}
+                self.api.objects[key] = {"kind": "Lease", "metadata": metadata, "spec": spec}
 
     def node(self, name: str) -> Object:
         """Return the stored Node object, not a copy."""
@@ -120,6 +144,8 @@ class Controllers:
                     pod["status"]["containerStatuses"][0]["restartCount"] += 1
         self.dead.discard(name)
         self.frozen.discard(name)
+        self.holding.discard(name)
+        self.silent_since.pop(name, None)
         self.node(name)["status"]["conditions"] = [
             {"type": "Ready", "status": "True", "lastTransitionTime": self.api.stamp()}
         ]
@@ -127,6 +153,8 @@ class Controllers:
     def delete_node(self, name: str) -> None:
         """Delete only the Node object. The machine's processes keep running."""
         self.api.remove(self.node(name))
+        self.api.objects.pop(("Lease", leases.NAMESPACE, name), None)
+        self.silent_since.pop(name, None)
         self.removed[name] = self.api.now
 
     def _collect_garbage(self) -> None:
@@ -139,6 +167,12 @@ class Controllers:
                 self.api.remove(pod, is_forced=True)
 
     def _unready(self, name: str) -> None:
+        self.silent_since[name] = self.api.now
+        if not self.not_ready_after_s:
+            self._mark_unready(name)
+
+    def _mark_unready(self, name: str) -> None:
+        del self.silent_since[name]
         self.node(name)["status"]["conditions"] = [
             {"type": "Ready", "status": "Unknown", "lastTransitionTime": self.api.stamp()}
         ]
@@ -149,9 +183,12 @@ class Controllers:
 
     def step(self) -> None:
         """Run each controller once."""
+        self._renew_leases()
         for each in self.api.of("StatefulSet"):
             self._stateful_set(each)
         self._schedule()
+        if self.holding:
+            self._detach()
         self._attach()
         self._detach()
         self._collect_garbage()
@@ -347,19 +384,27 @@ class Controllers:
             node = self.node(name)
             labels = node["metadata"]["labels"]
             chosen = pod["spec"].get("nodeSelector", {})
-            is_free = self._is_up(name) and name not in self.full and not node["spec"].get("taints")
+            is_free = self._looks_up(name) and name not in self.full and not node["spec"].get("taints")
             is_free = is_free and not _is_too_large(pod) and not self._lacks_cpu(pod, name)
             is_free = is_free and pod["metadata"]["name"] not in self.unplaceable
             fits = is_free and chosen.items() <= labels.items() and zone in ("", labels[names.TOPOLOGY_ZONE])
-            if fits and _is_allowed(pod, name, labels):
+            if fits and _is_allowed(pod, name, labels) and not self._is_repelled(pod, name):
                 return name, ""
         return "", "0 nodes are available"
 
+    def _is_repelled(self, pod: Object, node: str) -> bool:
+        """Whether the required anti-affinity of an unfinished pod on the node selects this pod."""
+        there = (each for each in self.api.of("Pod") if each["spec"].get("nodeName") == node and not _is_over(each))
+        rules = (each["spec"].get("affinity", {}).get("podAntiAffinity", {}) for each in there)
+        terms = (term for each in rules for term in each.get("requiredDuringSchedulingIgnoredDuringExecution", ()))
+        chosen = (term["labelSelector"].get("matchLabels") for term in terms)
+        return any(each and each.items() <= pod["metadata"]["labels"].items() for each in chosen)
+
     def _has_claim(self, pod: Object) -> bool:
-        return any("persistentVolumeClaim" in each for each in pod["spec"]["volumes"])
+        return any("persistentVolumeClaim" in each for each in pod["spec"].get("volumes", ()))
 
     def _claim(self, pod: Object) -> Object | None:
-        for volume in pod["spec"]["volumes"]:
+        for volume in pod["spec"].get("volumes", ()):
             name = volume.get("persistentVolumeClaim", {}).get("claimName")
             if name:
                 return self.api.objects.get(("PersistentVolumeClaim", pod["metadata"]["namespace"], name))
@@ -388,7 +433,7 @@ class Controllers:
                 "spec": {
                     "persistentVolumeReclaimPolicy": "Delete",
                     "claimRef": {key: claim["metadata"][key] for key in ("namespace", "name", "uid")},
-                    "csi": {"driver": "ebs.csi.aws.com", "volumeHandle": f"vol-{name}"},
+                    "csi": {"driver": self.driver, "volumeHandle": f"vol-{name}"},
                     "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}},
                 },
             }
@@ -428,8 +473,7 @@ class Controllers:
         wanted = {}
         for pod in self.api.of("Pod"):
             claim = self._claim(pod)
-            is_over = pod["status"].get("phase") in ("Succeeded", "Failed")
-            if pod["spec"].get("nodeName") and claim is not None and not is_over:
+            if pod["spec"].get("nodeName") and claim is not None and not _is_over(pod):
                 wanted[claim["spec"]["volumeName"]] = pod["spec"]["nodeName"]
         attached = {each["spec"]["source"]["persistentVolumeName"]: each for each in self.api.of("VolumeAttachment")}
         for volume, each in attached.items():
@@ -440,23 +484,33 @@ class Controllers:
                 is_out = self.api.now - self.removed[node] > 360
             else:
                 is_out = any(t["key"] == names.OUT_OF_SERVICE for t in self.node(node)["spec"].get("taints", ()))
+                is_out = is_out or self._entry(volume) not in self.node(node)["status"].get("volumesInUse", ())
             if (self._is_up(node) and node not in self.removed) or is_out:
                 self.api.remove(each)
         for volume, node in wanted.items():
-            if volume not in attached and self._is_up(node):
+            if volume not in attached and self._looks_up(node):
                 spec = {"attacher": "ebs.csi.aws.com", "nodeName": node, "source": {"persistentVolumeName": volume}}
                 metadata = {"name": f"csi-{volume}-{node}"}
                 kind = {"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment"}
                 self.api.put({**kind, "metadata": metadata, "spec": spec, "status": {"attached": True}})
+        for node in self.api.of("Node"):
+            if self._is_up(name := node["metadata"]["name"]):
+                node["status"]["volumesInUse"] = [self._entry(each) for each in wanted if wanted[each] == name]
+
+    def _entry(self, volume: str) -> str:
+        """Return a PV's name in `Node.status.volumesInUse`."""
+        return f"kubernetes.io/csi/{self.driver}^vol-{volume}"
 
     def _detach(self) -> None:
         for each in self.api.of("VolumeAttachment"):
             metadata = each["metadata"]
             asked = metadata.get("deletionTimestamp")
-            if asked and self.api.now - seconds(asked) >= self.detach_s:
+            place = each["spec"]["source"]["persistentVolumeName"], each["spec"]["nodeName"]
+            is_held = place[1] in self.holding and place not in self.forced
+            if asked and self.api.now - seconds(asked) >= self.detach_s and not is_held:
                 metadata["finalizers"] = []
                 self.api.remove(each)
-            elif self.detach_s:
+            elif self.detach_s or is_held:
                 metadata["finalizers"] = ["external-attacher/ebs-csi-aws-com"]
 
     def _inject(self, pod: Object) -> None:
@@ -481,6 +535,9 @@ class Controllers:
                 self.api.remove(pod, is_forced=True)
             return
         if status.get("phase") in ("Succeeded", "Failed"):
+            return
+        if is_blocker(pod):
+            self.finish(pod, 0)
             return
         image, name = (pod["spec"]["containers"][0][key] for key in ("image", "name"))
         if pod["spec"].get("initContainers"):
@@ -593,8 +650,15 @@ class Controllers:
             for each in self.api.of("VolumeAttachment")
         )
 
+    def _looks_up(self, node: str) -> bool:
+        return self._is_up(node) or node in self.silent_since
+
     def _is_up(self, node: str) -> bool:
         return node not in self.dead and node not in self.frozen
+
+
+def _is_over(pod: Object) -> bool:
+    return pod["status"].get("phase") in ("Succeeded", "Failed")
 
 
 def _is_too_large(pod: Object) -> bool:

@@ -48,6 +48,9 @@ class RandomFaults:
             spec["wal"] = {"retain": {"whenScaled": "Retain"}}
         if self.chance.random() < 0.5:
             spec["failover"] = {"restartGraceSeconds": 10, "proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+        if self.seed % 3 == 0:
+            spec["failover"] = spec.get("failover", {}) | {"unattended": False}
+        self.world.controllers.not_ready_after_s = 50.0 * (self.seed % 2)
         if self.chance.random() < 0.3:
             spec["autoscaling"] = {"mode": "Watermark", "minReplicas": 2, "maxReplicas": 5}
             spec["brokers"]["replicas"] = self.chance.randint(2, 5)

@@ -5,6 +5,7 @@
 
 import asyncio
 import atexit
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
@@ -98,6 +99,11 @@ class KubeWorld:
     """Bytes per second of every broker that has partitions, in and out."""
     is_provider_up: bool = True
     may_terminate: bool = True
+    may_detach: bool = True
+    unheard: set[str] = field(default_factory=set)
+    """Uids of pods whose broker sends no heartbeats."""
+    hung: set[str] = field(default_factory=set)
+    """Uids of pods whose broker neither sends heartbeats nor responds, on a healthy node."""
     asked: list[str] = field(default_factory=list)
     meta: MetaWorld | None = None
     """The metadata about topics and users, or None for brokers that do not support these requests."""
@@ -169,6 +175,29 @@ class KubeWorld:
         if name not in self.controllers.dead:
             self.harmed.append(f"termination of {name}, which lives")
         self.terminated.append(name)
+
+    async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """Detach the volume from the machine as a cloud provider."""
+        await self.check_detach(machine, region, volume)
+        name = f"n{machine.rpartition('/i-')[2]}"
+        if name not in self.controllers.dead | self.controllers.frozen:
+            self.harmed.append(f"forced detach from {name}, which responds")
+        self.controllers.forced.append((volume.removeprefix("vol-"), name))
+
+    async def check_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """Check the permission for a forced detach as a cloud provider."""
+        if not self.is_provider_up or not self.may_detach:
+            raise ProviderError("UnauthorizedOperation")
+
+    @property
+    def may_take_volumes(self) -> bool:
+        """Whether the operator may take over a fenced broker's volume without proof of death."""
+        given = self.resource["spec"].get("failover", {}).get("unattended", self.status.get("defaultUnattended"))
+        return bool(given) and self.controllers.driver == "ebs.csi.aws.com"
+
+    def _is_heard(self, pod: Object) -> bool:
+        is_silent = pod["metadata"]["uid"] in self.unheard | self.hung
+        return not is_silent and pod["spec"]["nodeName"] not in self.controllers.frozen
 
     def change(self, **spec: Any) -> None:
         """Change the resource's spec, like `kubectl apply`. None removes a field."""
@@ -333,7 +362,7 @@ class KubeWorld:
                 self._live(node_id, pod)
         for node_id, broker in self.brokers.items():
             pod = running.get(node_id)
-            is_heard = self.lives(node_id) and pod["spec"]["nodeName"] not in self.controllers.frozen
+            is_heard = self.lives(node_id) and self._is_heard(pod)
             if broker.status in (admin.BrokerStatus.ACTIVE, admin.BrokerStatus.RECOVERING) and not is_heard:
                 self._end(node_id, broker, pod)
         for adopter in self.adopters():
@@ -344,7 +373,7 @@ class KubeWorld:
     def _live(self, node_id: int, pod: Object) -> None:
         broker = self.brokers.setdefault(node_id, Node(admin.BrokerStatus.STOPPED, 0))
         process = f"{pod['metadata']['uid']}/{pod['status']['containerStatuses'][0]['restartCount']}"
-        is_heard = pod["spec"]["nodeName"] not in self.controllers.frozen
+        is_heard = self._is_heard(pod)
         if broker.process != process or (broker.status is admin.BrokerStatus.STOPPED and is_heard):
             self.epoch += 1
             broker.status, broker.epoch, broker.rescue = admin.BrokerStatus.RECOVERING, self.epoch, None
@@ -397,6 +426,10 @@ class KubeWorld:
             pod = self.pod(node_id)
             if pod is None or not self.lives(node_id):
                 continue
+            status = self.brokers[node_id].status
+            is_revoked = status == "RESCUING" or (status == "STOPPED" and not self._is_heard(pod))
+            if is_revoked and kind is not kube.CLAIM and self.may_take_volumes:
+                continue
             claim = f"wal-{pod['metadata']['name']}"
             bound = self.api.objects.get(("PersistentVolumeClaim", "shop", claim), {"spec": {}})
             volume = bound["spec"].get("volumeName", "")
@@ -417,6 +450,7 @@ class Brokers:
             pod = self.world.pod(node_id)
             broker = self.world.brokers.get(node_id)
             is_cut_off = pod is None or pod["spec"].get("nodeName") in self.world.controllers.frozen
+            is_cut_off = is_cut_off or pod["metadata"]["uid"] in self.world.hung
             if broker is not None and self.world.lives(node_id) and not is_cut_off:
                 found.append(node_id)
         return found
@@ -440,7 +474,7 @@ class Brokers:
             cluster_id="stray" if is_elsewhere else self.world.clusters[-1],
             answered_by=node_id,
             controller=admin.Controller(node_id=active[0] if active else None, epoch=epoch),
-            brokers={},
+            brokers=Counter(each.status for each in brokers.values()),
             topics=1,
             partitions=100,
             partitions_open=100,
@@ -457,6 +491,8 @@ class Brokers:
         """Answer a read request with the broker's real code."""
         if not self._wait_for_first([node_id]):
             raise NoAnswerError("it does not answer")
+        if call is admin.CLUSTER:
+            return self._metadata_of(node_id, self.world.is_elsewhere(self.world.pod(node_id))).cluster
         if self.world.meta is None:
             raise RefusedError("there is nothing here")
         assert call is admin.TOPICS
@@ -541,7 +577,7 @@ class Brokers:
             return admin.RescueGranted(node_id=question.node_id, broker_epoch=broker.epoch)
         if broker.epoch != question.broker_epoch:
             raise RefusedError("the node is at another epoch")
-        is_sealable = self.world.resource["spec"].get("wal", {}).get("type") == "S3"
+        is_sealable = self.world.resource["spec"].get("wal", {}).get("type") == "S3" or self.world.may_take_volumes
         if self.world.lives(question.node_id) and not (is_sealable and broker.status is admin.BrokerStatus.FENCED):
             self.world.harmed.append(f"takeover of broker {question.node_id}, which lives")
         self.world.epoch += 1

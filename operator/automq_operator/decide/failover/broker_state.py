@@ -1,15 +1,13 @@
 """Gathers the observed facts about one broker that failover decisions need, and finds its recovery in progress."""
 
 from dataclasses import dataclass
-from typing import Final
 
-from automq_operator.decide.death_proof import is_alive, is_usable, proof_of_death
+from automq_operator.decide.death_proof import is_alive, is_serving, is_usable, proof_of_death
 from automq_operator.decide.elapsed import elapsed
+from automq_operator.decide.failover.silence import SESSION_S
+from automq_operator.decide.model import FailoverPolicy
 from automq_operator.persisted_state import Recovery, RecoveryKey, Stage
 from automq_operator.world import Adopter, AdopterState, Broker, Instance, InstanceState, Proof, Status, Volume, World
-
-_SESSION_S: Final = 9.0
-"""The default broker.session.timeout.ms. A broker has been silent for this long before anybody is fenced."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,7 +26,7 @@ class BrokerState:
     volume: Volume | None
     proof: Proof | None
     silent_since: float | None
-    """Since when the broker has been cut off, if it is now and its WAL is in a bucket."""
+    """Since when the broker has been cut off, if it is now and its WAL needs no proof of death."""
     recovery: Recovery | None
     """The recovery in progress for this failure."""
     key: RecoveryKey | None
@@ -71,6 +69,14 @@ class BrokerState:
         return self.proof is not None and self.instance is not None and self.holder == self.instance.uid
 
     @property
+    def silent_host(self) -> str:
+        """The broker's host if its volume is taken over without proof of death, or else ""."""
+        is_silent = self.silent_since is not None or self.proof is Proof.LEASE_STALE
+        if self.instance is None or not is_silent or self.world.is_wal_in_bucket(self.node_id):
+            return ""
+        return self.instance.host
+
+    @property
     def is_restarted_in_place(self) -> bool:
         """Whether the broker has exited and the platform restarts it by itself, on its own volume."""
         return self.proof is not None and self.instance is not None and self.instance.restarts_in_place
@@ -85,7 +91,7 @@ class BrokerState:
     def failed_at(self) -> float:
         """When this failure was first seen, or for a cut-off broker when its silence began."""
         if self.silent_since is not None:
-            return self.silent_since - _SESSION_S
+            return self.silent_since - SESSION_S
         since = self.instance.since if self.instance else 0.0
         return min(since, self.recovery.began_at) if self.recovery else since
 
@@ -171,14 +177,31 @@ def survivors(case: BrokerState, busy: frozenset[int]) -> list[int]:
         if instance is None or not is_alive(world, instance):
             continue
         host = world.host(instance.host)
-        if is_usable(host) and host is not None and host.zone == case.zone:
+        if is_usable(host) and host is not None and host.zone == case.zone and host.name != case.silent_host:
             found.append((broker.partitions_open, broker.node_id))
     return [node_id for _, node_id in sorted(found)]
 
 
-def needs_no_proof(case: BrokerState, now: float, silence_s: float) -> bool:
-    """Whether the broker's WAL is in a bucket, and the broker has been cut off for long enough to need no proof."""
-    return case.silent_since is not None and elapsed(case.silent_since, now) >= silence_s
+def can_adopt(case: BrokerState, policy: FailoverPolicy) -> bool:
+    """Whether an adopter may find a host: beside a survivor, or elsewhere in a zone that has ready hosts."""
+    if survivors(case, frozenset()):
+        return True
+    world = case.world
+    has_zone = policy.adopts_without_survivor and case.zone not in world.zones_without_hosts
+    return has_zone and is_any_other_serving(case) and not world.is_wal_in_bucket(case.node_id)
+
+
+def is_any_other_serving(case: BrokerState) -> bool:
+    """Whether another broker, in any zone, could serve this one's partitions."""
+    silent = {case.node_id, *(each.node_id for each in case.world.memory.silences)}
+    return any(is_serving(case.world, each.node_id) for each in case.world.brokers if each.node_id not in silent)
+
+
+def may_adopt(case: BrokerState, now: float, policy: FailoverPolicy) -> bool:
+    """Whether the broker of a granted takeover is dead, or has been cut off for long enough to need no proof."""
+    if case.silent_since is None:
+        return case.proof is not None
+    return not case.world.is_wal_in_bucket(case.node_id) or elapsed(case.silent_since, now) >= policy.silence_s
 
 
 def is_without_machine(case: BrokerState) -> bool:

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.broker_state import (
     BrokerState,
+    can_adopt,
     is_at_work,
-    needs_no_proof,
-    survivors,
+    may_adopt,
     without_adopter_s,
 )
 from automq_operator.decide.model import FailoverPolicy
@@ -66,7 +66,9 @@ def start_pass(cases: list[BrokerState], now: float, policy: FailoverPolicy, pau
         now=now,
         policy=policy,
         at_work={case.node_id: case.zone for case in at_work},
-        busy_survivors=frozenset(case.adopter.beside for case in at_work if case.adopter is not None),
+        busy_survivors=frozenset(
+            each for case in at_work if case.adopter and (each := case.adopter.beside) is not None
+        ),
         braked=_brake(cases, now, policy),
         paused=paused,
     )
@@ -81,8 +83,7 @@ def _drains(case: BrokerState, now: float, policy: FailoverPolicy) -> bool:
     if without_adopter_s(case, now) >= policy.adopter_pending_max_s:
         return False
     attempts = case.recovery.attempts if case.recovery else 0
-    may_adopt = case.proof is not None or needs_no_proof(case, now, policy.silence_s)
-    return may_adopt and attempts < policy.attempts_max and bool(survivors(case, frozenset()))
+    return may_adopt(case, now, policy) and attempts < policy.attempts_max and can_adopt(case, policy)
 
 
 def _brake(cases: list[BrokerState], now: float, policy: FailoverPolicy) -> str | None:

@@ -7,9 +7,9 @@ each step may be repeated and a new operator can continue in the middle:
             -> replacement -> done
 
 A broker without open partitions skips from proven to replacement, because nothing depends on its WAL. If no takeover is
-possible (its zone has no survivor, or the brake is on), the broker is started on its own volume, which also recovers
-the WAL. Without proof of death, no step is planned that could harm a live broker, with one exception: a cut-off broker
-whose WAL is in a bucket goes from suspect to granted after a timeout.
+possible (no host can run an adopter, or the brake is on), the broker is started on its own volume, which also recovers
+the WAL. A cut-off broker whose WAL needs no proof of death goes from suspect to granted after a timeout. For any other
+broker, no step that could harm it is planned without proof.
 """
 
 from collections.abc import Callable
@@ -18,11 +18,11 @@ from typing import Final
 
 from automq_operator.decide.death_proof import is_alive, is_serving
 from automq_operator.decide.failover.broker_state import BrokerState, broker_state_of
+from automq_operator.decide.failover.detach import force_detach
 from automq_operator.decide.failover.init_containers import restart_uninitialized
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, start_pass
 from automq_operator.decide.failover.progress import progress_of, remembered
 from automq_operator.decide.failover.silence import cut_off_brokers, is_controller_cut_off, silences
-from automq_operator.decide.failover.silent_takeover import grant_after_silence
 from automq_operator.decide.failover.stalled_brokers import restart_stalled
 from automq_operator.decide.failover.start_broker import (
     is_down,
@@ -31,7 +31,7 @@ from automq_operator.decide.failover.start_broker import (
     start_without_metadata,
     wait_for_proof,
 )
-from automq_operator.decide.failover.takeover import confirm, create_adopter, grant, watch_adopter
+from automq_operator.decide.failover.takeover import confirm, create_adopter, grant, grant_after_silence, watch_adopter
 from automq_operator.decide.model import Deferral, FailoverPolicy, Plan
 from automq_operator.decide.rollout.reasons import is_wal_at_risk
 from automq_operator.gates import Gate
@@ -209,6 +209,7 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
 def _judge(case: BrokerState, this_pass: FailoverPass) -> tuple[Stage | None, Outcome]:
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_pass)
+    outcome = force_detach(case, outcome, this_pass.now) or outcome
     if stage is Stage.PROVEN and outcome.gate is Gate.RESTART_GRACE:
         stage = Stage.RESTART_GRACE
     if outcome.step is None:

@@ -1,17 +1,26 @@
-"""Finds the brokers that are cut off, and times the silence of those whose WAL is in a bucket.
+"""Finds the brokers that are cut off, and times the silence of those whose WAL needs no proof of death.
 
-Such a WAL needs no proof of death. Its adopter replaces the claim and seals the log, after which the old process can
-acknowledge nothing, even if it still runs and reaches the bucket. A wrong guess costs a restart and no record. So
-nothing in this module affects safety: it only decides when a takeover is worth that restart.
+The adopter of a WAL in a bucket replaces the claim and seals the log. The adopter of an exclusive volume reads it only
+after the detach from the old host. Either way, the old process can then acknowledge nothing, even if it still runs. A
+wrong guess costs a restart and no record. So nothing in this module affects safety: it only decides when a takeover is
+worth that restart.
 """
 
 from typing import Final
 
 from automq_operator.decide.death_proof import is_alive, proof_of_death
 from automq_operator.decide.elapsed import elapsed
-from automq_operator.persisted_state import Silence
+from automq_operator.persisted_state import Silence, Stage
 from automq_operator.world import Broker, InstanceState, Status, World
 
+SESSION_S: Final = 9.0
+"""The default broker.session.timeout.ms. A broker has been silent for this long before anybody is fenced."""
+_VOLUME_SILENCE_S: Final = 3.0
+"""How long a broker with an exclusive volume may be fenced before its takeover."""
+_DOUBTFUL_SILENCE_S: Final = 30.0
+"""The same if the broker may be healthy. Each recent takeover after the first doubles it."""
+_DOUBLINGS_MAX: Final = 3
+_RECENT_S: Final = 600.0
 _UNCONFIRMED_MAX_S: Final = 180.0
 """How long a timer keeps running for a broker that is ACTIVE but has not responded to the operator.
 
@@ -79,22 +88,52 @@ def _is_silent(world: World, node_id: int) -> bool:
 
 
 def silences(world: World, cut_off: frozenset[int], now: float) -> tuple[Silence, ...]:
-    """Return the timers after this observation: one for each cut-off broker whose WAL is in a bucket."""
+    """Return the timers after this observation: one for each cut-off broker whose WAL needs no proof."""
     if not world.is_metadata_known:
         return world.memory.silences
     before = {each.node_id: each for each in world.memory.silences}
     found = []
     for broker in world.brokers:
-        if not world.is_wal_in_bucket(broker.node_id):
-            continue
         timer = before.get(broker.node_id)
+        since = timer.since if timer is not None else world.metadata_at or now
+        if not world.needs_no_proof(broker.node_id) or _is_starting_on_volume(world, broker.node_id, since):
+            continue
         if timer is not None and timer.broker_epoch != broker.broker_epoch and broker.status is not Status.RESCUING:
             timer = None  # the broker has restarted since
         if broker.node_id in cut_off:
-            found.append(timer or Silence(node_id=broker.node_id, broker_epoch=broker.broker_epoch, since=now))
+            found.append(
+                timer
+                or Silence(node_id=broker.node_id, broker_epoch=broker.broker_epoch, since=world.metadata_at or now)
+            )
         elif timer is not None and _is_unconfirmed(world, broker) and elapsed(timer.since, now) < _UNCONFIRMED_MAX_S:
             found.append(timer)
     return tuple(found)
+
+
+def _is_starting_on_volume(world: World, node_id: int, fenced_at: float) -> bool:
+    """Whether the broker's process is newer than the one that fell silent. It recovers its own volume once it is up."""
+    instance = world.instance(node_id)
+    if instance is None or world.is_wal_in_bucket(node_id) or not is_alive(world, instance):
+        return False
+    return instance.starting_since is not None or 0.0 <= fenced_at - instance.since < SESSION_S
+
+
+def volume_silence_s(world: World, node_id: int, now: float) -> float:
+    """Return how long a broker with an exclusive volume may be cut off before its takeover.
+
+    The wait is longer if the broker responds to the operator, if the controller may be the one that is cut off, or if
+    the broker was recently taken over after silence, so that an overloaded broker is not restarted again and again.
+    """
+    repeats = 0
+    for each in world.memory.recoveries:
+        stages = dict(each.entered)
+        was_unproven = Stage.GRANTED in stages and Stage.PROVEN not in stages
+        if each.key.node_id == node_id and was_unproven and elapsed(each.entered[-1][1], now) < _RECENT_S:
+            repeats += 1
+    if repeats:
+        return _DOUBTFUL_SILENCE_S * (1 << min(repeats - 1, _DOUBLINGS_MAX))
+    is_doubtful = node_id in (world.responding or ()) or is_controller_cut_off(world)
+    return _DOUBTFUL_SILENCE_S if is_doubtful else _VOLUME_SILENCE_S
 
 
 def _is_unconfirmed(world: World, broker: Broker) -> bool:

@@ -72,7 +72,7 @@ def start(case: BrokerState, this_pass: FailoverPass, reason: str) -> Outcome:
     if _is_volume_in_the_way(case):
         return _release(case)
     if instance is not None and case.proof is None:
-        return wait_for_proof(case, this_pass)
+        return stop_silent(case) or wait_for_proof(case, this_pass)
     if any(each.state in (AdopterState.PENDING, AdopterState.RUNNING) for each in case.adopters):
         return Outcome(gate=Gate.VOLUME, reason=_why_after_adopter(case))
     pause = _pause(instance, this_pass) if instance is not None else None
@@ -111,6 +111,20 @@ def _release(case: BrokerState, seen: str = "the volume is still held by the dea
     why = case.with_volume_error(f"{seen}: {case.proof}")
     step = ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=why)
     return Outcome(step, reason=why)
+
+
+def stop_silent(case: BrokerState) -> Outcome | None:
+    """Stop a silent broker that still holds its exclusive volume after the grant. Return None for any other broker.
+
+    Its host still renews its Lease, and so can kill the process and unmount the volume.
+    """
+    if not case.silent_host or not case.is_being_taken_over or case.instance is None:
+        return None
+    if case.proof is not None or case.holder != case.instance.uid:
+        return None
+    reason = case.with_volume_error(f"the silent broker still holds the volume on node {case.silent_host}")
+    step = ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=None, reason=reason)
+    return Outcome(step, reason=reason)
 
 
 def _pause(instance: Instance, this_pass: FailoverPass) -> Outcome | None:

@@ -2,7 +2,7 @@
 
 A takeover has four steps: grant it, create an adopter, release the volume, confirm.
 
-Each step is repeatable.
+Each step is repeatable. Only the grant differs between a broker that is proven dead and one that is silent.
 """
 
 from typing import Final
@@ -12,18 +12,22 @@ from automq_operator.decide.elapsed import elapsed
 from automq_operator.decide.failover.adopter_fallback import leave_to_broker, yield_to_broker
 from automq_operator.decide.failover.broker_state import (
     BrokerState,
+    can_adopt,
+    is_any_other_serving,
     is_without_machine,
-    needs_no_proof,
+    may_adopt,
     survivors,
     without_adopter_s,
 )
 from automq_operator.decide.failover.init_containers import judge_init
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, zone_name
+from automq_operator.decide.failover.silence import volume_silence_s
 from automq_operator.decide.failover.start_broker import (
     RESTARTABLE,
     start,
     start_under_brake,
     start_without_survivor,
+    stop_silent,
     wait_for_proof,
 )
 from automq_operator.decide.failover.zone_outage import zones_to_avoid
@@ -43,7 +47,6 @@ _TURN_S: Final = 30.0
 
 def grant(case: BrokerState, this_pass: FailoverPass) -> Outcome:
     """Grant the takeover of a dead broker that has open partitions, or say what it waits for."""
-    assert case.key is not None
     assert case.proof is not None
     assert case.instance is not None
     grace_left_s = _grace_left_s(case, case.instance, this_pass)
@@ -54,15 +57,49 @@ def grant(case: BrokerState, this_pass: FailoverPass) -> Outcome:
         )
     if this_pass.braked is not None:
         return start_under_brake(case, this_pass, this_pass.braked)
-    if not survivors(case, frozenset()):
+    if not can_adopt(case, this_pass.policy):
         return start_without_survivor(case, this_pass)
-    limit = this_pass.limit(case)
-    if limit is not None:
-        return Outcome(gate=Gate.LIMIT, reason=f"waits, because {limit}")
-    if not survivors(case, this_pass.busy_survivors):
-        return _survivors_busy(case)
-    this_pass.at_work[case.node_id] = case.zone
     reason = f"{case.proof}: {case.instance.detail or 'no more is known'}"
+    return _over_limit(case, this_pass) or _survivors_busy(case, this_pass) or _grant(case, this_pass, reason)
+
+
+def grant_after_silence(case: BrokerState, this_pass: FailoverPass) -> Outcome:
+    """Grant the takeover once the broker has been cut off for long enough, or say what it waits for.
+
+    ORDER: a cut-off controller comes first, whatever the limits. The broker that receives its grant replaces it as
+    controller, and no other grant or adopter can succeed until then.
+    """
+    assert case.silent_since is not None
+    world = case.world
+    silence_s, wal = this_pass.policy.silence_s, "in the bucket"
+    if not world.is_wal_in_bucket(case.node_id):
+        silence_s, wal = volume_silence_s(world, case.node_id, this_pass.now), "on an exclusive volume"
+    if elapsed(case.silent_since, this_pass.now) < silence_s:
+        reason = f"it is unreachable; its WAL is {wal}, and is taken over after {silence_s:.0f} s of silence"
+        return Outcome(gate=Gate.SILENCE, reason=reason)
+    if this_pass.braked is not None:
+        return Outcome(gate=Gate.BRAKE, reason=this_pass.braked)
+    reason = f"it has been unreachable for {silence_s:.0f} s, and a WAL {wal} needs no proof of death"
+    if this_pass.is_controller_cut_off:
+        if case.node_id == world.controller:
+            return _grant(case, this_pass, reason)
+        if world.controller not in this_pass.at_work:
+            return Outcome(
+                gate=Gate.SILENCE, reason=f"waits until the controller, broker {world.controller}, is replaced"
+            )
+    elif not is_any_other_serving(case):
+        return Outcome(gate=Gate.SILENCE, reason="it is unreachable, and no other broker serves")
+    return _over_limit(case, this_pass) or _grant(case, this_pass, reason)
+
+
+def _over_limit(case: BrokerState, this_pass: FailoverPass) -> Outcome | None:
+    limit = this_pass.limit(case)
+    return None if limit is None else Outcome(gate=Gate.LIMIT, reason=f"waits, because {limit}")
+
+
+def _grant(case: BrokerState, this_pass: FailoverPass, reason: str) -> Outcome:
+    assert case.key is not None
+    this_pass.at_work[case.node_id] = case.zone
     return Outcome(GrantRescue(key=case.key, proof=case.proof, reason=reason), reason=reason)
 
 
@@ -75,31 +112,37 @@ def _grace_left_s(case: BrokerState, instance: Instance, this_pass: FailoverPass
 
 
 def create_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome:
-    """Create an adopter beside the least loaded survivor. After too many failures the broker recovers its WAL itself."""
+    """Create an adopter, beside the least loaded survivor if the zone has one.
+
+    After too many failures the broker recovers its WAL itself.
+    """
     assert case.broker is not None
     assert case.key is not None
-    is_unproven = case.instance is not None and case.proof is None
-    if is_unproven and not needs_no_proof(case, this_pass.now, this_pass.policy.silence_s):
+    if case.instance is not None and not may_adopt(case, this_pass.now, this_pass.policy):
         return wait_for_proof(case, this_pass)
     attempts = case.recovery.attempts if case.recovery else 0
     if attempts >= this_pass.policy.attempts_max:
         return start(case, this_pass, f"{attempts} adopters failed; it recovers its WAL itself")
     if (instead := leave_to_broker(case, this_pass) or _instead_of_adopter(case, this_pass)) is not None:
         return instead
-    beside = survivors(case, this_pass.busy_survivors)
-    if not beside:
-        if survivors(case, frozenset()):
-            return _survivors_busy(case)
+    if not can_adopt(case, this_pass.policy):
         return start_without_survivor(case, this_pass)
-    reason = f"broker {beside[0]} is the least loaded healthy broker in {zone_name(case)}"
-    this_pass.busy_survivors |= {beside[0]}
+    if (busy := _survivors_busy(case, this_pass)) is not None:
+        return busy
+    beside = next(iter(survivors(case, this_pass.busy_survivors)), None)
+    reason = f"it may run on any node in {zone_name(case)}, which has no healthy broker"
+    if beside is not None:
+        reason = f"it runs beside broker {beside}, the least loaded healthy broker in {zone_name(case)}"
+        this_pass.busy_survivors |= {beside}
     this_pass.at_work[case.node_id] = case.zone
     step = CreateAdopter(
         key=case.key,
         granted_epoch=case.broker.broker_epoch,
-        beside=beside[0],
+        beside=beside,
         attempt=attempts + 1,
         reason=reason,
+        # Karpenter launches no node for a pod that names a node. By the second attempt, a blocker keeps pods away.
+        avoided_host="" if attempts else case.silent_host,
         avoided_zones=zones_to_avoid(case.world),
     )
     return Outcome(step, reason=reason)
@@ -107,12 +150,14 @@ def create_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome:
 
 def _instead_of_adopter(case: BrokerState, this_pass: FailoverPass) -> Outcome | None:
     """Alternate with starting the broker: a quota or policy may reject every adopter, or no host may fit the broker."""
-    if without_adopter_s(case, this_pass.now) % (2 * _TURN_S) < _TURN_S or not survivors(case, frozenset()):
+    if without_adopter_s(case, this_pass.now) % (2 * _TURN_S) < _TURN_S or not can_adopt(case, this_pass.policy):
         return None
     return start(case, this_pass, f"no adopter could be created for {_TURN_S:.0f} s; it recovers its WAL itself")
 
 
-def _survivors_busy(case: BrokerState) -> Outcome:
+def _survivors_busy(case: BrokerState, this_pass: FailoverPass) -> Outcome | None:
+    if survivors(case, this_pass.busy_survivors) or not survivors(case, frozenset()):
+        return None
     return Outcome(gate=Gate.SURVIVORS_BUSY, reason=f"every survivor in {zone_name(case)} is already recovering a WAL")
 
 
@@ -201,6 +246,11 @@ def _hand_volume_over(case: BrokerState, adopter: Adopter, this_pass: FailoverPa
             ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=reason),
             reason=reason,
         )
+    return stop_silent(case) or _await_start(case, adopter, this_pass)
+
+
+def _await_start(case: BrokerState, adopter: Adopter, this_pass: FailoverPass) -> Outcome:
+    """Say what a pending adopter waits for, or delete it if another one has a better chance."""
     if adopter.initializing_since is not None and not _is_revision_to_blame(case, adopter, this_pass):
         judged = judge_init(case, adopter, this_pass.now)
         reason = f"the adopter has not started: {judged.reason}"

@@ -44,8 +44,8 @@ def _is_lost(world: World, zone: str, brokers: Sequence[Broker], cut_off: frozen
 
 
 def zones_to_avoid(world: World) -> tuple[str, ...]:
-    """Return the zones where no adopter should run: a broker there is being timed as silent, and no other serves."""
-    silent = {each.node_id for each in world.memory.silences}
+    """Return the zones where no adopter of a WAL in a bucket should run: a broker there is silent, and no other serves."""
+    silent = {each.node_id for each in world.memory.silences if world.is_wal_in_bucket(each.node_id)}
     serving = {each.node_id for each in world.brokers if each.status is Status.ACTIVE} - silent
     suspect = {slot.zone for slot in world.slots if slot.node_id in silent}
     return tuple(sorted(suspect - {slot.zone for slot in world.slots if slot.node_id in serving} - {""}))
@@ -71,14 +71,18 @@ def _outage(world: World, zone: str, brokers: Sequence[Broker]) -> ZoneOutage:
         reason, effect = "PartitionsServed", "other zones serve all partitions"
         choices = _return_after_loss(zone) if has_disks else "They start again when the zone returns"
     else:
-        reason = "DecisionNeeded" if has_disks else "TakeoverPending"
+        is_automatic = zone not in world.zones_without_hosts and all(
+            world.needs_no_proof(each.node_id) for each in brokers
+        )
+        reason = "DecisionNeeded" if has_disks and not is_automatic else "TakeoverPending"
         effect = f"{offline} of {max(world.partitions, offline)} partitions are offline{_coordinators(world, brokers)}"
-        choices = _choices_with_disks(world, zone) if has_disks else _TAKEOVER
+        choices = (_MOVE if is_automatic else _choices_with_disks(world, zone)) if has_disks else _TAKEOVER
     advice = f"{affected}, and {effect}. {choices}"
     return ZoneOutage(zone=zone, reason=reason, offline_partitions=offline, advice=advice)
 
 
 _TAKEOVER: Final = "The WALs are in the bucket, so the operator takes them over and no record is lost"
+_MOVE: Final = "The zone still has Ready nodes, so the operator tries to move the volumes there, and no record is lost"
 
 
 def _coordinators(world: World, brokers: Sequence[Broker]) -> str:

@@ -9,6 +9,7 @@ from typing import Protocol, TypeVar
 
 from automq_operator import kube, names
 from automq_operator.kube import ForbiddenError, Kind, KubeApi, KubeError, NotFoundError, Object, UnavailableError
+from automq_operator.manifests.blocker import is_blocker
 from automq_operator.observe.api.autoscalers import target_of
 from automq_operator.observe.api.bucket_location import Location, buckets_of, used_locations, wanted_locations
 from automq_operator.observe.api.events import WarningEvents, explained, may_explain, newest
@@ -16,6 +17,7 @@ from automq_operator.observe.api.internal_secret import unusable_keys
 from automq_operator.observe.api.ownership import is_foreign, mark
 from automq_operator.observe.fields import is_rolled_out
 from automq_operator.observe.nodes.client_zones import WantedZoneMap
+from automq_operator.observe.nodes.leases import StaleLease
 from automq_operator.world import Proof
 
 K = TypeVar("K")
@@ -36,6 +38,8 @@ class Snapshot:
     stateful_sets: list[Object] = field(default_factory=list)
     pods: list[Object] = field(default_factory=list)
     """The pods, with explanations from Events added to their status (observe.api.events)."""
+    blockers: list[Object] = field(default_factory=list)
+    """The pods that keep others off a dead node (manifests.blocker). They are not in `pods`."""
     complaints: WarningEvents = field(default_factory=dict)
     """The namespace's Warning Events. They are read only while a pod of the cluster is pending or missing."""
     left: list[Object] = field(default_factory=list)
@@ -91,6 +95,8 @@ class Snapshot:
     """The cloud provider's proofs that machines are dead, by node name."""
     unproven: Mapping[str, str] = field(default_factory=dict)
     """By node name, why the cloud provider gave no proof for the other machines."""
+    stale_leases: Mapping[str, StaleLease] = field(default_factory=dict)
+    """By node name, the stale Leases of the nodes that a failover concerns. These nodes are not Ready in `nodes`."""
 
     def annotation(self, name: str) -> str:
         """Return an annotation of the AutoMQCluster, or "" if it is not set."""
@@ -295,12 +301,14 @@ async def take_snapshot(
     stateful_sets, pods, claims = await of(kube.STATEFUL_SET), await of(kube.POD), await of(kube.CLAIM)
     # ORDER: before any call to the API server. A pod that is replaced during such a call would be in neither list.
     departed = await shared.views.departed(kube.POD, namespace, name)
+    blockers, pods = list(filter(is_blocker, pods)), [each for each in pods if not is_blocker(each)]
     complaints = await shared.complaints(namespace) if may_explain(stateful_sets, pods) else {}
     snapshot = Snapshot(
         resource=resource,
         rivals=await _rivals(shared, resource),
         stateful_sets=stateful_sets,
         pods=[explained(each, claims, complaints) for each in pods],
+        blockers=blockers,
         complaints=complaints,
         departed=departed,
         claims=claims,

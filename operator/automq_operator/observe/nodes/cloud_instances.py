@@ -34,7 +34,7 @@ class ProviderError(Exception):
 
 
 class Provider(Protocol):
-    """The interface to a cloud provider for checking and terminating the VM of an unresponsive node during failover.
+    """The interface to a cloud provider for checking and terminating an unresponsive node's VM, and detaching its volume.
 
     Its methods raise ProviderError.
     """
@@ -44,6 +44,12 @@ class Provider(Protocol):
 
     async def terminate(self, machine: str, region: str | None) -> None:
         """Terminate the instance. An instance that is already terminated is no error."""
+
+    async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """Detach the volume from this instance, even if it is in use. A volume that is not attached there is no error."""
+
+    async def check_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """Check that `force_detach` is permitted, without changing anything."""
 
 
 @dataclass(slots=True)

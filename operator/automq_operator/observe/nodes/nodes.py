@@ -9,6 +9,7 @@ from typing import Final
 from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe.fields import condition, is_ready, node_name
+from automq_operator.observe.nodes.leases import only_looks_ready
 from automq_operator.world import Host, Proof
 
 NO_PROOFS: Final[Mapping[str, Proof]] = {}
@@ -76,11 +77,12 @@ def matters(obj: Object) -> tuple[object, ...]:
 
 
 def proof_of(node: Object | None, name: str = "", proofs: Mapping[str, Proof] = NO_PROOFS) -> Proof | None:
-    """Return the proof that a node is dead: an out-of-service taint, or the provider's report. Silence is no proof.
+    """Return the proof that a node is dead: an out-of-service taint, or its entry in `proofs`.
 
-    SAFETY: the operator's own taint is no proof, or its first mistake would confirm itself.
+    SAFETY: the operator's own taint is no proof, or its first mistake would confirm itself. Nor is the taint of a node
+    that Kubernetes still reports as Ready.
     """
-    taints = node.get("spec", {}).get("taints") or () if node is not None else ()
+    taints = node.get("spec", {}).get("taints") or () if node is not None and not only_looks_ready(node) else ()
     if any(each["key"] == names.OUT_OF_SERVICE and not is_own_taint(each) for each in taints):
         return Proof.OUT_OF_SERVICE
     return proofs.get(name)

@@ -3,7 +3,7 @@
 Each pod becomes a `world.Adopter`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from automq_operator import names
 from automq_operator.kube import Object
@@ -20,8 +20,10 @@ from automq_operator.observe.pods.containers import (
 from automq_operator.world import Adopter, AdopterState, Proof
 
 
-def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str, Proof] = NO_PROOFS) -> Adopter | None:
-    """Return the adopter that this pod runs, or None for any other pod."""
+def adopter(
+    pod: Object, nodes: Mapping[str, Object] | None, proofs: Callable[[int], Mapping[str, Proof]] = lambda _: NO_PROOFS
+) -> Adopter | None:
+    """Return the adopter that this pod runs, or None for any other pod. `proofs` takes its broker's node id."""
     try:
         key, about = read_about(pod)
     except (KeyError, ValueError):
@@ -45,7 +47,7 @@ def adopter(pod: Object, nodes: Mapping[str, Object] | None, proofs: Mapping[str
         cannot_start=cannot_start(pod) if is_reported else "",
         initializing_since=initializing_since(pod) if is_reported else None,
         revision=pod["metadata"].get("annotations", {}).get(names.REVISION, ""),
-        proof=proof_of(node, host, proofs),
+        proof=proof_of(node, host, proofs(key.node_id)),
         detail=detail,
     )
 

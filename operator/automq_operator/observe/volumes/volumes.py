@@ -7,8 +7,10 @@ from collections.abc import Mapping, Sequence
 
 from automq_operator import names
 from automq_operator.kube import Object
+from automq_operator.observe.fields import node_name, seconds
 from automq_operator.observe.pods.containers import ended_in_order
 from automq_operator.observe.volumes.attachments import attachment_errors, by_volume
+from automq_operator.observe.volumes.exclusive import EBS_DRIVERS, driver_of, handle_of, is_exclusive
 from automq_operator.quantity import size_bytes
 from automq_operator.world import Volume
 
@@ -28,15 +30,15 @@ def volumes_of(
     `ghosts` has the uids of attachments to dead nodes, by PV. `departed` are deleted pods, in the order of their
     deletion. `size` is the desired size in bytes.
     """
-    left_clean = {claim: ended_in_order(pod) for pod in departed for claim in _claims(pod)}
-    hosts = {volume: each["spec"]["nodeName"] for volume, each in by_volume(attachments).items()}
+    left_clean = {claim: ended_in_order(pod) for pod in departed for claim in claims_of(pod)}
+    attached = by_volume(attachments)
     errors = attachment_errors(attachments)
     by_name = {each["metadata"]["name"]: each for each in persistent or ()}
     holders = {
         claim: pod["metadata"]["uid"]
         for pod in pods
         if pod["spec"].get("nodeName") and pod.get("status", {}).get("phase") not in ("Succeeded", "Failed")
-        for claim in _claims(pod)
+        for claim in claims_of(pod)
     }
     found = []
     for claim in claims:
@@ -46,12 +48,13 @@ def volumes_of(
             continue
         bound = claim.get("spec", {}).get("volumeName", "")
         is_deleted = "deletionTimestamp" in claim["metadata"]
-        is_disk_deleted = "deletionTimestamp" in by_name.get(bound, {}).get("metadata", {})
+        disk, attachment = by_name.get(bound, {}), attached.get(bound, {"metadata": {}, "spec": {}})
+        is_disk_deleted = "deletionTimestamp" in disk.get("metadata", {})
         found.append(
             Volume(
                 name=name,
                 node_id=int(node_id),
-                zone=_zone(by_name.get(bound)),
+                zone=_zone(disk),
                 # The pod that uses the PVC waits for as long as the volume is attached to a dead node.
                 holder=ghosts.get(bound) or holders.get(name),
                 uid=claim["metadata"]["uid"],
@@ -61,8 +64,13 @@ def volumes_of(
                 deleted_disk=bound if is_disk_deleted and not is_deleted else "",
                 has_disk=bool(bound),
                 disk=bound,
-                host=hosts.get(bound, ""),
+                host=node_name(attachment),
                 error=errors.get(bound, ""),
+                driver=driver_of(disk),
+                handle=handle_of(disk),
+                is_exclusive=is_exclusive(disk),
+                can_force_detach=driver_of(disk) in EBS_DRIVERS,
+                detaching_since=seconds(attachment["metadata"].get("deletionTimestamp")) or None,
             )
         )
     return tuple(sorted(found, key=lambda each: each.node_id))
@@ -74,9 +82,9 @@ def is_growing(claim: Object, size: int) -> bool:
     return has is not None and size_bytes(has) < size
 
 
-def _zone(volume: Object | None) -> str:
+def _zone(volume: Object) -> str:
     """Return the zone to which a PV is restricted; "" if there is none or it is unknown."""
-    affinity = (volume or {}).get("spec", {}).get("nodeAffinity", {}).get("required", {})
+    affinity = volume.get("spec", {}).get("nodeAffinity", {}).get("required", {})
     for term in affinity.get("nodeSelectorTerms") or ():
         for each in term.get("matchExpressions") or ():
             if str(each["key"]).endswith("/zone") and len(each.get("values") or ()) == 1:
@@ -84,6 +92,7 @@ def _zone(volume: Object | None) -> str:
     return ""
 
 
-def _claims(pod: Object) -> list[str]:
+def claims_of(pod: Object) -> list[str]:
+    """Return the names of the PVCs that a pod uses."""
     found = (each.get("persistentVolumeClaim") for each in pod.get("spec", {}).get("volumes") or ())
     return [str(each["claimName"]) for each in found if each]

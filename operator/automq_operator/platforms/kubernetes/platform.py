@@ -15,7 +15,7 @@ from automq_operator.act import scaling
 from automq_operator.act.context import Brokers, StepContext
 from automq_operator.act.objects import free_pods
 from automq_operator.act.steps import carry_out
-from automq_operator.broker_api import Metadata
+from automq_operator.broker_api import Metadata, NoAnswerError, RefusedError
 from automq_operator.decide.model import Plan, Policy
 from automq_operator.decide.scaling.cordons import without_lifted
 from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundError, Object, UnavailableError
@@ -35,11 +35,13 @@ from automq_operator.observe.listeners.retained_sans import with_names_in_use
 from automq_operator.observe.listeners.routes import with_route_hosts_in_use
 from automq_operator.observe.nodes.client_zones import ZoneMapBuilder
 from automq_operator.observe.nodes.cloud_instances import InstanceDeathProofs, Provider
+from automq_operator.observe.nodes.leases import LeaseMonitor, with_stale_unready
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.observe.pods.evictable import with_evictable
 from automq_operator.observe.pods.pending_timer import PendingTimer
 from automq_operator.observe.relevance import UsedObjects
 from automq_operator.observe.secrets import rotation
+from automq_operator.observe.unattended import hosts_to_check
 from automq_operator.observe.world import lacking, replacements, suspects, world_of
 from automq_operator.observe.zone_traffic import capabilities
 from automq_operator.persisted_state import Memory, Utilisation
@@ -131,6 +133,7 @@ class KubernetesPlatform:
         self._now = now
         self._provider = provider
         self._verdicts = InstanceDeathProofs(provider, self.title) if provider is not None else None
+        self._leases = LeaseMonitor(api)
         self._rates = RateTracker()
         self._samples: tuple[tuple[float, Utilisation], ...] = ()
         self._waiting = PendingTimer()
@@ -189,9 +192,11 @@ class KubernetesPlatform:
         )
         installation = replace(self._installation, has_pod_monitors=await self._shared.has_kind(kube.POD_MONITOR))
         cluster = desired_state.cluster_of(snapshot, installation, memory)
-        brokers, answering = brokers_of(snapshot.pods, snapshot.secret, self._connect, snapshot.nodes)
+        nodes, metadata_at = with_stale_unready(snapshot.nodes, self._leases.stale), self._now()
+        brokers, answering = brokers_of(snapshot.pods, snapshot.secret, self._connect, nodes)
         answers = await self._ask(snapshot, brokers, answering, memory)
         self._metadata = chosen(snapshot, cluster, answers)
+        snapshot = await self._with_leases(snapshot, cluster)
         snapshot = replace(
             snapshot, astray={each: answers[each].cluster.cluster_id for each in astray(snapshot, cluster, answers)}
         )
@@ -218,6 +223,7 @@ class KubernetesPlatform:
             loads=await self._loads(snapshot, cluster, brokers, answering),
             waited=self._waiting.ages(snapshot.pods, self._now(), self._shared.clock(), lacking(snapshot, cluster)),
             responding=frozenset(answers),
+            metadata_at=metadata_at,
         )
         self._context = StepContext(
             api=self._api,
@@ -231,6 +237,20 @@ class KubernetesPlatform:
             provider=self._provider,
             now=self._now(),
         )
+
+    async def have_brokers_changed(self) -> bool:
+        """Whether the controller is silent or has been replaced, or a broker's status has changed, since `refresh`.
+
+        No watch reports these changes. The check costs one small request.
+        """
+        before = self._metadata.cluster if self._metadata else None
+        if before is None:
+            return False
+        try:
+            now = await self._known().brokers.read(before.answered_by, admin.CLUSTER, admin.Cluster)
+        except (NoAnswerError, RefusedError):
+            return True
+        return (now.controller, now.brokers) != (before.controller, before.brokers)
 
     async def free_pods_left(self) -> None:
         """Remove the pod finalizers of a deleted cluster, whose own finalizer may have been removed by force.
@@ -278,6 +298,13 @@ class KubernetesPlatform:
             found = await self._verdicts.proofs(asked | later, present, proof.region, now)
         return replace(seen, proofs=found, unproven=dict(self._verdicts.refusals))
 
+    async def _with_leases(self, seen: Snapshot, cluster: Cluster) -> Snapshot:
+        """Read the Leases of the nodes that a failover concerns. A node whose Lease is stale counts as not Ready."""
+        hosts = hosts_to_check(seen, cluster, self._metadata)
+        await self._leases.refresh(hosts, seen.nodes or (), self._now(), self._shared.clock())
+        stale = self._leases.stale
+        return replace(seen, stale_leases=stale, nodes=with_stale_unready(seen.nodes, stale))
+
     async def _with_secrets_accepted(self, seen: Snapshot, brokers: Brokers, answering: tuple[int, ...]) -> Snapshot:
         """During a rotation, ask each broker how many secrets it accepts.
 
@@ -318,7 +345,9 @@ class KubernetesPlatform:
         is_calm = all(each.is_done for each in memory.recoveries) and memory.rolling is None and not is_draining
         if is_calm and not memory.silences and controller is not None and controller in answering:
             found = await brokers.metadata((controller,))
-            if found is not None and found.cluster.controller.node_id == controller:
+            if found is None:
+                return await answers_of(brokers, [each for each in answering if each != controller])
+            if found.cluster.controller.node_id == controller:
                 others = unaccounted(seen, found) - {controller}
                 return {controller: found} | await answers_of(brokers, [each for each in answering if each in others])
         return await answers_of(brokers, answering)

@@ -32,6 +32,7 @@ def policy_of(spec: AutoMQClusterSpec) -> Policy:
         # Zones do not matter for a WAL in a bucket.
         recoveries_per_zone_max=1 if has_volumes else spec.failover.max_concurrent,
         remembers_machines=spec.failover.proof.cloud_api != "None",
+        adopts_without_survivor=True,
     )
     return Policy(
         failover=failover,

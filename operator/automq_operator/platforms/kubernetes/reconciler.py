@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from automq_operator import kube, loop
@@ -18,7 +19,7 @@ from automq_operator.report.events import Outbox, event
 from automq_operator.report.log_lines import Changes, Line, describe
 from automq_operator.report.remedies import awaiting_proof, how_to_untaint, kept_volumes
 from automq_operator.report.serving import is_about_to_serve
-from automq_operator.steps import ApplyObject, LetGo, ScaleTo, Step, StepFailure
+from automq_operator.steps import ApplyObject, GrantRescue, LetGo, ScaleTo, Step, StepFailure
 from automq_operator.world import World
 
 _LOG: Final = logging.getLogger("automq_operator")
@@ -26,8 +27,8 @@ _BUSY_S: Final = 1.0
 """Seconds between reconciles while work or a recovery is in progress. It is short because a failover takes only seconds."""
 _IDLE_S: Final = 30.0
 """Seconds between reconciles of an idle cluster that needs no broker metrics."""
-_BUCKET_WAL_S: Final = 5.0
-"""The most seconds between reconciles of a cluster whose WALs are in a bucket."""
+_POLL_S: Final = 2.0
+"""Seconds between checks for a fenced broker, if silence is enough for a takeover."""
 _RECONCILE_MAX_S: Final = 300.0
 """Timeout of one reconcile in seconds. Steps are safe to interrupt at any point."""
 _TRANSIENT_MAX: Final = 3
@@ -102,22 +103,31 @@ class Reconciler:
         return _BUSY_S if isinstance(error, ConflictError) else self._interval_s
 
     def _rest_s(self) -> float:
-        """Return the idle pause.
-
-        Changes wake the reconciler; only broker metrics and the causes of failed starts need polling. So do WALs in a
-        bucket: no watch reports that their broker was fenced, and the time until its takeover counts from then.
-        """
-        if self._last is not None and any(each.is_in_bucket for each in self._last[0].volumes):
-            return min(self._interval_s, _BUCKET_WAL_S)
+        """Return the idle pause. Changes end it early; only broker metrics and the causes of failed starts need polling."""
         is_calm = self._is_served and not self._platform.is_measuring
         return max(self._interval_s, _IDLE_S) if is_calm else self._interval_s
 
     async def _pause(self, seconds: float) -> None:
         try:
             async with asyncio.timeout(seconds):
-                await self.wake.wait()
+                while not await self._is_woken_within(_POLL_S):
+                    if self._takes_over_after_silence() and await self._platform.have_brokers_changed():
+                        return
         except TimeoutError:
             return
+
+    async def _is_woken_within(self, seconds: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.wake.wait()
+        return self.wake.is_set()
+
+    def _takes_over_after_silence(self) -> bool:
+        """Whether a failover can begin without any change in Kubernetes. Not while reconciles fail: they have a backoff."""
+        if self._last is None or self._failures:
+            return False
+        world = self._last[0]
+        return any(world.needs_no_proof(each.node_id) for each in world.slots)
 
     async def reconcile(self) -> bool:
         """Reconcile once. Return whether the next reconcile should follow soon."""
@@ -137,6 +147,8 @@ class Reconciler:
             await self._advise(world, planned)
             is_new, self._again = not self._again.issuperset(planned.steps), frozenset(planned.steps)
             await self._platform.publish(planned, failures)
+        if any(isinstance(each, GrantRescue) and each not in failures for each in planned.steps) and is_new:
+            self.wake.set()  # no watch reports the grant, and the adopter can follow at once
         now = self._now()
         self._is_served = self._levels.reconciled(world, planned, failures, now)["Ready"]
         metrics.RECONCILES.labels("ok").inc()

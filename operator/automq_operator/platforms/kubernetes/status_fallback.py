@@ -15,6 +15,7 @@ from automq_operator.steps import (
     ConfirmDrained,
     CreateAdopter,
     DeleteAdopter,
+    ForceDetach,
     GrantRescue,
     ReleaseVolume,
     StartBroker,
@@ -22,7 +23,15 @@ from automq_operator.steps import (
     UntaintHost,
 )
 
-_OF_RECOVERIES: Final = (GrantRescue, CreateAdopter, ReleaseVolume, ConfirmDrained, DeleteAdopter, StartBroker)
+_OF_RECOVERIES: Final = (
+    GrantRescue,
+    CreateAdopter,
+    ReleaseVolume,
+    ForceDetach,
+    ConfirmDrained,
+    DeleteAdopter,
+    StartBroker,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +46,8 @@ class UnsavedState:
         stored = memory_of(resource)
         if resource["metadata"]["uid"] != self.uid:
             return stored
-        return replace(stored, recoveries=self.memory.recoveries, machines=self.memory.machines)
+        unsaved = self.memory
+        return replace(stored, recoveries=unsaved.recoveries, silences=unsaved.silences, machines=unsaved.machines)
 
 
 def needs_record(step: Step) -> bool:

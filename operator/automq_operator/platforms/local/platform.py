@@ -31,6 +31,7 @@ from automq_operator.steps import (
     DeleteObject,
     DeleteVolume,
     DrainBroker,
+    ForceDetach,
     GrantRescue,
     LetGo,
     RaiseFeatures,
@@ -235,7 +236,7 @@ class LocalPlatform:
         match step:
             case GrantRescue() | RetireBroker():
                 await self._grant(step)
-            case ReleaseVolume():
+            case ReleaseVolume() | ForceDetach():
                 # The kernel frees the lock of an ended process, so there is nothing to release by force.
                 raise StepFailedError("the lock of an ended process is free already")
             case CreateAdopter():

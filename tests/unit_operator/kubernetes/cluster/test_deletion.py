@@ -236,7 +236,7 @@ def test_deletion_with_a_stopped_machine_keeps_its_wal_and_leaves_no_taint(
 
 
 def test_unresponsive_machine_keeps_its_pod_during_deletion() -> None:
-    world, reconciler = running(failover={"proof": {"cloudApi": "EC2"}})
+    world, reconciler = running(failover={"unattended": False, "proof": {"cloudApi": "EC2"}})
     world.controllers.freeze_node(world.pod(0)["spec"]["nodeName"])
     world.api.remove(world.resource)
     world.run(reconciler, 6, seconds=60.0)

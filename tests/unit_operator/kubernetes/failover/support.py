@@ -1,4 +1,4 @@
-"""Helpers for failover tests: clusters with a short restart grace, and waiting for a recovery."""
+"""Helpers for failover tests: clusters that wait for proof and have a short restart grace, and waiting for a recovery."""
 
 import math
 
@@ -6,10 +6,12 @@ from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.world import KubeWorld
 
+WITH_PROOF = {"unattended": False}
+
 
 def running(nodes: int = 4, zones: tuple[str, ...] = ("a",), **spec: object) -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of(nodes, zones)
-    world.create(**({"failover": {"restartGraceSeconds": 10}} | spec))
+    world.create(**spec | {"failover": WITH_PROOF | spec.get("failover", {"restartGraceSeconds": 10})})
     reconciler = world.operator()
     world.settle(reconciler)
     return world, reconciler
@@ -36,7 +38,7 @@ EC2 = {"cloudApi": "EC2"}
 
 def running_with_ec2(**failover: object) -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of()
-    world.create(failover={"restartGraceSeconds": 10, "proof": EC2} | failover)
+    world.create(failover=WITH_PROOF | {"restartGraceSeconds": 10, "proof": EC2} | failover)
     reconciler = world.operator()
     world.settle(reconciler)
     return world, reconciler

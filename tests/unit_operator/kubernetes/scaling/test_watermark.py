@@ -277,7 +277,7 @@ def test_a_broker_that_does_not_start_while_partitions_wait_for_it_still_holds_u
 
 
 def test_empty_suspected_broker_blocks_a_scale_in() -> None:
-    world, reconciler = running(brokers={"replicas": 4})
+    world, reconciler = running(brokers={"replicas": 4}, failover={"unattended": False})
     world.brokers[0].cordoned = True
     world.run(reconciler, 1)
     world.controllers.freeze_node(world.pod(0)["spec"]["nodeName"])

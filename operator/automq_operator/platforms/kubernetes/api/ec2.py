@@ -1,13 +1,14 @@
-"""Checks and terminates the EC2 instances of unresponsive Kubernetes nodes, for broker failover.
+"""Checks and terminates the EC2 instances of unresponsive Kubernetes nodes, and detaches their WAL volumes by force.
 
 It implements observe.nodes.cloud_instances.Provider.
 
-It makes three kinds of short call with the operator's own identity (IRSA or EKS Pod Identity).
+It makes only short calls, with the operator's own identity (IRSA or EKS Pod Identity).
 """
 
 import asyncio
 import re
 from functools import cache
+from time import monotonic
 from typing import Any, Final
 
 import boto3
@@ -30,6 +31,9 @@ The rest of the zone name follows the region: a letter, or `-lax-1a` in a Local 
 _CONFIG: Final = Config(connect_timeout=3, read_timeout=5, retries={"total_max_attempts": 2, "mode": "standard"})
 _ENDED: Final = frozenset({"stopped", "terminated"})
 _UNKNOWN: Final = frozenset({"InvalidInstanceID.NotFound", "InvalidInstanceID.Malformed"})
+_NOT_ATTACHED: Final = frozenset({"IncorrectState", "InvalidAttachment.NotFound", "InvalidInstanceID.NotFound"})
+_DETACH_PAUSE_S: Final = 10.0
+"""The least time between two forced detaches of a volume. Reconciles repeat the step every second until it has worked."""
 
 _BAD_KEYS: Final = frozenset(
     {"AuthFailure", "ExpiredToken", "InvalidClientTokenId", "RequestExpired", "SignatureDoesNotMatch"}
@@ -38,7 +42,11 @@ _NO_KEYS: Final = (NoCredentialsError, PartialCredentialsError, CredentialRetrie
 
 
 class Ec2:
-    """Checks and terminates the EC2 instances of Kubernetes nodes. boto3 chooses the endpoint (AWS_ENDPOINT_URL_EC2)."""
+    """The EC2 client for the instances of Kubernetes nodes. boto3 chooses the endpoint (AWS_ENDPOINT_URL_EC2)."""
+
+    def __init__(self) -> None:
+        self._detaches: dict[tuple[str, str], tuple[float, str]] = {}
+        """The time and the error of recent forced detaches, by instance and volume."""
 
     async def state(self, machine: str, region: str | None, volume: str) -> MachineState:
         """See observe.nodes.cloud_instances.Provider."""
@@ -72,6 +80,35 @@ class Ec2:
                 raise _refusal(error) from error
         except BotoCoreError as error:
             raise _refusal(error) from error
+
+    async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """See observe.nodes.cloud_instances.Provider. A call soon after another one only repeats its result."""
+        now, key = monotonic(), (machine, volume)
+        self._detaches = {each: last for each, last in self._detaches.items() if now - last[0] < _DETACH_PAUSE_S}
+        if key not in self._detaches:
+            refusal = ""
+            try:
+                await asyncio.to_thread(_detach, machine, region, volume, is_dry_run=False)
+            except ProviderError as error:
+                refusal = str(error)
+            self._detaches[key] = monotonic(), refusal
+        if refusal := self._detaches[key][1]:
+            raise ProviderError(refusal)
+
+    async def check_detach(self, machine: str, region: str | None, volume: str) -> None:
+        """See observe.nodes.cloud_instances.Provider."""
+        await asyncio.to_thread(_detach, machine, region, volume, is_dry_run=True)
+
+
+def _detach(machine: str, region: str | None, volume: str, *, is_dry_run: bool) -> None:
+    client, instance = _client_of(machine, region)
+    try:
+        client.detach_volume(VolumeId=volume, InstanceId=instance, Force=True, DryRun=is_dry_run)
+    except ClientError as error:
+        if error.response["Error"]["Code"] not in {"DryRunOperation", *_NOT_ATTACHED}:
+            raise _refusal(error) from error
+    except BotoCoreError as error:
+        raise _refusal(error) from error
 
 
 def _without_machine(client: Any, volume: str) -> MachineState:

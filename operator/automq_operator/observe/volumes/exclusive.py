@@ -1,0 +1,39 @@
+"""Determines whether a PV's driver attaches it to only one node at a time, which makes a failover safe without proof.
+
+SAFETY: the premise is that no write of the old node succeeds once the new node can read the volume. ReadWriteOncePod
+does not give that: with NFS, Ceph RBD or iSCSI, a node that is cut off from Kubernetes keeps its access.
+"""
+
+from typing import Final
+
+from automq_operator.kube import Object
+
+EBS_DRIVERS: Final = frozenset({"ebs.csi.aws.com", "ebs.csi.eks.amazonaws.com"})
+"""The drivers whose volumes can be detached by force through EC2."""
+_DRIVERS: Final = EBS_DRIVERS | {"pd.csi.storage.gke.io", "disk.csi.azure.com"}
+_ONE_NODE: Final = frozenset({"ReadWriteOnce", "ReadWriteOncePod"})
+_UNSHARED: Final = {
+    "maxshares": "1",
+    "multiwriter": "false",
+    "multiattachenabled": "false",
+    "access-mode": "read_write_single",
+}
+"""The volume attributes that can make a disk shared, in lower case, with the only value that does not."""
+
+
+def driver_of(volume: Object) -> str:
+    """Return the name of a PV's CSI driver, or "" if it has none."""
+    return str(volume.get("spec", {}).get("csi", {}).get("driver", ""))
+
+
+def handle_of(volume: Object) -> str:
+    """Return the driver's id of a PV, such as an EBS volume id, or "" if it has none."""
+    return str(volume.get("spec", {}).get("csi", {}).get("volumeHandle", ""))
+
+
+def is_exclusive(volume: Object) -> bool:
+    """Whether the PV has a known driver, and neither an access mode nor an attribute that shares it between nodes."""
+    if driver_of(volume) not in _DRIVERS or not _ONE_NODE.issuperset(volume["spec"].get("accessModes") or ()):
+        return False
+    given = {key.lower(): each.lower() for key, each in (volume["spec"]["csi"].get("volumeAttributes") or {}).items()}
+    return all(given.get(key, unshared) == unshared for key, unshared in _UNSHARED.items())
