@@ -45,7 +45,7 @@ def reconcile_time(world: KubeWorld) -> float:
 @pytest.mark.thorough
 def test_stale_series_and_series_of_a_deleted_cluster_are_removed() -> None:
     world = KubeWorld.of()
-    world.create()
+    world.create(failover={"unattended": False})
     reconciler = world.operator()
     world.settle(reconciler)
     name = world.pod(1)["spec"]["nodeName"]

@@ -111,6 +111,12 @@ def has_no_node(story: Scenario) -> End:
 
 
 def is_silent(story: Scenario) -> End:
+    """The broker's node is silent, and the cluster waits for proof of its death."""
+    story.change("failover", unattended=False)
+    return loses_node(story)
+
+
+def loses_node(story: Scenario) -> End:
     node = story.node(TROUBLED)
     story.controllers.freeze_node(node)
     return lambda: story.controllers.boot_node(node)
@@ -231,6 +237,7 @@ FAULTS = (
     crashes,
     has_no_node,
     is_silent,
+    loses_node,
     is_paused,
     is_cordoned,
     window_closed,

@@ -302,7 +302,7 @@ def test_ready_means_that_services_bring_clients_to_every_broker() -> None:
 @pytest.mark.thorough
 def test_unresponsive_node_is_reported_with_a_remedy() -> None:
     world = KubeWorld.of()
-    world.create()
+    world.create(failover={"unattended": False})
     reconciler = world.operator()
     world.settle(reconciler)
     node = world.pod(1)["spec"]["nodeName"]

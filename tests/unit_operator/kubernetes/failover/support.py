@@ -62,6 +62,6 @@ def detaching() -> tuple[KubeWorld, Reconciler, str]:
 
 def in_two_zones() -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of(zones=("a", "b"))
-    world.create(zones=["a", "b"], brokers={"replicas": 2})
+    world.create(zones=["a", "b"], brokers={"replicas": 2}, failover=WITH_PROOF)
     world.settle(reconciler := world.operator())
     return world, reconciler

@@ -67,10 +67,13 @@ def test_wals_in_s3_are_taken_over_within_the_limit_and_the_brokers_return_with_
 
 
 @pytest.mark.thorough
-def test_wals_on_disks_wait_for_a_decision_and_their_volumes_are_kept_after_it():
-    world, reconciler = without_zone_c(wal={"retain": {"whenScaled": "DeleteWhenClean"}})
+@pytest.mark.parametrize(("is_unattended", "status"), [(False, "FENCED"), (True, "RESCUING")])
+def test_wals_on_disks_wait_for_a_decision_and_their_volumes_are_kept_after_it(is_unattended, status):
+    wal, failover = {"retain": {"whenScaled": "DeleteWhenClean"}}, {"unattended": is_unattended}
+    world, reconciler = without_zone_c(wal=wal, failover=failover)
     world.run(reconciler, 10, seconds=60.0)
-    assert (statuses(world), world.adopters()) == (["FENCED", "FENCED"], [])
+    assert (statuses(world), world.adopters()) == ([status, status], [])
+    assert (len(world.api.of("VolumeAttachment")), world.controllers.forced) == (6, [])
     outage = world.condition("ZoneUnreachable")
     assert outage["reason"] == "DecisionNeeded"
     assert outage["message"].startswith(

@@ -301,6 +301,6 @@ def test_unresponsive_node_does_not_keep_a_new_key_from_the_other_brokers(silent
     world, reconciler = denied()
     before = uids(world)
     world.controllers.kill_node(world.pod(silent)["spec"]["nodeName"])
-    world.change(image=then)
+    world.change(image=then, failover={"unattended": False})
     world.run(reconciler, 30, seconds=20)
     assert (len(restarted(world, before)), uids(world)[silent]) == (count, before[silent])
