@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,6 +38,13 @@ def test_each_command_imports_and_prints_the_same_in_a_new_interpreter(name: str
     command = [*forked.AUTOMQ, name, "--no-such-option"]
     fork, new = (forked.run(command, environment=os.environ | more) for more in ({}, forked.NOT_FORKED))
     assert (fork.returncode, fork.stdout, fork.stderr) == (2, new.stdout, new.stderr)
+
+
+def test_the_broker_is_imported_before_the_fork() -> None:
+    """Otherwise each of several hundred brokers in a test run takes six times the CPU time to start."""
+    program = f"import sys, {', '.join(forked.preloaded('serve'))}; print(*sys.modules)"
+    imported = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert "automq_broker.engine.engine" in imported
 
 
 def test_fork_gets_the_current_environment_and_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,7 +33,8 @@ _UNBUFFERED = "PYTHONUNBUFFERED"
 _CLIENT = ("confluent_kafka.admin",)
 _OFFLINE = ("automq_broker.offline.bucket", "automq_broker.adapters.bucket.uri", "uvloop")
 _IMPORTED_LATE = {
-    "serve": ("automq_broker.assembly", "uvloop"),
+    "serve": ("automq_broker.assembly.run", "uvloop"),
+    "relay": ("automq_broker.assembly.relay", "uvloop"),
     "topic": _CLIENT,
     "produce": _CLIENT,
     "consume": _CLIENT,
@@ -48,6 +49,11 @@ _IMPORTED_LATE = {
 COMMANDS = tuple(_IMPORTED_LATE)
 _BROKER_SERVERS = 2
 """Forks of one server share a hash seed. Neither different brokers nor restarts of one broker may rely on that."""
+
+
+def preloaded(name: str) -> tuple[str, ...]:
+    """Return the modules that are imported before this command is forked."""
+    return "automq_broker.cli", f"automq_broker.commands.{name}", *_IMPORTED_LATE[name]
 
 
 class ForkedProcess:
@@ -145,7 +151,7 @@ class _Servers:
             return None
         if NOT_FORKED.items() <= environment.items() or _read_at_start(environment) != self._usual:
             return None
-        modules = ("automq_broker.cli", f"automq_broker.commands.{name}", *_IMPORTED_LATE[name])
+        modules = preloaded(name)
         if any("s3://" in each for each in arguments):
             modules += ("automq_broker.adapters.bucket.s3.bucket",)
         with self._lock:
