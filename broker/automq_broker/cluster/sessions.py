@@ -108,6 +108,11 @@ class Sessions:
         self._sessions = known
         return late
 
+    def next_expiry_s(self, now: float) -> float:
+        """Return the seconds until the next session expires, unless its broker sends a heartbeat."""
+        left = (session.heard_at + self._session_s - now for session in self._sessions.values())
+        return min((each for each in left if each > 0), default=self._session_s)
+
     def __len__(self) -> int:
         return len(self._sessions)
 

@@ -63,7 +63,7 @@ class AdoptedStream(BaseModel):
 class AdoptReport(BaseModel):
     """The JSON report that `automq adopt` prints after it has tried to recover a dead broker's WAL.
 
-    `seconds` gives the duration of each stage in order: claim, scan, drain, close.
+    `seconds` gives the duration of each stage in order: claim, scan, confirm, drain, close.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")

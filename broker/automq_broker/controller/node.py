@@ -50,6 +50,8 @@ R = TypeVar("R")
 _log = logging.getLogger("automq_broker.controller.node")
 
 _CHECKS_PER_SESSION = 4
+_CHECK_INTERVAL_S_MIN = 0.1
+"""The minimum wait for a session's expiry, so that many sessions that expire together share a few checks."""
 _CHECK_INTERVAL_S_MAX = 2.5
 """The maximum seconds between session checks.
 
@@ -292,7 +294,8 @@ class MetadataNode:
                     proposed[late] = answered = term.enqueue(command)
                     answered.add_done_callback(_ignore_outcome)
             self._step_down_if_isolated(term, now)
-            await asyncio.sleep(min(self.config.session_s / _CHECKS_PER_SESSION, _CHECK_INTERVAL_S_MAX))
+            expiry_s = max(self.service.sessions.next_expiry_s(now), _CHECK_INTERVAL_S_MIN)
+            await asyncio.sleep(min(self.config.session_s / _CHECKS_PER_SESSION, _CHECK_INTERVAL_S_MAX, expiry_s))
 
     def _step_down_if_isolated(self, term: Term, now: float) -> None:
         if self.service.sessions.has_heard_others:
@@ -324,7 +327,7 @@ class MetadataNode:
         """
         retries_forever = isinstance(command, RETRIED_FOREVER)
         if isinstance(command, TakeOverNode):
-            self._use_death_proof(command)
+            self._hasten_election(command)
         try:
             async with asyncio.timeout(None if retries_forever else self.config.submit_timeout_s):
                 answered, is_repeat = await self._forwarder.until_answered(command, retries_forever)
@@ -338,10 +341,10 @@ class MetadataNode:
             answer = settle_repeat(command, answer, self.state)
         return cast("R", answer)
 
-    def _use_death_proof(self, command: TakeOverNode) -> None:
-        """Use a takeover's proof of death to speed up the election, in case the dead process was the controller.
+    def _hasten_election(self, command: TakeOverNode) -> None:
+        """Skip the controller's session timeout, in case the process that is taken over was the controller.
 
-        The proof concerns the process that was granted the expected epoch, not an adopter or a later process of the
+        That concerns the process that was granted the expected epoch, not an adopter or a later process of the
         node.
         """
         node = self.state.nodes.get(command.node_id)

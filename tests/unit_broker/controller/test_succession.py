@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from automq_broker.controller.config import ClusterConfig, ControllerConfig
 from automq_broker.metadata.rows import NodeStatus
 from fakes.coordinators.group_broker import story
@@ -21,6 +22,34 @@ async def test_a_reconnected_controller_steps_down_at_the_next_partition() -> No
     world.network.isolate(first.endpoint, [each.endpoint for each in others])
     await asyncio.sleep(40)
     assert [world.status_of(each.node_id, each) for each in others] == [NodeStatus.ACTIVE] * 2
+
+
+async def seconds_until_fenced(world, silent, others) -> float:
+    began = world.clock.monotonic()
+    while not any(world.status_of(silent.node_id, each) is NodeStatus.FENCED for each in others):
+        await asyncio.sleep(0.05)
+    return world.clock.monotonic() - began
+
+
+@pytest.mark.parametrize("phase_s", [0.1, 1.3, 2.5])
+@pytest.mark.parametrize("node_id", [0, 1], ids=["controller", "follower"])
+@story
+async def test_a_broker_whose_connections_hang_is_fenced_after_one_session(node_id, phase_s) -> None:
+    world = ClusterWorld()
+    others = await world.cluster(3)
+    await asyncio.sleep(phase_s)
+    dead = others.pop(node_id)
+    world.network.isolate(dead.endpoint, [each.endpoint for each in others])
+    world.kill(dead)
+    assert 7 <= await seconds_until_fenced(world, dead, others) <= 9.6
+
+
+@story
+async def test_a_controller_that_steps_down_in_isolation_gets_no_further_session() -> None:
+    world = ClusterWorld()
+    first, *others = await world.cluster(3)
+    world.network.isolate(first.endpoint, [each.endpoint for each in others])
+    assert await seconds_until_fenced(world, first, others) <= 22
 
 
 @story

@@ -196,8 +196,11 @@ class ControllerLeadership:
         """
         if not self._identity.is_candidate:
             return False
-        session_s = max(self._config.session_s, head.expiry_s)
-        return head.is_released or self._identity.is_controller_of(head) or silent_s >= session_s
+        return head.is_released or self._identity.is_controller_of(head) or silent_s >= self.session_s(head)
+
+    def session_s(self, head: Head) -> float:
+        """Return the seconds for which `head` must be unchanged before its controller has timed out."""
+        return max(self._config.session_s, head.expiry_s)
 
     async def create(self) -> None:
         """Write the first head of a new cluster.

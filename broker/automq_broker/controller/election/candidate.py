@@ -24,6 +24,7 @@ from automq_broker.controller.log.image import MetadataImage, RecentBatches
 from automq_broker.controller.log.loader import load_batches, load_state
 from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.serde.head import Head
 from automq_broker.metadata.serde.record_codec import split_batches
 from automq_broker.metadata.state import State
@@ -40,6 +41,9 @@ _BUCKET_TIMEOUT_POLLS = 3
 
 _RELEASED_JITTER_S = 0.2
 """The maximum jitter before taking released leadership, because object stores respond slowly under contention."""
+
+_EXPIRED_JITTER_POLLS = 0.5
+"""The maximum jitter after a controller's session timeout, in poll intervals. All followers reach that timeout together."""
 
 _REPLACEMENT_S = 60.0
 """Seconds to wait for the controller to replace unreadable metadata. After that, rewriting it evidently does not help."""
@@ -83,6 +87,8 @@ class Candidate:
         self._was_linked = False
         self._sign_of_life = (-1, -1)
         self._alive_at = 0.0
+        self._answered_at = 0.0
+        self._is_unanswered = False
         self._proven_dead: UUID | None = None
         self._proof_tries = 0
         self._wake = asyncio.Event()
@@ -90,7 +96,7 @@ class Candidate:
         self.priority = CandidatePriority(identity, image, link, config)
         self._asks_until = math.inf
         self.ousted: NodeId | None = None
-        """The controller that this process replaced after a timeout; None if leadership was free."""
+        """The controller that this process replaced, if that had been silent for a session timeout."""
         bucket.on_unreadable = self._have_replaced
 
     @property
@@ -188,10 +194,10 @@ class Candidate:
         self._wake.set()
 
     def report_dead(self, node_id: NodeId, incarnation: UUID) -> None:
-        """Skip the session timeout if the head names this process, which the caller has proven dead.
+        """Skip the session timeout if the head names this process, which the caller is taking over.
 
-        This affects liveness only and allows few attempts. The compare-and-swap still decides, even if the proof was
-        wrong.
+        This affects liveness only and allows few attempts. The compare-and-swap still decides, even if the process is
+        alive.
         """
         # Compare node ids: the head that names this incarnation may not have been read yet. The next poll checks that.
         if (controller := self._leadership.controller) is not None and controller.node_id == node_id:
@@ -217,7 +223,7 @@ class Candidate:
                 return False
             now = self._clock.monotonic()
             if found.etag != watched:
-                watched, since = found.etag, now
+                watched, since = found.etag, self._silent_since(found.head, now)
             self._leadership.see(found.head)
             self._link.learn(found.head.epoch, found.head.controller.endpoint)
             is_current = await self._unless_linked(self._is_caught_up(found.head))
@@ -229,9 +235,28 @@ class Candidate:
                 if await self._take(found):
                     return True
                 continue
-            if await self._is_tail_alive(0.0):
+            if await self._is_linked_before(since + self._leadership.session_s(found.head)):
                 return False
-            await self._pause()
+
+    def _silent_since(self, head: Head, now: float) -> float:
+        """Return the start of the controller's silence: its last response, if it has not changed the head since then.
+
+        At most one failed long poll counts. During any further time, this process may have been the one that was paused.
+        """
+        if head.is_released or not self._is_unanswered or (head.epoch, head.seq) != self._sign_of_life:
+            return now
+        return max(self._answered_at, now - self._config.tail_wait_s - self._config.grace_s)
+
+    async def _is_linked_before(self, expires_at: float) -> bool:
+        """Try the controller once, and pause if that fails. A hanging call does not delay the election at `expires_at`."""
+        left_s = expires_at - self._clock.monotonic()
+        jitter_s = self._rng.uniform(0, _EXPIRED_JITTER_POLLS * self._config.control.watch_interval_s)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(left_s + jitter_s if left_s > 0 else None):
+                if await self._is_tail_alive(0.0):
+                    return True
+                await self._pause()
+        return False
 
     async def _stands(self, head: Head, unchanged_s: float) -> bool:
         """Whether to try for leadership now."""
@@ -277,12 +302,19 @@ class Candidate:
         # SAFETY: cancel only after the head has moved beyond `found`, so that a PUT in flight cannot succeed later.
         if not await self._unless_linked(self._leadership.take(found, commits, size_bytes), found.head.seq):
             return False
-        is_free = found.head.is_released or found.head.controller.node_id == self._identity.node_id
-        self.ousted = None if is_free else found.head.controller.node_id
+        self.ousted = found.head.controller.node_id if self._was_silent(found.head) else None
         self._link.learn(found.head.epoch + 1, self._identity.endpoint)
         self._image.advance(found.head.seq + 1)
         self._is_linked, self._proof_tries = False, 0
         return True
+
+    def _was_silent(self, head: Head) -> bool:
+        """Whether the controller of `head` timed out, or stepped down after a whole session without contact to this broker."""
+        if head.controller.node_id == self._identity.node_id:
+            return False
+        own = self._image.state.nodes.get(self._identity.node_id)
+        is_fenced = own is not None and own.status is NodeStatus.FENCED and own.incarnation == self._identity.incarnation
+        return not head.is_released or is_fenced
 
     async def _is_tail_alive(self, wait_s: float) -> bool:
         """Fetch new batches once; return whether the controller responded and its head still advances."""
@@ -303,6 +335,7 @@ class Candidate:
         except (PeerUnavailable, NotController) as error:
             if self._is_linked:
                 _log.info("controller link lost endpoint=%s reason=%s", self._link.endpoint, error)
+            self._is_unanswered = True
             return False
         except PeerDenied as error:
             if not self._was_linked:
@@ -324,7 +357,8 @@ class Candidate:
 
     def _is_moving(self, epoch: int, seq: int) -> bool:
         """Whether the controller's head still advances. A controller that responds but cannot renew it counts as failed."""
-        now = self._clock.monotonic()
+        now = self._answered_at = self._clock.monotonic()
+        self._is_unanswered = False
         if (epoch, seq) > self._sign_of_life:
             self._sign_of_life, self._alive_at = (epoch, seq), now
         return now - self._alive_at < self._config.control.session_s

@@ -5,6 +5,9 @@ This is a takeover (`automq adopt`). It acts as that node at a new epoch.
 The steps, in this order: check -> claim the WAL at that epoch -> scan above the committed ends, which no broker can
 move any more -> confirm -> upload -> close every stream at its end -> mark the WAL clean -> report done.
 
+The broker may still be running and acknowledging at the grant. The only premise is exclusive access: once this process
+can read the WAL, no write of an earlier owner succeeds.
+
 After a crash between any two steps, the same adopter, a later adopter or the broker itself starts again from the WAL
 and the metadata. A takeover assigns no offsets and opens no closed stream, so there is nothing to undo.
 """
@@ -82,6 +85,7 @@ class _Stages:
         now = self.clock.monotonic()
         self.seconds[name] = round(now - self.began, 3)
         self.began = now
+        log.info("stage finished", extra={"stage": name, "seconds": self.seconds[name]})
 
 
 async def adopt(adopter: Adopter) -> AdoptReport:
@@ -102,16 +106,17 @@ async def adopt(adopter: Adopter) -> AdoptReport:
     owned = await _claim(adopter, check_volume(adopter, node, superblock))
     stages.end("claim")
     contents = await read_wal(adopter.outside.device, owned, committed_ends(adopter.metadata))
-    await _confirm(adopter, contents)
-    await bump_leader_epochs(adopter.metadata, adopter.node_id, adopter.broker_epoch, contents)
+    stages.end("scan")
     engine = _engine_of(adopter, owned, contents)
+    await _confirm(adopter, engine)
+    await bump_leader_epochs(adopter.metadata, adopter.node_id, adopter.broker_epoch, contents)
+    stages.end("confirm")
     partitions = engine.open_partitions
     partitions.open_no_more()
     adopter.metadata.subscribe(partitions.applied, partitions.reloaded)
     held = partitions.take_over()
     batches = replay(contents, engine.partition_of, engine.cache, clock)
     engine.wal_trimmer.committed()
-    stages.end("scan")
     adopter.supervisor.start("deleted topics", partitions.run())
     adopter.supervisor.start("progress", _log_progress(engine, clock))
     await _drain(engine)
@@ -189,15 +194,19 @@ async def _claim(adopter: Adopter, superblock: Superblock) -> Superblock:
     return await claim_wal(adopter.outside.device, superblock, adopter.broker_epoch, adopter.outside.allocate)
 
 
-async def _confirm(adopter: Adopter, contents: WalContents) -> None:
+async def _confirm(adopter: Adopter, engine: Engine) -> None:
     """Confirm the WAL, which invalidates copies at earlier epochs.
 
     Raises NotAdoptable if it or the metadata was rolled back.
     """
     try:
-        check_no_rollback(adopter.metadata.state, adopter.node_id, contents)
+        check_no_rollback(adopter.metadata.state, adopter.node_id, engine.contents)
     except Refused as old:
         raise NotAdoptable(AdoptOutcome.ROLLED_BACK, f"{AdoptOutcome.ROLLED_BACK}: {old}") from old
+    # SAFETY: a volume that was detached during the scan may have returned zeros, which look like the end of the log.
+    is_attached = asyncio.Event()
+    engine.wal_trimmer.when_ownership_confirmed(is_attached.set)
+    await is_attached.wait()
     await adopter.metadata.submit(ConfirmWal(node_id=adopter.node_id, broker_epoch=adopter.broker_epoch))
 
 

@@ -10,7 +10,9 @@ from automq_broker.engine.lifecycle.takeover import NotAdoptable
 from automq_broker.kernel.errors import Fenced, Refused, Retry
 from automq_broker.metadata.commands import Command, DeleteTopic, TakeoverDone
 from automq_broker.metadata.rows import NodeStatus
+from automq_broker.ports import WalWriteFailed
 from automq_broker.wal import superblock as superblocks
+from automq_broker.wal.format import RING_POSITION
 from fakes.engine.engine_world import Fate
 from fakes.engine.moves_world import Cluster, in_cluster, one_batch
 from fakes.storage.memory_bucket import Faults
@@ -36,7 +38,7 @@ def test_survivor_serves_all_acked_records_and_the_replacement_starts_clean(has_
         assert report.streams_closed == 4
         assert [(row.start_offset, row.end_offset) for row in report.streams] == [(4, 8), (4, 4), (0, 0), (2, 4)]
         assert report.batches == 6
-        assert list(report.seconds) == ["claim", "scan", "drain", "close"]
+        assert list(report.seconds) == ["claim", "scan", "confirm", "drain", "close"]
         await check_served(cluster, died, died.survivor)
         replacement = await check_replacement(cluster)
         assert not replacement.running.engine.open_partitions.by_stream
@@ -72,7 +74,7 @@ def effects_of_an_adoption(*, has_disks: bool) -> int:
     return run_virtual(in_cluster(scenario, has_disks=has_disks))
 
 
-EFFECTS = 14
+EFFECTS = 15
 """An upper bound of the side effects in a takeover, checked by `test_crash_points_cover_all_side_effects`."""
 
 
@@ -157,6 +159,29 @@ def test_paused_and_superseded_takeover_ends_at_its_next_command() -> None:
         sleeper.bucket.faults = Faults()
         with pytest.raises(Fenced, match=r"EPOCH_GONE|another process"):
             await sleeping
+        await check_served(cluster, died, died.survivor)
+
+    run_virtual(in_cluster(scenario))
+
+
+def test_volume_that_is_detached_during_the_scan_and_reads_as_zeros_loses_nothing() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        died = await crash_broker(cluster)
+        epoch = await cluster.take_over(1)
+        adopter = cluster.node(1)
+        device, read = adopter.device, adopter.device.read
+
+        async def read_until_detached(position: int, length: int) -> memoryview:
+            if position < RING_POSITION:
+                return await read(position, length)
+            device.is_failed = True
+            return memoryview(bytes(length))
+
+        device.read = read_until_detached
+        adopter.run(adopter.adopt(epoch))
+        assert isinstance(await adopter.supervisor.wait_failed(), WalWriteFailed)
+        await adopter.die()
+        assert await adopted(cluster, epoch)
         await check_served(cluster, died, died.survivor)
 
     run_virtual(in_cluster(scenario))
