@@ -48,11 +48,13 @@ from automq_broker.settings import Settings
 log = logging.getLogger("automq.adopt")
 
 _OBJECT_BYTES_MAX = 16 << 20
-_UPLOAD_BYTES_MAX = 2 * _OBJECT_BYTES_MAX
+_UPLOAD_BYTES_MAX = 4 * _OBJECT_BYTES_MAX
+_INCREMENT_BYTES = _OBJECT_BYTES_MAX
+"""COST: several increments must fit the upload memory. Otherwise each object reads the increment's part of the WAL again."""
 _BATCHES_AT_ONCE = 60_000
 _PRODUCERS_MAX = 150_000
 _CACHE_BYTES = 1 << 20
-"""An adopter pod has 256 MiB: two objects in flight with a limited number of batches, 64 MiB of producer state, and minimal
+"""An adopter pod has 256 MiB: four objects in flight with a limited number of batches, 64 MiB of producer state, and minimal
 caches.
 """
 
@@ -103,6 +105,7 @@ def _within_its_memory(brokers: EngineConfig) -> EngineConfig:
         brokers,
         object_size_bytes_max=_OBJECT_BYTES_MAX,
         upload_bytes_max=_UPLOAD_BYTES_MAX,
+        upload_wave_bytes=_INCREMENT_BYTES,
         upload_batches_max=_BATCHES_AT_ONCE,
         producers_max=min(brokers.producers_max, _PRODUCERS_MAX),
     )
