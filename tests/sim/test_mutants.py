@@ -13,6 +13,7 @@ from sim.command import FOUND, begins_with_any
 
 ROOT = Path(__file__).resolve().parents[2]
 BROKER = ROOT / "broker" / "automq_broker"
+SIMULATOR = ROOT / "tests" / "sim"
 SEEDS = 100
 
 
@@ -23,11 +24,12 @@ class Edit:
     module: str
     old: str
     new: str
+    package: Path = BROKER
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """A set of edits to the broker's code. The resulting violation must start with one of `finds`."""
+    """A set of edits to the broker or its simulated environment. The resulting violation must start with one of `finds`."""
 
     edits: tuple[Edit, ...]
     finds: tuple[str, ...]
@@ -175,6 +177,11 @@ MUTANTS = {
         brokers=3,
         first_seed=6,
     ),
+    "a volume without exclusive attachment": Mutant(
+        (Edit("cluster/volume.py", "self.is_failed = self.is_pulled = True", "self.is_pulled = True", SIMULATOR),),
+        ("I1", "I2", "I3", "I5"),
+        brokers=3,
+    ),
     "a trim of what is not durable yet": Mutant(
         (Edit("wal/writer.py", "self._ring.trim(min(lsn, self._whole_lsn))", "self._ring.trim(lsn)"),),
         ("I1", "I2", "I3", "I15: something spins", "law 4"),  # what was trimmed can neither be read nor uploaded
@@ -275,7 +282,7 @@ MUTANTS = {
 @pytest.mark.parametrize("name", MUTANTS)
 def test_mutant_patterns_match_the_current_source(name: str) -> None:
     for edit in MUTANTS[name].edits:
-        found = (BROKER / edit.module).read_text().count(edit.old)
+        found = (edit.package / edit.module).read_text().count(edit.old)
         assert found == 1, f"the code in {edit.module} was rewritten: adapt the mutant"
 
 
@@ -295,12 +302,12 @@ IN_CI = ("a sweep by age alone", "commits at any broker epoch", "an aborted list
 )
 def test_the_simulator_finds(name: str, tmp_path: Path) -> None:
     mutant = MUTANTS[name]
-    copy = tmp_path / "automq_broker"
-    shutil.copytree(BROKER, copy, ignore=shutil.ignore_patterns("__pycache__"))
+    for package in {edit.package for edit in mutant.edits}:
+        shutil.copytree(package, tmp_path / package.name, ignore=shutil.ignore_patterns("__pycache__"))
     for edit in mutant.edits:
-        source = (copy / edit.module).read_text()
-        (copy / edit.module).write_text(source.replace(edit.old, edit.new))
-    environment = {**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT / 'tests'}"}
+        copy = tmp_path / edit.package.name / edit.module
+        copy.write_text(copy.read_text().replace(edit.old, edit.new))
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, (tmp_path, *sys.path)))}
     found = subprocess.run(
         [
             sys.executable,

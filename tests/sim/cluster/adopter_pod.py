@@ -38,7 +38,7 @@ class AdopterPod:
             attempt=step.attempt,
             is_placed=True,
         )
-        self._is_deleted = False
+        self._is_deleted = self._is_unreachable = False
 
     async def run(self) -> None:
         """Run the pod until it ends."""
@@ -60,10 +60,17 @@ class AdopterPod:
         self._world.operator.wake.set()
 
     def delete(self) -> None:
-        """Delete the pod, and kill its process if it is running."""
+        """Delete the pod, and kill its process if that is running and reachable."""
         self._is_deleted = True
-        if self.process is not None:
+        if self.process is not None and not self._is_unreachable:
             kill(self.process)
+
+    def take_volume_away(self) -> None:
+        """Force-detach the volume and report the pod as failed, although its process keeps running."""
+        self._is_unreachable = True
+        self._target.volume.release(self._rng.getrandbits(32))
+        self._become(AdopterState.FAILED)
+        self._world.operator.wake.set()
 
     def is_beside(self, machine: Machine) -> bool:
         """Whether it runs on this machine."""

@@ -2,9 +2,11 @@
 
 import asyncio
 from collections.abc import Callable
+from random import Random
 
 from automq_broker.kernel.ids import NodeId, StreamId
 from fakes.storage.memory_bucket import Faults
+from sim.cluster.forced_takeover import ForcedTakeover
 from sim.cluster.machine import Machine
 from sim.cluster.moves import order_drain, order_move, targets
 from sim.cluster.volume import Volume
@@ -102,6 +104,11 @@ class ClusterFaults(FaultSchedule):
             self._world.network.isolate(machine.place, self._others(machine))
             self._note(f"node {machine.node_id} is cut off, and will lose its volume")
         self._later(machine.take_volume_away)
+
+    def _forced_takeover(self) -> None:
+        """Take over a broker that may be alive. For an S3 WAL, the operator does that by itself."""
+        if self._world.cluster.has_disks:
+            self._world.start(ForcedTakeover(self._world, self._some(), Random(self._rng.getrandbits(32))).run())
 
     def _freeze_one(self, machine: Machine) -> None:
         if machine.process is not None:
@@ -233,7 +240,8 @@ _KINDS: list[Callable[..., None]] = [
     ClusterFaults._cut_pair,
     *[ClusterFaults._network_is_bad] * 2,
     *[ClusterFaults._freeze] * 2,
-    *[ClusterFaults._zombie] * 3,
+    *[ClusterFaults._zombie] * 2,
+    *[ClusterFaults._forced_takeover] * 6,
     *[ClusterFaults._lose_machine] * 2,
     ClusterFaults._detach,
     *[ClusterFaults._kill_controller] * 2,

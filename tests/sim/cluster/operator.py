@@ -29,6 +29,9 @@ from sim.checks.history import Violation
 from sim.environment.process import Gone
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from sim.cluster.member import Member
     from sim.cluster.world import ClusterWorld
 
 _CALL_TIMEOUT_S = 5.0
@@ -174,8 +177,11 @@ class Operator:
         self._world.start(pod.run())
 
     async def _submit(self, command: Command[Any]) -> None:
-        """Submit the command to the first broker that responds."""
-        for member in self._world.answering():
+        await self.submit(command, self._world.answering())
+
+    async def submit(self, command: Command[Any], members: "Sequence[Member]") -> None:
+        """Submit the command to the first of these brokers that responds. Raises StepFailedError."""
+        for member in members:
             try:
                 await member.call(partial(member.control.submit, command), _CALL_TIMEOUT_S)
             except (Gone, TimeoutError):

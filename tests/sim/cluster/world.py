@@ -140,6 +140,8 @@ class ClusterWorld:
         if topic is None:
             return asked
         owner = topic.partitions[key[1]].owner
+        if owner == asked.node_id:
+            return asked  # a replaced broker keeps the clients on its side
         found = self.machine(owner).process if 0 < owner <= len(self.hosts) else None
         return found if found is not None and found.is_serving and not found.is_dead else None
 
