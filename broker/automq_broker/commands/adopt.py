@@ -1,4 +1,4 @@
-"""`automq adopt`: recover the WAL of a broker that is confirmed dead."""
+"""`automq adopt`: recover the WAL of a broker that is being taken over."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

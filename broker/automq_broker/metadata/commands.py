@@ -222,7 +222,7 @@ class UnfenceNode(Command[None]):
 class TakeOverNode(Command[TakeoverGranted]):
     """Asks the controller for a new broker epoch with which another process can recover a dead broker's WAL.
 
-    That process is the adopter, and the broker must be proven dead. Refused unless the node is at `expected_epoch`.
+    That process is the adopter, which needs exclusive access to the WAL. Refused unless the node is at `expected_epoch`.
 
     A repeat with the same `takeover` key returns the same epoch.
     """

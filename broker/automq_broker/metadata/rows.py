@@ -59,7 +59,7 @@ class NodeStatus(IntEnum):
     FENCED = 3
     """Missed heartbeats. The next heartbeat at the same epoch unfences the broker; its commits wait until then."""
     RESCUING = 4
-    """Proven dead. Only the adopter with the takeover's epoch may act for the broker, unless the broker itself restarts."""
+    """Taken over. Only the adopter with the takeover's epoch may act for the broker, unless the broker itself restarts."""
     STOPPED = 5
     """Stopped, by its own shutdown or after an adopter drained its WAL."""
 

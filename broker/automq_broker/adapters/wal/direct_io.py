@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from enum import Enum
 
 from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.ports import WalWriteFailed
 
 _LOG = logging.getLogger("automq_broker.adapters.wal_io")
 _DIRECT = getattr(os, "O_DIRECT", 0)
@@ -109,11 +110,17 @@ class WalIo:
         return target[:length]
 
     def sync(self) -> None:
-        """Flush the writes of all processes and drop cached pages, so that reads come from the device."""
+        """Flush the writes of all processes and drop cached pages, so that reads come from the device.
+
+        Raises WalWriteFailed.
+        """
         if not self._is_read_only:
-            os.fsync(self._fd)
-            if _FULLFSYNC is not None:
-                fcntl.fcntl(self._fd, _FULLFSYNC)
+            try:
+                os.fsync(self._fd)
+                if _FULLFSYNC is not None:
+                    fcntl.fcntl(self._fd, _FULLFSYNC)
+            except OSError as error:
+                raise WalWriteFailed(f"WAL {self.path}: the flush failed: {error.strerror}") from error
         if hasattr(os, "posix_fadvise"):
             os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
 

@@ -89,7 +89,7 @@ BALANCE = _post(
 )
 FENCE = _post("fence", FenceRequest, Done, "Fence an unresponsive broker until its next heartbeat.")
 RESCUE = _post(
-    "rescue", RescueRequest, RescueGranted, "Grant an epoch for recovering the WAL of a broker that is confirmed dead."
+    "rescue", RescueRequest, RescueGranted, "Grant an epoch for recovering the WAL of a dead or unreachable broker."
 )
 ADOPT_DONE = _post(
     "adopt-done", AdoptDoneRequest, Done, "Finish a WAL recovery. The broker must have no open partitions."

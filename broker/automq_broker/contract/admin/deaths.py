@@ -20,7 +20,8 @@ class RescueRequest(Question):
 
     That process, the adopter, is granted a new epoch.
 
-    Send it only if the broker is confirmed dead, or its WAL is in a bucket.
+    The broker may be alive if its WAL is in a bucket, or on a volume that it cannot write once the adopter can read it.
+    Otherwise it must be confirmed dead.
     """
 
     node_id: NodeIdField

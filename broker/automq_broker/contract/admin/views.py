@@ -24,7 +24,7 @@ class BrokerStatus(StrEnum):
     FENCED = "FENCED"
     """Missed its heartbeats. The next heartbeat at the same epoch unfences it."""
     RESCUING = "RESCUING"
-    """Confirmed dead, or cut off with its WAL in a bucket. An adopter is recovering its WAL."""
+    """Dead or unreachable, and its epoch is revoked. An adopter is recovering its WAL."""
     STOPPED = "STOPPED"
     """Stopped gracefully, or its WAL has been recovered by an adopter."""
 

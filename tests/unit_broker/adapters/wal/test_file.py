@@ -196,6 +196,18 @@ def test_reading_past_the_end_or_from_a_bad_sector_is_corrupt(path, monkeypatch)
     device.release()
 
 
+def test_flush_of_a_detached_volume_is_a_failed_write(path, monkeypatch):
+    device = open_file_wal(path, capacity_bytes=2 * MIB)
+
+    def detached(fd):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fsync", detached)
+    with pytest.raises(WalWriteFailed, match="the flush failed: Input/output error"):
+        asyncio.run(device.sync())
+    device.release()
+
+
 def test_wal_is_locked_for_one_process_but_allows_a_reader(path):
     device = open_file_wal(path, capacity_bytes=2 * MIB)
     with pytest.raises(Refused, match="another process uses it"):

@@ -17,7 +17,7 @@ from unit_broker.engine.txn_index.transactions_support import committed
 
 UNREADABLE, SOUND, EMPTY = range(3)
 SOON_S = 5
-EFFECTS = 8
+EFFECTS = 9
 """The side effects of a takeover before it starts to wait."""
 
 
