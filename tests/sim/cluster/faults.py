@@ -108,7 +108,10 @@ class ClusterFaults(FaultSchedule):
     def _forced_takeover(self) -> None:
         """Take over a broker that may be alive. For an S3 WAL, the operator does that by itself."""
         if self._world.cluster.has_disks:
-            self._world.start(ForcedTakeover(self._world, self._some(), Random(self._rng.getrandbits(32))).run())
+            state = self._world.truth.state
+            busiest = max(self._world.hosts, key=lambda each: len(state.open_streams_of(NodeId(each.node_id))))
+            machine = self._rng.choice((busiest, self._some()))
+            self._world.start(ForcedTakeover(self._world, machine, Random(self._rng.getrandbits(32))).run())
 
     def _freeze_one(self, machine: Machine) -> None:
         if machine.process is not None:

@@ -7,14 +7,19 @@ from uuid import UUID
 
 from automq_broker.metadata.commands import TakeOverNode
 from automq_operator.loop import StepFailedError
+from sim.checks.history import Key
+from sim.cluster.adopter_pod import AdopterPod
 from sim.cluster.machine import Machine
+from sim.cluster.member import Member
 from sim.cluster.world import ClusterWorld
-from sim.environment.process import Process
-from sim.environment.signals import freeze, is_frozen, thaw
+from sim.environment.process import BrokerProcess
+from sim.environment.signals import freeze, thaw
+from sim.workload.producers import Producer
 
 _STEP_S_MAX = 2.0
 _ADOPTER_WAIT_S = 8.0
-_POLL_S = 0.01
+_POLL_S = 0.02
+_PRODUCER_PAUSE_S = 0.3
 
 
 class ForcedTakeover:
@@ -30,47 +35,53 @@ class ForcedTakeover:
         self._rng = rng
 
     async def run(self) -> None:
-        """Run the steps. A broker that has restarted meanwhile loses its volume all the same, as by a late detach."""
-        machine = self._machine
-        old = machine.process
-        if old is None:
+        """Run the steps, and then reconnect the broker."""
+        world, old = self._world, self._machine.process
+        if old is None or old in world.given_up:
             return
+        world.given_up.append(old)
         self._isolate(old)
         await self._after_step(old)
-        if not await self._grant():
-            return
-        await self._after_step(old)
-        machine.take_volume_away()
-        await self._after_step(old)
-        if self._rng.random() < 0.5:
-            await self._detach_adopter()
-            await self._after_step(old)
+        if await self._grant():
+            await self._detach(old)
+        world.given_up.remove(old)
+        world.network.severed.discard(old.endpoint)
 
-    def _isolate(self, process: Process) -> None:
-        machine, world = self._machine, self._world
+    def _isolate(self, process: Member) -> None:
         how = self._rng.choice(("frozen", "cut off from the brokers", "cut off from the brokers and the bucket"))
         self._note(f"is {how}, and will be taken over alive")
+        self._world.network.severed.add(process.endpoint)
+        self._machine.bucket_faults.outage |= how.endswith("bucket")
         if how == "frozen":
             freeze(process)
-            return
-        world.network.isolate(machine.place, [each.place for each in world.hosts if each is not machine])
-        machine.bucket_faults.outage |= how.endswith("bucket")
 
-    async def _after_step(self, old: Process) -> None:
+    async def _detach(self, old: Member) -> None:
+        """Detach the volume and wait for the adopter. A broker that has restarted loses it too, as by a late detach."""
+        await self._after_step(old)
+        self._machine.take_volume_away()
+        await self._after_step(old)
+        pod = await self._adopter(writes=self._rng.randint(0, 5))
+        if pod is not None and self._rng.random() < 0.4:
+            self._detach_adopter(pod)
+        await self._after_step(old)
+        thaw(old)
+        await asyncio.sleep(_STEP_S_MAX)
+
+    async def _after_step(self, old: Member) -> None:
         await asyncio.sleep(self._rng.uniform(0.0, _STEP_S_MAX / 2))
         events: dict[str, Callable[[], None]] = {
             "thaws": lambda: thaw(old),
-            "heals": self._heal,
+            "heals": lambda: self._heal(old),
             "restarts": self._restart,
         }
-        if self._rng.random() < 0.4:
+        if self._rng.random() < 0.3:
             name = self._rng.choice(list(events))
             self._note(name)
             events[name]()
         await asyncio.sleep(self._rng.uniform(0.0, _STEP_S_MAX / 2))
 
-    def _heal(self) -> None:
-        self._world.network.cut.clear()
+    def _heal(self, old: Member) -> None:
+        self._world.network.severed.discard(old.endpoint)
         self._machine.bucket_faults.outage = False
 
     def _restart(self) -> None:
@@ -92,20 +103,53 @@ class ForcedTakeover:
         self._note("is taken over")
         return True
 
-    async def _detach_adopter(self) -> None:
-        """Detach the volume from the node's adopter after a few of its writes. The process runs on, at once or later."""
-        world, writes = self._world, self._rng.randint(0, 4)
+    async def _adopter(self, *, writes: int) -> AdopterPod | None:
+        """Wait until the node's adopter has made this many writes. Return None if that takes too long."""
+        world = self._world
         deadline = world.now() + _ADOPTER_WAIT_S
         while world.now() < deadline:
             pod = world.adopters.get(self._machine.volume.holder or "")
             if pod is not None and pod.process is not None and pod.process.fate.count >= writes:
-                self._note(f"loses the volume of its adopter {pod.uid}")
-                pod.take_volume_away()
-                if self._rng.random() < 0.5 and not is_frozen(pod.process):
-                    freeze(pod.process)
-                    asyncio.get_running_loop().call_later(self._rng.uniform(0.0, _ADOPTER_WAIT_S), thaw, pod.process)
-                return
+                return pod
             await asyncio.sleep(_POLL_S)
+        return None
+
+    def _detach_adopter(self, pod: AdopterPod) -> None:
+        """Detach the volume from an adopter, which runs on at once or after a pause."""
+        assert pod.process is not None
+        self._note(f"loses the volume of its adopter {pod.uid}")
+        pod.take_volume_away()
+        if self._rng.random() < 0.5:
+            freeze(pod.process)
+            asyncio.get_running_loop().call_later(self._rng.uniform(0.0, _ADOPTER_WAIT_S), thaw, pod.process)
 
     def _note(self, text: str) -> None:
         self._world.trace.note("fault", f"node {self._machine.node_id} {text}")
+
+
+class CutOffProducer(Producer):
+    """An idempotent producer on the side of a broker that is taken over alive.
+
+    It writes to that broker until the process ends, and then retries at the partition's new leader.
+    """
+
+    async def run(self) -> None:
+        """Run until the workload ends."""
+        while not self.scene.is_ending:
+            await self.round()
+            await asyncio.sleep(_PRODUCER_PAUSE_S)
+
+    def choose_key(self) -> Key | None:
+        """A partition that such a broker serves, if there is one."""
+        keys = [key for key in self.scene.live_keys() if self._old_leader(key) is not None]
+        return self.rng.choice(keys) if keys else None
+
+    async def _leader(self, key: Key) -> BrokerProcess:
+        return self._old_leader(key) or await super()._leader(key)
+
+    def _old_leader(self, key: Key) -> Member | None:
+        for process in self.scene.world.given_up:
+            held = process.running.engine.open_partitions.by_stream.values() if process.is_serving else ()
+            if any(each.is_open and (each.topic_id, each.index) == key for each in held):
+                return process
+        return None

@@ -28,6 +28,8 @@ class SimNetwork(Network):
         self.rng = Random(seed)
         self.processes: dict[str, Member] = {}
         self.places: dict[str, str] = {}
+        self.severed: set[str] = set()
+        """Endpoints that are cut off from all others. Unlike `cut`, this outlasts a phase of the fault schedule."""
         self.late: dict[str, list[tuple[str, bytes]]] = {}
         """Locations whose controller commands are held, with the held (target, frame) pairs."""
 
@@ -67,6 +69,8 @@ class SimNetwork(Network):
                 continue
 
     async def _travel(self, source: str, target: str) -> None:
+        if source in self.severed or target in self.severed:
+            await asyncio.Event().wait()
         await super()._travel(self._place(source), self._place(target))
 
     async def _handle(self, target: str, frame: bytes) -> bytes:

@@ -4,6 +4,7 @@ import asyncio
 
 from sim.cluster.checker import ClusterChecker
 from sim.cluster.faults import ClusterFaults
+from sim.cluster.forced_takeover import CutOffProducer
 from sim.cluster.moves import order_move, targets
 from sim.cluster.world import ClusterWorld
 from sim.options import Options
@@ -51,7 +52,7 @@ class ClusterRun(Run):
         return ClusterFaults(self._world)
 
     def _make_clients(self) -> list[Client]:
-        return [*super()._make_clients(), Mover(self._scene, "mover")]
+        return [*super()._make_clients(), Mover(self._scene, "mover"), CutOffProducer(self._scene, "cut-off", 2000)]
 
     def _counts(self) -> dict[str, int]:
         truth = self._world.truth

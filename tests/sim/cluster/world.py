@@ -48,6 +48,8 @@ class ClusterWorld:
         self.network.faults = self.calm_network()
         self.buckets: list[SimBucket] = []
         self.zombies: list[Member] = []
+        self.given_up: list[Member] = []
+        """The live brokers that a `ForcedTakeover` is working on."""
         self._balanced_before = 0
         self.adoptions = 0
         """The number of WALs that a takeover uploaded completely."""

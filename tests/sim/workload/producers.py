@@ -48,7 +48,7 @@ class Producer(Client):
     async def deliver(self, key: Key, pending: list[Sent]) -> bool:
         """Retry until all batches are acknowledged. Return False if the topic is deleted or a plain producer gives up."""
         while pending and not self.scene.is_ending and not self.scene.history.of(key).is_deleted:
-            process = await self.scene.world.leader(key)
+            process = await self._leader(key)
             outcomes: dict[int, object] = {}
             for sent in pending:
                 self.scene.history.sends(sent)
@@ -69,6 +69,9 @@ class Producer(Client):
             if pending:
                 await asyncio.sleep(self.rng.uniform(0.02, 0.3))
         return not pending
+
+    async def _leader(self, key: Key) -> BrokerProcess:
+        return await self.scene.world.leader(key)
 
     async def _send(self, process: BrokerProcess, key: Key, pending: list[Sent], outcomes: dict[int, object]) -> None:
         """Append all batches in one loop iteration of the process, as from one connection, and collect their outcomes."""
