@@ -313,7 +313,9 @@ class Candidate:
         if head.controller.node_id == self._identity.node_id:
             return False
         own = self._image.state.nodes.get(self._identity.node_id)
-        is_fenced = own is not None and own.status is NodeStatus.FENCED and own.incarnation == self._identity.incarnation
+        is_fenced = (
+            own is not None and own.status is NodeStatus.FENCED and own.incarnation == self._identity.incarnation
+        )
         return not head.is_released or is_fenced
 
     async def _is_tail_alive(self, wait_s: float) -> bool:
