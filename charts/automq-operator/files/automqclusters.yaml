@@ -423,8 +423,8 @@ spec:
                 type: array
                 maxItems: 9
                 description: Zones (topology.kubernetes.io/zone) over which the brokers are spread. Each zone keeps its range
-                  of broker ids permanently. Run at least two brokers per zone, so that one can recover the other's WAL. If
-                  empty, the scheduler chooses the zones.
+                  of broker ids permanently. A failover needs another node in the broker's zone, which need not run a broker.
+                  If empty, the scheduler chooses the zones.
                 default: []
                 x-kubernetes-list-type: set
                 items:
@@ -2471,8 +2471,8 @@ spec:
                 type: array
                 maxItems: 9
                 description: Zones (topology.kubernetes.io/zone) over which the brokers are spread. Each zone keeps its range
-                  of broker ids permanently. Run at least two brokers per zone, so that one can recover the other's WAL. If
-                  empty, the scheduler chooses the zones.
+                  of broker ids permanently. A failover needs another node in the broker's zone, which need not run a broker.
+                  If empty, the scheduler chooses the zones.
                 default: []
                 x-kubernetes-list-type: set
                 items:
