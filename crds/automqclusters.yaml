@@ -1855,6 +1855,14 @@ spec:
                     partitions:
                       type: integer
                       description: Number of partitions open on the broker.
+                    failoverReady:
+                      type: boolean
+                      description: Whether the broker could fail over unattended right now. Absent until that has been checked.
+                    failoverMissing:
+                      type: array
+                      description: What the broker lacks for an unattended failover, as reasons of the FailoverReady condition.
+                      items:
+                        type: string
                   required:
                   - id
                   - state
@@ -1966,7 +1974,8 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady, and one with spec.tables has TablesReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady. FailoverReady is present once a broker has
+                  a WAL.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
@@ -3911,6 +3920,14 @@ spec:
                     partitions:
                       type: integer
                       description: Number of partitions open on the broker.
+                    failoverReady:
+                      type: boolean
+                      description: Whether the broker could fail over unattended right now. Absent until that has been checked.
+                    failoverMissing:
+                      type: array
+                      description: What the broker lacks for an unattended failover, as reasons of the FailoverReady condition.
+                      items:
+                        type: string
                   required:
                   - id
                   - state
@@ -4022,7 +4039,8 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady, and one with spec.tables has TablesReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady. FailoverReady is present once a broker has
+                  a WAL.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map

@@ -1,7 +1,7 @@
 # Values of the cluster chart. Every field of an AutoMQCluster's spec is also a value, with the same name and default. See
 # docs/reference/automqcluster.md or `kubectl explain amq.spec`. For example:
 #
-#   zones: [eu-central-1a, eu-central-1b]
+#   zones: [eu-central-1a, eu-central-1b, eu-central-1c]
 #   wal: {storageClassName: gp3, size: 10Gi}
 #   relay: {enabled: true}
 #   tables: {catalog: {uri: https://catalog.example.com, secret: catalog}}
@@ -19,8 +19,9 @@ annotations: {}
 labels: {}
 
 brokers:
-  # -- Number of brokers. `helm upgrade` keeps a number that `kubectl scale` or an HPA has set, unless it changes this
-  # value. With an autoscaler and `helm template` or Argo CD, set it to null.
+  # -- Number of brokers. Three, one in each of three `zones`, are enough for production. `helm upgrade` keeps a number
+  # that `kubectl scale` or an HPA has set, unless it changes this value. With an autoscaler and `helm template` or
+  # Argo CD, set it to null.
   replicas: 3
 
 storage:

@@ -190,8 +190,8 @@ class KubeApi(Protocol):
     async def delete(self, kind: Kind, namespace: str, name: str, uid: str, grace_s: int | None = None) -> None:
         """Delete the object if it has this uid. A missing object is not an error."""
 
-    async def may(self, verb: str, kind: Kind, namespace: str = "") -> bool:
-        """Whether the ServiceAccount has this permission, by a SelfSubjectAccessReview."""
+    async def may(self, verb: str, kind: Kind, namespace: str = "", part: str = "") -> bool:
+        """Whether the ServiceAccount has this permission on a kind or its subresource `part`, by a SelfSubjectAccessReview."""
 
     async def knows(self, kind: Kind) -> bool:
         """Whether the API server serves this kind."""

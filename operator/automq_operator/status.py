@@ -48,6 +48,10 @@ class BrokerStatus(_Part):
     """State of the WAL. Dirty means that it may hold records that exist nowhere else, and no process is using it."""
     partitions: int = 0
     """Number of partitions open on the broker."""
+    failover_ready: bool | None = None
+    """Whether the broker could fail over unattended right now. Absent until that has been checked."""
+    failover_missing: list[str] | None = None
+    """What the broker lacks for an unattended failover, as reasons of the FailoverReady condition."""
 
 
 class BlockedStatus(_Part):
@@ -194,7 +198,7 @@ class AutoMQClusterStatus(_Part):
     Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable, WALRetained,
     VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
     ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also has ListenersReady,
-    and one with spec.tables has TablesReady.
+    and one with spec.tables has TablesReady. FailoverReady is present once a broker has a WAL.
     """
 
 

@@ -13,6 +13,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_operator import names
+from automq_operator.failover_readiness import FailoverReadiness
 from automq_operator.persisted_state import Memory, Recovery, RecoveryKey
 
 
@@ -478,6 +479,8 @@ class World:
     """What holds up a rotation of the brokers' secrets, as "Reason: message"."""
     cluster_mismatch: str = ""
     """The evidence that the bucket does not hold the expected cluster, as "Reason: message"."""
+    failover_readiness: FailoverReadiness | None = None
+    """The last result of the background checks, which is only reported; None before the first one."""
     memory: Memory = field(default_factory=Memory)
 
     def is_outdated_revision(self, revision: str) -> bool:

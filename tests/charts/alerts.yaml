@@ -212,6 +212,23 @@ AutoMQRecoveryStuck:
 AutoMQWalUnavailable:
   fires: {at: 3m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="WALUnavailable"}': "_ 1x60"}, with: {resource: kafka/orders}}
   silent: {at: 9m, series: {'automq_operator_condition{pod="o0",resource="kafka/orders",type="WALRetained"}': "1x60"}}
+AutoMQFailoverNotReady:
+  fires:
+    at: 31m
+    series:
+      'automq_operator_failover_not_ready_brokers{pod="o0",resource="kafka/orders"}': "2x60"
+      'automq_operator_failover_unattended{pod="o0",resource="kafka/orders"}': "1x60"
+    with: {resource: kafka/orders}
+  silent:  # failover.unattended is off in one cluster, one is paused, and one is ready
+    at: 50m
+    series:
+      'automq_operator_failover_not_ready_brokers{pod="o0",resource="kafka/orders"}': "3x60"
+      'automq_operator_failover_unattended{pod="o0",resource="kafka/orders"}': "0x60"
+      'automq_operator_failover_not_ready_brokers{pod="o0",resource="kafka/paused"}': "3x60"
+      'automq_operator_failover_unattended{pod="o0",resource="kafka/paused"}': "1x60"
+      'automq_operator_condition{pod="o0",resource="kafka/paused",type="ReconciliationPaused"}': "1x60"
+      'automq_operator_failover_not_ready_brokers{pod="o0",resource="kafka/ready"}': "0x60"
+      'automq_operator_failover_unattended{pod="o0",resource="kafka/ready"}': "1x60"
 AutoMQTakeoversBraked:
   fires: {at: 2m, series: {'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="brake"}': "2x4"}, with: {resource: kafka/orders}}
   silent: {at: 2m, series: {'automq_operator_waiting{pod="o0",resource="kafka/orders",gate="limit"}': "2x4"}}

@@ -98,6 +98,30 @@ def test_the_first_address_of_automq_up_leads_to_brokers_topics_and_records(page
 
 
 @thorough
+def test_the_overview_shows_the_newest_failover_readiness_that_any_broker_got(page: Page, up: UpProcess) -> None:
+    def report(broker: int, **fields: object) -> None:
+        token = Path(up.local.token_file).read_text().strip()
+        sender = Visit(int(up.local.admin[broker - 1].rpartition(":")[2]), f"Bearer {token}")
+        assert sender.request("POST", "/v1/failover-readiness", json.dumps(fields))[0].status == 200
+
+    visit(page, up, "")
+    expect(page.get_by_role("status")).to_have_text("Healthy")
+    expect(page.get_by_text("Unattended failover")).to_have_count(0)
+    report(2, ready=[2, 3], gaps=[{"node_ids": [1], "message": HOSTILE}])
+    expect(page.locator(".failover .badge")).to_have_text(["Not ready", "Ready", "Ready"])
+    expect(page.locator(".notice")).to_contain_text("Unattended failover is not ready for broker 1")
+    expect(page.locator(".notice")).to_contain_text(HOSTILE)
+    expect(page.get_by_role("status")).to_have_text("Healthy")
+    assert_accessible(page)
+    page.get_by_role("link", name="Runbook").click()
+    expect(page.get_by_role("cell", name="NoNodeForAdopter")).to_be_visible()
+    report(3, ready=[1, 2, 3], gaps=[])
+    page.go_back()
+    expect(page.locator(".failover .badge")).to_have_text(["Ready"] * 3)
+    expect(page.locator(".notice")).to_have_count(0)
+
+
+@thorough
 def test_records_are_found_by_place_time_and_content(page: Page, up: UpProcess) -> None:
     def finds(start: str, fields: dict[str, str], orders: range | list[int]) -> None:
         page.locator("form").evaluate("form => form.reset()")

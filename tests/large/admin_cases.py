@@ -81,6 +81,14 @@ def changes_to_the_whole_cluster(large):
         assert decision in large.call(admin.DECISIONS).decisions
 
 
+@covers("POST /v1/failover-readiness")
+def failover_readiness_of_a_thousand_brokers(large):
+    gaps = [{"node_ids": list(range(1000)), "message": "x" * 600}] * 8
+    with large.measuring():
+        assert large.call(admin.FAILOVER_READINESS, ready=[], gaps=gaps).kept_seconds
+        assert large.call(admin.FAILOVER_READINESS, ready=list(range(1000)), gaps=[]).kept_seconds
+
+
 @covers("POST /v1/sweep", "POST /v1/balance")
 def sweep_and_balance(large):
     with large.measuring():

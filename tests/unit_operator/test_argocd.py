@@ -84,6 +84,12 @@ def test_a_cluster_progresses_until_each_change_is_complete() -> None:
         assert history(world, reconciler, turns) == ["Progressing", "Healthy"], change
 
 
+def test_a_cluster_that_could_not_fail_over_is_healthy() -> None:
+    world, _ = running(failover={"unattended": False})
+    assert world.condition("FailoverReady")["status"] == "False"
+    assert health(world.resource)[0] == "Healthy"
+
+
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("change", "status", "reason"),

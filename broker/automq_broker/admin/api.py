@@ -21,12 +21,14 @@ from pydantic import ValidationError
 from automq_broker.admin import cluster_views as views
 from automq_broker.admin.cluster_actions import ClusterActions, UnknownBroker
 from automq_broker.admin.cost import ClusterCost
+from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Handler, Request, Response, Routes, describe_validation_error, problem
 from automq_broker.admin.openapi import description
 from automq_broker.admin.token import Token
 from automq_broker.admin.topic_actions import topics
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import admin
+from automq_broker.contract.admin.failover_readiness import FailoverReadinessRequest
 from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
@@ -66,6 +68,7 @@ class ClusterApi:
         self._balancer: Balancer | None = None
         self._cost: ClusterCost | None = None
         self._actions: ClusterActions | None = None
+        self.failover = FailoverReport(clock)
 
     def serve(
         self,
@@ -138,6 +141,8 @@ class ClusterApi:
             return await self._link_work(call, request)
         if call.question is not None:
             question = call.question.model_validate_json(request.body or b"null")
+            if isinstance(question, FailoverReadinessRequest):
+                return self.failover.note(question)
             return await _act(actions, question)
         _check_query(call, request)
         if call is admin.COST:

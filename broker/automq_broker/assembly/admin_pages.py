@@ -215,6 +215,7 @@ class AdminPages:
             groups=self._groups,
             links=self.links.views,
             decisions=self.decisions,
+            failover=self._api.failover,
             balancer=self._balancer,
             cost=cost,
             others=others,

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from automq_broker.adapters.bucket.metered import MeteredBucket
 from automq_broker.admin.cost import ClusterCost
+from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Request, Response, problem
 from automq_broker.admin.request_meters import RequestMeters
 from automq_broker.admin.token import Token
@@ -58,6 +59,7 @@ class BrokerConsole:
     groups: GroupCoordinators
     links: LinkViews
     decisions: DecisionLog
+    failover: FailoverReport
     balancer: Balancer | None
     cost: ClusterCost
     others: InterBroker | None
@@ -103,6 +105,7 @@ class BrokerConsole:
             rates=self._rates,
             statuses=self._statuses,
             decisions=self.decisions,
+            failover=self.failover,
             balancer=self.balancer,
             connections=lambda: self.server.connection_count,
             troubles=lambda: {"bucket": self.bucket.trouble, "groups": self.groups.trouble},

@@ -13,7 +13,7 @@ from automq_broker.admin import cluster_views
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.links import link_view
-from automq_broker.console.problems import link_problems, problems
+from automq_broker.console.problems import failover_warnings, link_problems, problems
 from automq_broker.console.report import Reporter
 from automq_broker.console.values import Json, View
 from automq_broker.contract import admin
@@ -74,12 +74,23 @@ class ClusterViews:
         cluster = cluster_views.cluster(self._state, self.own.engine.node_id, self.controller())
         brokers = cluster_views.brokers(self._state, lambda _: None).brokers
         found = [*problems(cluster, brokers, reports), *link_problems((await self.links.links()).links)]
+        failover = _newest_failover_report(reports)
+        is_ready = {node_id: False for gap in failover["gaps"] for node_id in gap["node_ids"]}
+        is_ready = dict.fromkeys(failover["ready"], True) | is_ready
         shown = {"node_id", "status", "rack", "is_cordoned", "partitions_open"}
         return {
             # Configs need a separate permission, DESCRIBE_CONFIGS.
             "cluster": cluster.model_dump(mode="json", exclude={"configs"}),
-            "brokers": [{**each.model_dump(include=shown), "load": reports.get(each.node_id)} for each in brokers],
+            "brokers": [
+                {
+                    **each.model_dump(include=shown),
+                    "load": reports.get(each.node_id),
+                    "is_failover_ready": is_ready.get(each.node_id),
+                }
+                for each in brokers
+            ],
             "problems": [each._asdict() for each in found],
+            "warnings": [each._asdict() for each in failover_warnings(failover)],
         }
 
     async def _decisions(self) -> Json:
@@ -123,3 +134,12 @@ class ClusterViews:
             return None
         report: Json | None = json.loads(bytes(response.report))
         return report
+
+
+def _newest_failover_report(loads: dict[int, Json | None]) -> Json:
+    """Return the newest report of failover readiness that any broker holds, or an empty one.
+
+    The operator sends each report to one broker. Older brokers hold none.
+    """
+    held: list[Json] = [load["failover"] for load in loads.values() if load and load.get("failover")]
+    return min(held, key=lambda each: each["age_s"], default={"ready": [], "gaps": []})

@@ -14,6 +14,7 @@ ADVICE: Final = {
     "AutoMQBrokerDown": "Check its process and its logs. Acknowledged records are safe in its WAL or in the bucket.",
     "AutoMQBrokerFenced": "The broker is unfenced on its next heartbeat. If it is dead, the operator recovers its WAL.",
     "AutoMQRecoveryStuck": "Its partitions reopen elsewhere once its WAL is uploaded. Investigate if this takes minutes.",
+    "AutoMQFailoverNotReady": "After a node failure, partitions could stay offline.",
     "AutoMQWalFull": "Producers are blocked until uploads free WAL space. Check the bucket and the network connection to it.",
     "AutoMQProducersSlowed": "Uploads are not keeping up. Check the bucket, or add brokers.",
     "AutoMQBrokerSaturated": "Clients are waiting for this broker. Add brokers, or give it more of that resource.",
@@ -25,6 +26,7 @@ ADVICE: Final = {
 }
 """Advice by runbook name."""
 
+_NAMED_MAX: Final = 12
 _RESOURCES: Final = {metrics.PROCESSING: "processing capacity", metrics.WAL: "WAL throughput"}
 
 
@@ -64,6 +66,24 @@ def link_problems(links: Sequence[Link]) -> list[Problem]:
         if link.stray_offsets:
             found.append(("AutoMQLinkStrayWrites", f"The source of link {link.name} has records beyond the cut-over"))
     return [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
+
+
+def failover_warnings(report: Json) -> list[Problem]:
+    """Return a warning for each gap in the operator's report of failover readiness."""
+    runbook = "AutoMQFailoverNotReady"
+    return [
+        Problem(
+            f"Unattended failover is not ready for {_named(gap['node_ids'])}",
+            f"{ADVICE[runbook]} {gap['message'][:1].upper()}{gap['message'][1:].removesuffix('.')}.",
+            runbook,
+        )
+        for gap in report["gaps"]
+    ]
+
+
+def _named(node_ids: Sequence[int]) -> str:
+    more = f" and {len(node_ids) - _NAMED_MAX} more" if len(node_ids) > _NAMED_MAX else ""
+    return f"broker{'s' if len(node_ids) > 1 else ''} {', '.join(map(str, node_ids[:_NAMED_MAX]))}{more}"
 
 
 def _of_broker(broker: Broker, cluster: Cluster, loads: Mapping[int, Json | None]) -> Iterator[tuple[str, str]]:

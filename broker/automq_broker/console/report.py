@@ -6,6 +6,7 @@ The report also lists recent decisions. The console on any broker can request it
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.utilisation import UtilisationMeter
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.console.activity import RateHistory, StatusHistory
@@ -29,6 +30,7 @@ class Reporter:
     rates: RateHistory
     statuses: StatusHistory
     decisions: DecisionLog
+    failover: FailoverReport
     balancer: Balancer | None
     connections: Callable[[], int]
     troubles: Callable[[], dict[str, str | None]]
@@ -65,6 +67,7 @@ class Reporter:
             "troubles": self.troubles(),
             "utilisation": self.utilisation.latest,
             "saturated": self.utilisation.saturated,
+            "failover": self.failover.current(),
             "history": self.rates.since(since_s),
         }
 

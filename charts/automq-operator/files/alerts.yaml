@@ -90,7 +90,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The WAL of a dead broker of {{ $labels.resource }} is unavailable
-          description: Its zone has no other broker or no capacity for the adopter. Its partitions are offline.
+          description: No node of its zone can run the adopter, or no other broker serves. Its partitions are offline.
           runbook_url: RUNBOOKS/AutoMQWalUnavailable.md
       - alert: AutoMQTakeoversBraked
         expr: max by (resource) (automq_operator_waiting{job="NAMESPACE/NAME",gate="brake"}) > 0
@@ -100,6 +100,17 @@ groups:
           summary: Many brokers of {{ $labels.resource }} failed at once
           description: "Takeovers are delayed for a minute. Waiting brokers: {{ $value }}."
           runbook_url: RUNBOOKS/AutoMQTakeoversBraked.md
+      - alert: AutoMQFailoverNotReady
+        expr: >-
+          max by (resource) (automq_operator_failover_not_ready_brokers{job="NAMESPACE/NAME"}) > 0
+          and max by (resource) (automq_operator_failover_unattended{job="NAMESPACE/NAME"}) == 1
+          unless max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="ReconciliationPaused"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Unattended failover is not ready in {{ $labels.resource }}
+          description: "Affected brokers: {{ $value }}. After a node failure, their partitions could stay offline. The FailoverReady condition says what is missing."
+          runbook_url: RUNBOOKS/AutoMQFailoverNotReady.md
       - alert: AutoMQWalRetained
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="WALRetained"}) == 1
         for: 30m

@@ -1857,6 +1857,14 @@ spec:
                     partitions:
                       type: integer
                       description: Number of partitions open on the broker.
+                    failoverReady:
+                      type: boolean
+                      description: Whether the broker could fail over unattended right now. Absent until that has been checked.
+                    failoverMissing:
+                      type: array
+                      description: What the broker lacks for an unattended failover, as reasons of the FailoverReady condition.
+                      items:
+                        type: string
                   required:
                   - id
                   - state
@@ -1968,7 +1976,8 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady, and one with spec.tables has TablesReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady. FailoverReady is present once a broker has
+                  a WAL.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
@@ -3913,6 +3922,14 @@ spec:
                     partitions:
                       type: integer
                       description: Number of partitions open on the broker.
+                    failoverReady:
+                      type: boolean
+                      description: Whether the broker could fail over unattended right now. Absent until that has been checked.
+                    failoverMissing:
+                      type: array
+                      description: What the broker lacks for an unattended failover, as reasons of the FailoverReady condition.
+                      items:
+                        type: string
                   required:
                   - id
                   - state
@@ -4024,7 +4041,8 @@ spec:
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
                   ClusterIdMismatch, PermissionsMissing and ReconciliationFailed. A cluster with an external listener also
-                  has ListenersReady, and one with spec.tables has TablesReady.'
+                  has ListenersReady, and one with spec.tables has TablesReady. FailoverReady is present once a broker has
+                  a WAL.'
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map

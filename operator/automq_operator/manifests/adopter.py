@@ -21,6 +21,8 @@ _CPU: Final = "500m"
 """The same request as a default broker: an adopter is CPU-bound, and a busy node shares its cores by requests."""
 _LEAST_CPU: Final = "100m"
 """A request that fits on a full node, as a survivor's node often is."""
+LEAST_REQUESTS: Final = {"cpu": _LEAST_CPU, "memory": "256Mi"}
+"""The room that a node needs for an adopter."""
 _FILES: Final = frozenset({"configMap", "secret", "projected", "downwardAPI", "csi", "hostPath", "emptyDir"})
 """The volume types that are available on any node at once. A PVC may still be held by the dead broker's node."""
 _APPARMOR: Final = "container.apparmor.security.beta.kubernetes.io"
@@ -160,7 +162,7 @@ def _container(cluster: Cluster, step: CreateAdopter, cpu: str) -> Manifest:
             "/dev/termination-log",
         ],
         "env": [{"name": "NODE_ID", "value": str(node_id)}, *environment(cluster), *_for_adopter(given.env)],
-        "resources": {"requests": {"cpu": cpu, "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
+        "resources": {"requests": LEAST_REQUESTS | {"cpu": cpu}, "limits": {"memory": "1Gi"}},
         **added,
     }
 

@@ -6,5 +6,5 @@ The result is a `World`. Anything that cannot be observed is marked unknown, nev
 `drift` lists the objects that differ. `world` combines the facts from `pods`, `stateful_sets`, `nodes`, `volumes`,
 `brokers`, `listeners` and `secrets`. `zone_traffic` withholds the relay and the zone map from older brokers.
 `table_worker` covers the worker of spec.tables, `deletion` a cluster that is being deleted, and `relevance` filters watch
-events.
+events. `failover_readiness` checks in the background whether each broker could fail over unattended.
 """

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from automq_operator.decide.model import Plan, ZoneOutage
+from automq_operator.failover_readiness import FailoverReadiness
 from automq_operator.persisted_state import Resource
 from automq_operator.report import metrics
 from automq_operator.report.conditions import conditions
@@ -17,6 +18,8 @@ OF_RESOURCES: Final = (
     metrics.WAITING,
     metrics.ZONE_OFFLINE,
     metrics.RECOVERIES,
+    metrics.FAILOVER_NOT_READY,
+    metrics.FAILOVER_UNATTENDED,
     metrics.RECONCILED_AT,
     metrics.UTILISATION,
     metrics.UTILISATION_BY_LIMIT,
@@ -38,6 +41,7 @@ class ClusterGauges:
         self._limits: set[Resource] = set()
         self._zones: set[str] = set()
         self._has_series = False
+        self._has_readiness = False
 
     def reconciled(
         self, world: World, planned: Plan, failures: Mapping[Step, StepFailure], now: float
@@ -56,6 +60,7 @@ class ClusterGauges:
         metrics.RECONCILED_AT.labels(self._resource).set(now)
         self._set_utilisation(planned.utilisation.by_resource if planned.utilisation else {})
         self._set_outages(planned.outages)
+        self._set_readiness(world.failover_readiness)
         return reported
 
     def failed(self) -> None:
@@ -69,6 +74,7 @@ class ClusterGauges:
         self._drop(self._conditions, self._gates)
         self._set_utilisation({})
         self._set_outages(())
+        self._set_readiness(None)
         if self._has_series:
             metrics.RECOVERIES.remove(self._resource)
             metrics.RECONCILED_AT.remove(self._resource)
@@ -96,6 +102,15 @@ class ClusterGauges:
         for each in outages:
             metrics.ZONE_OFFLINE.labels(self._resource, each.zone).set(each.offline_partitions)
         self._zones = zones
+
+    def _set_readiness(self, readiness: FailoverReadiness | None) -> None:
+        if readiness is not None:
+            metrics.FAILOVER_NOT_READY.labels(self._resource).set(len(readiness.not_ready))
+            metrics.FAILOVER_UNATTENDED.labels(self._resource).set(readiness.is_unattended)
+        elif self._has_readiness:
+            metrics.FAILOVER_NOT_READY.remove(self._resource)
+            metrics.FAILOVER_UNATTENDED.remove(self._resource)
+        self._has_readiness = readiness is not None
 
     def _drop(self, kinds: set[str], gates: set[str]) -> None:
         for kind in kinds:

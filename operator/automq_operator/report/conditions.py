@@ -15,11 +15,12 @@ from automq_operator.steps import SetConfigs, Step, StepFailure, node_of
 from automq_operator.world import Status, World
 
 FENCING_PENDING: Final = "FencingPending"
+FAILOVER_READY: Final = "FailoverReady"
 NODE_OUT_OF_SERVICE: Final = "NodeOutOfService"
 ZONE_UNREACHABLE: Final = "ZoneUnreachable"
 _MESSAGE_MAX: Final = 1024
-_LONG_MESSAGES: Final = {FENCING_PENDING: 32768, NODE_OUT_OF_SERVICE: 32768, ZONE_UNREACHABLE: 32768}
-"""Conditions whose messages list every node or zone with its command, up to the limit of the CRD's schema."""
+_LONG_MESSAGES: Final = dict.fromkeys((FAILOVER_READY, FENCING_PENDING, NODE_OUT_OF_SERVICE, ZONE_UNREACHABLE), 32768)
+"""Conditions whose messages list every broker, node or zone with its remedy, up to the limit of the CRD's schema."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,7 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, StepFailure]
         available,
         *_optional_conditions(world, planned, failures),
         *_tables_ready(world),
+        *_failover_ready(world),
     ]
 
 
@@ -62,6 +64,17 @@ def _tables_ready(world: World) -> list[ConditionValue]:
         return []
     reason, _, message = world.table_worker_problem.partition(": ")
     return [ConditionValue("TablesReady", not reason, reason or "WorkerRuns", message)]
+
+
+def _failover_ready(world: World) -> list[ConditionValue]:
+    """Return the FailoverReady condition once a broker has been checked. Its message has one line for each gap."""
+    readiness = world.failover_readiness
+    if readiness is None or not readiness.checked or world.is_deleting:
+        return []
+    if not readiness.gaps:
+        return [ConditionValue(FAILOVER_READY, True, "AllBrokersReady", "each broker could fail over unattended")]
+    message = "\n".join(f"{_brokers(list(each.node_ids))}: {each.message}" for each in readiness.gaps)
+    return [ConditionValue(FAILOVER_READY, False, readiness.gaps[0].reason.value, message)]
 
 
 def _ready(world: World, planned: Plan, down: list[int], available: ConditionValue, now: float) -> ConditionValue:

@@ -59,6 +59,18 @@ ZONE_OFFLINE: Final = Gauge(
     registry=REGISTRY,
 )
 RECOVERIES: Final = Gauge("automq_operator_recoveries", "Recoveries in progress.", ("resource",), registry=REGISTRY)
+FAILOVER_NOT_READY: Final = Gauge(
+    "automq_operator_failover_not_ready_brokers",
+    "Brokers that could not fail over unattended right now.",
+    ("resource",),
+    registry=REGISTRY,
+)
+FAILOVER_UNATTENDED: Final = Gauge(
+    "automq_operator_failover_unattended",
+    "1 if failover.unattended is in effect, else 0.",
+    ("resource",),
+    registry=REGISTRY,
+)
 UTILISATION: Final = Gauge(
     "automq_operator_utilisation_ratio",
     "The cluster's utilisation, 1 at its limit: the largest of network, WAL and processing. For an HPA or KEDA.",

@@ -9,7 +9,7 @@ from automq_operator.decide.model import Plan
 from automq_operator.manifests import services
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.persisted_state import Recovery, Resource
-from automq_operator.report.conditions import NODE_OUT_OF_SERVICE, ConditionValue, conditions, merged
+from automq_operator.report.conditions import FAILOVER_READY, NODE_OUT_OF_SERVICE, ConditionValue, conditions, merged
 from automq_operator.status import (
     AutoMQClusterStatus,
     BlockedStatus,
@@ -50,6 +50,8 @@ def status(
 ) -> dict[str, Any]:
     """Return the complete status. `replicas` is the number of pods in the StatefulSets, including unscheduled ones."""
     reported = [*conditions(world, planned, failures, now), *_listeners_ready(cluster, world)]
+    reported += _earlier_failover_ready(before, world)
+    missing = _failover_missing(before, world)
     listeners = [
         ListenerStatus(
             name=each.name,
@@ -73,7 +75,7 @@ def status(
         cluster_id=cluster_id or str(before.get("clusterId", "")),
         cluster_id_checked_by=checked_by or None,
         recovering=sum(not each.is_done for each in planned.memory.recoveries),
-        brokers=[_broker(cluster, world, node_id) for node_id in world.node_ids()],
+        brokers=[_broker(cluster, world, node_id, missing.get(node_id)) for node_id in world.node_ids()],
         scaling=_scaling(planned),
         recoveries=[_recovery(each, now) for each in planned.memory.recoveries],
         blocked=[
@@ -95,6 +97,23 @@ def _listeners_ready(cluster: Cluster, world: World) -> list[ConditionValue]:
         return []
     reason, _, message = world.listener_problem.partition(": ")
     return [ConditionValue("ListenersReady", not reason, reason or "Configured", message)]
+
+
+def _earlier_failover_ready(before: Mapping[str, Any], world: World) -> list[ConditionValue]:
+    """Keep the FailoverReady condition until this process has its own result, so that a restart does not remove it."""
+    return [
+        ConditionValue(FAILOVER_READY, each["status"] == "True", each["reason"], each.get("message", ""))
+        for each in before.get("conditions") or ()
+        if each["type"] == FAILOVER_READY and world.failover_readiness is None and not world.is_deleting
+    ]
+
+
+def _failover_missing(before: Mapping[str, Any], world: World) -> dict[int, list[str]]:
+    """Return what each checked broker lacks for an unattended failover. Until there is a result, the status has it."""
+    if world.failover_readiness is not None:
+        return {key: list(map(str, each)) for key, each in world.failover_readiness.missing_by_broker().items()}
+    checked = (each for each in before.get("brokers") or () if "failoverReady" in each)
+    return {each["id"]: each.get("failoverMissing", []) for each in checked}
 
 
 def is_worth_writing(before: Mapping[str, Any], after: Mapping[str, Any], *, is_minute_over: bool) -> bool:
@@ -127,7 +146,7 @@ def _state(world: World, node_id: int) -> str:
     return str(broker.status) if broker is not None else "Unknown"
 
 
-def _broker(cluster: Cluster, world: World, node_id: int) -> BrokerStatus:
+def _broker(cluster: Cluster, world: World, node_id: int, missing: list[str] | None) -> BrokerStatus:
     broker, instance, volume = world.broker(node_id), world.instance(node_id), world.volume(node_id)
     return BrokerStatus(
         id=node_id,
@@ -138,6 +157,8 @@ def _broker(cluster: Cluster, world: World, node_id: int) -> BrokerStatus:
         wal_volume=volume.name if volume else "",
         wal_state=_wal(broker),
         partitions=broker.partitions_open if broker else 0,
+        failover_ready=None if missing is None else not missing,
+        failover_missing=missing or None,
     )
 
 

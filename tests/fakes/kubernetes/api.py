@@ -98,7 +98,9 @@ class FakeKubeApi:
         if kind.kind in self.forbidden or namespace in self.foreign_namespaces:
             raise ForbiddenError(f"{kind.plural} is forbidden")
         given = dict(each.split("=", 1) for each in fields.split(",") if each)
-        return [each for each in self._matching(kind, namespace, selector) if given.items() <= each.items()]
+        node = given.pop("spec.nodeName", None)
+        found = [each for each in self._matching(kind, namespace, selector) if given.items() <= each.items()]
+        return [each for each in found if node is None or each["spec"].get("nodeName") == node]
 
     def _matching(self, kind: Kind, namespace: str, selector: str) -> list[Object]:
         labels = dict(each.split("=", 1) for each in selector.split(",") if each)
@@ -212,7 +214,7 @@ class FakeKubeApi:
 
         self._write("delete", kind, name, do)
 
-    async def may(self, verb: str, kind: Kind, namespace: str = "") -> bool:
+    async def may(self, verb: str, kind: Kind, namespace: str = "", part: str = "") -> bool:
         """Whether the call is allowed: everything is, unless it is forbidden or denied."""
         return kind.kind not in self.forbidden and (verb, kind.kind) not in self.denied
 

@@ -95,6 +95,7 @@ class Controllers:
     def add_node(self, name: str, zone: str) -> None:
         """Add a Ready node."""
         labels = {names.TOPOLOGY_ZONE: zone, "kubernetes.io/hostname": name, names.INSTANCE_TYPE: "m7g.large"}
+        labels["topology.ebs.csi.aws.com/zone"] = zone
         self.api.put(
             {
                 "apiVersion": "v1",

@@ -27,8 +27,8 @@ class FakeRbacApi(FakeKubeApi):
         if not self._allows(verb, kind, namespace, part):
             raise ForbiddenError(f"{kind.plural} is forbidden: cannot {verb} in namespace {namespace!r}")
 
-    async def may(self, verb: str, kind: Kind, namespace: str = "") -> bool:
-        return self._allows(verb, kind, namespace)
+    async def may(self, verb: str, kind: Kind, namespace: str = "", part: str = "") -> bool:
+        return self._allows(verb, kind, namespace, part)
 
     async def list_all(self, kind: Kind, namespace: str = "", selector: str = "", fields: str = "") -> list[Object]:
         self._check("list", kind, namespace)

@@ -52,6 +52,6 @@ class FakeWebhookApi(FakeKubeApi):
         await self._admit(f"delete {kind.kind} {name}")
         await super().delete(kind, namespace, name, *rest)
 
-    async def may(self, verb: str, kind: Kind, namespace: str = "") -> bool:
+    async def may(self, verb: str, kind: Kind, namespace: str = "", part: str = "") -> bool:
         await self._admit("create SelfSubjectAccessReview ")
-        return await super().may(verb, kind, namespace)
+        return await super().may(verb, kind, namespace, part)

@@ -40,6 +40,7 @@ from fakes.metadata.meta_world import MetaWorld
 A = TypeVar("A", bound=admin.Answer)
 _VOLUMES = UUID("5d0b3f5e-0000-4000-8000-000000000000")
 _PER_BROKER = 4
+_CAPABILITIES = (admin.RELAY, admin.ZONE_MAP, admin.FAILOVER_REPORTS)
 _LOOP = asyncio.new_event_loop()
 """A shared event loop. Tests run tens of thousands of single reconciles, and a loop for each adds a tenth to their time."""
 atexit.register(_LOOP.close)
@@ -86,6 +87,8 @@ class KubeWorld:
     features_available: dict[str, int] = field(default_factory=dict)
     scalings: list[tuple[int, int, str]] | None = field(default_factory=list)
     """The scaling reports that brokers received, or None for brokers too old to accept them."""
+    readiness_reports: list[Object] = field(default_factory=list)
+    """The reports of failover readiness that brokers received."""
     tells_cordons: bool = True
     """Whether cordons record their owner. Those of old-release brokers do not."""
     lost_uncordons: int = 0
@@ -482,7 +485,7 @@ class Brokers:
             recoveries=0,
             configs=self.world.configs,
             features_available=self.world.features_available,
-            capabilities=() if self.world.is_old(self.world.pod(node_id)) else (admin.RELAY, admin.ZONE_MAP),
+            capabilities=() if self.world.is_old(self.world.pod(node_id)) else _CAPABILITIES,
         )
         tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(node_id))
         return Metadata(cluster, tuple(_as_answer(each, broker, tells) for each, broker in sorted(brokers.items())))
@@ -531,6 +534,9 @@ class Brokers:
                 raise RefusedError("there is no such page")
             self.world.scalings.append((question.brokers_before, question.brokers_after, question.reason))
             return model(at_ms=0, kind="scaling", subject="", decision="", reason=question.reason)
+        if call is admin.FAILOVER_READINESS:
+            self.world.readiness_reports.append(question.model_dump())
+            return model(kept_seconds=180)
         if call is admin.USERS:
             assert self.world.meta is not None
             return model.model_validate((await user_actions.apply(question, MetaPort(self.world.meta))).model_dump())

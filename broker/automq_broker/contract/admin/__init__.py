@@ -23,6 +23,7 @@ from automq_broker.contract.admin.calls import (
     DECISIONS,
     DRAIN,
     FAILOVER_LINK,
+    FAILOVER_READINESS,
     FEATURES,
     FENCE,
     FORGET,
@@ -120,6 +121,7 @@ from automq_broker.contract.admin.values import (
     Question,
 )
 from automq_broker.contract.admin.views import (
+    FAILOVER_REPORTS,
     RELAY,
     ZONE_MAP,
     Broker,
@@ -160,6 +162,8 @@ __all__ = [
     "DRAIN",
     "EPOCH_MAX",
     "FAILOVER_LINK",
+    "FAILOVER_READINESS",
+    "FAILOVER_REPORTS",
     "FEATURES",
     "FENCE",
     "FORGET",

@@ -32,6 +32,7 @@ from automq_broker.contract.admin.deaths import (
     RescueRequest,
     WalLossAccepted,
 )
+from automq_broker.contract.admin.failover_readiness import FailoverReadinessNoted, FailoverReadinessRequest
 from automq_broker.contract.admin.topics import Topics, TopicsChanged, TopicsRequest
 from automq_broker.contract.admin.users import UsersChanged, UsersRequest
 from automq_broker.contract.admin.values import PAGE_ROWS_MAX, Answer, Question
@@ -121,6 +122,12 @@ APPLY_TOPICS = _post(
 )
 USERS = _post("users", UsersRequest, UsersChanged, "Create, change and delete users with their ACLs and quotas.")
 SCALING = _post("scaling", ScalingRequest, Decision, "Record a change in the number of brokers in the decision log.")
+FAILOVER_READINESS = _post(
+    "failover-readiness",
+    FailoverReadinessRequest,
+    FailoverReadinessNoted,
+    "Tell the web console which brokers could fail over unattended.",
+)
 SWEEP = _post(
     "sweep", SweepRequest, Swept, "Find orphaned objects in the bucket, and delete them if the request confirms it."
 )
@@ -185,6 +192,7 @@ CALLS: Final = (
     SWEEP,
     USERS,
     SCALING,
+    FAILOVER_READINESS,
     *LINK_CALLS,
 )
 """All calls, in the order in which they are documented."""
@@ -206,6 +214,7 @@ __all__ = [
     "DECISIONS",
     "DRAIN",
     "FAILOVER_LINK",
+    "FAILOVER_READINESS",
     "FEATURES",
     "FENCE",
     "FORGET",

@@ -12,6 +12,8 @@ RELAY: Final = "relay"
 """In `Cluster.capabilities`: the release has `automq relay` and accepts its settings."""
 ZONE_MAP: Final = "zone-map"
 """In `Cluster.capabilities`: the release uses automq.zone.cidr.blocks."""
+FAILOVER_REPORTS: Final = "failover-readiness"
+"""In `Cluster.capabilities`: the release serves POST /v1/failover-readiness."""
 
 
 class BrokerStatus(StrEnum):
@@ -73,7 +75,8 @@ class Cluster(Answer):
         default=None, description="Cluster-wide dynamic configs. Null from older brokers."
     )
     capabilities: tuple[str, ...] = Field(
-        default=(), description="What the responding broker's release has and earlier ones lack: relay, zone-map."
+        default=(),
+        description="What the responding broker's release has and earlier ones lack: relay, zone-map, failover-readiness.",
     )
 
 
@@ -222,6 +225,7 @@ class Decisions(Answer):
 
 
 __all__ = [
+    "FAILOVER_REPORTS",
     "RELAY",
     "ZONE_MAP",
     "Broker",

@@ -12,6 +12,7 @@ from automq_operator.kube import ForbiddenError, Kind, KubeApi, KubeError, NotFo
 from automq_operator.manifests.blocker import is_blocker
 from automq_operator.observe.api.autoscalers import target_of
 from automq_operator.observe.api.bucket_location import Location, buckets_of, used_locations, wanted_locations
+from automq_operator.observe.api.check_cache import CheckCache
 from automq_operator.observe.api.events import WarningEvents, explained, may_explain, newest
 from automq_operator.observe.api.internal_secret import unusable_keys
 from automq_operator.observe.api.ownership import is_foreign, mark
@@ -190,6 +191,7 @@ class SharedCaches:
         self._api = api
         self.clock = clock
         self.views = views
+        self.checks = CheckCache(clock)
         self._rights: dict[tuple[Kind, str], tuple[float, bool]] = {}
         self._kinds: dict[Kind, tuple[float, bool]] = {}
         self._secrets: dict[tuple[str, str], tuple[float, Object]] = {}

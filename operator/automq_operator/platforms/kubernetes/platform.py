@@ -46,6 +46,7 @@ from automq_operator.observe.world import lacking, replacements, suspects, world
 from automq_operator.observe.zone_traffic import capabilities
 from automq_operator.persisted_state import Memory, Utilisation
 from automq_operator.platforms.kubernetes.policy import policy_of
+from automq_operator.platforms.kubernetes.readiness_monitor import ReadinessMonitor
 from automq_operator.platforms.kubernetes.status_fallback import UnsavedState, needs_record
 from automq_operator.platforms.kubernetes.write_scheduler import WriteScheduler
 from automq_operator.report.failures import with_failure
@@ -139,6 +140,7 @@ class KubernetesPlatform:
         self._waiting = PendingTimer()
         self._stranded = StaleBucketTimer()
         self._zone_map = ZoneMapBuilder()
+        self._readiness = ReadinessMonitor(shared, self.title)
         self.used = UsedObjects(namespace)
         self._written_at = shared.clock()
         self._measured_at = shared.clock() - _MINUTE_S
@@ -229,7 +231,7 @@ class KubernetesPlatform:
             api=self._api,
             snapshot=snapshot,
             cluster=cluster,
-            world=world,
+            world=replace(world, failover_readiness=self._readiness.latest),
             wanted=wanted,
             admitted=self._admitted,
             brokers=brokers,
@@ -431,6 +433,7 @@ class KubernetesPlatform:
         before = self._resource.get("status") or {}
         if "zones" not in before and not context.world.pause_reason:
             return
+        self._readiness.update(context, self._metadata, planned.paused)
         await self._announce_replicas(context)
         answered = self._metadata.cluster.cluster_id if self._metadata else ""
         after = status(

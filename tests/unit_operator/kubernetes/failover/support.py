@@ -17,6 +17,14 @@ def running(nodes: int = 4, zones: tuple[str, ...] = ("a",), **spec: object) -> 
     return world, reconciler
 
 
+def in_three_zones(nodes: int = 6, **spec: object) -> tuple[KubeWorld, Reconciler]:
+    """Return a cluster with one broker in each zone."""
+    world = KubeWorld.of(nodes, ("a", "b", "c"))
+    world.create(zones=["a", "b", "c"], **spec)
+    world.settle(reconciler := world.operator())
+    return world, reconciler
+
+
 def node_of(world: KubeWorld, node_id: int) -> str:
     return str(world.pod(node_id)["spec"]["nodeName"])
 

@@ -4,7 +4,7 @@ import pytest
 from automq_operator.kube import Object
 from automq_operator.observe.fields import is_ready
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.failover.support import node_of, running
+from unit_operator.kubernetes.failover.support import in_three_zones, node_of, running
 
 SPOT = "aws-node-termination-handler/spot-itn"
 
@@ -84,3 +84,31 @@ def test_the_last_broker_with_partitions_is_not_evicted_while_whole_zones_are_le
         world.controllers.taint(node_of(world, node_id), SPOT)
     world.run(reconciler, 6)
     assert [may_evict(world, each) for each in (first, second, last)] == [True, True, False]
+
+
+def test_the_only_broker_of_a_zone_is_drained_to_other_zones_and_follows_its_volume() -> None:
+    world, reconciler = in_three_zones(nodes=3)
+    first, second, _ = sorted(world.brokers)
+    world.controllers.taint(node_of(world, first), SPOT)
+    world.run(reconciler, 3)
+    assert (world.brokers[first].open, may_evict(world, first), may_evict(world, second)) == (0, True, False)
+    world.api.remove(world.pod(first))
+    world.run(reconciler, 5)
+    assert (world.condition("Available")["status"], may_evict(world, second)) == ("True", False)
+    world.controllers.add_node("n4", "a")
+    world.settle(reconciler)
+    assert (node_of(world, first), may_evict(world, second)) == ("n4", True)
+    assert world.brokers[first].open
+    assert not world.harmed
+
+
+def test_one_broker_in_each_zone_restarts_one_at_a_time_and_stays_available() -> None:
+    world, reconciler = in_three_zones(nodes=3)
+    world.change(version="0.3.0")
+    for _ in range(30):
+        world.run(reconciler, 1)
+        assert sum(not each.open for each in world.brokers.values()) <= 1
+        assert world.condition("Available")["status"] == "True"
+    assert {each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")} == {"automq/broker:0.3.0"}
+    assert all(each.open for each in world.brokers.values())
+    assert not world.harmed

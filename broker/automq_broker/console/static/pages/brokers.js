@@ -24,7 +24,8 @@ export function Zones({ brokers, controller }) {
   return html`<div class="tiles zones">${zones.map(zone)}</div>`;
 }
 
-export function brokerCard({ node_id, status, is_cordoned, partitions_open, load }, isController, heading) {
+export function brokerCard(broker, isController, heading) {
+  const { node_id, status, is_cordoned, is_failover_ready, partitions_open, load } = broker;
   const [, bytesIn, bytesOut, cores] = load?.history.at(-1) ?? [];
   const isUnresponsive = status === "ACTIVE" && !load;
   const facts = {
@@ -46,8 +47,16 @@ export function brokerCard({ node_id, status, is_cordoned, partitions_open, load
       ${gauge("CPU", cores)}${utilisation(load)}${gauge("WAL usage", load?.wal_used_bytes / load?.wal_capacity_bytes)}
     </div>
     <dl class="facts">${Object.entries(facts).map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
+    ${failover(is_failover_ready)}
   </article>`;
 }
+
+/** Shows nothing unless an operator reports on the broker. */
+const failover = (isReady) =>
+  typeof isReady === "boolean" &&
+  html`<p class="row failover">
+    <span class="muted">Unattended failover</span><${Badge} tone=${isReady ? "good" : "warn"}>${isReady ? "Ready" : "Not ready"}<//>
+  </p>`;
 
 /** Older brokers report no utilisation, and a WAL without a bandwidth limit has none. */
 const utilisation = (load) =>

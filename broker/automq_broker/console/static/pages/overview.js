@@ -47,7 +47,7 @@ function health({ data: { problems }, error }) {
   return html`<${Badge} tone="good">Healthy<//>`;
 }
 
-function body({ cluster, brokers, problems, points }) {
+function body({ cluster, brokers, problems, warnings = [], points }) {
   const loads = brokers.map(({ load }) => load).filter(Boolean);
   const now = (field) => rate(points.size ? sum(loads, ({ history }) => history.at(-1)?.[field]) : null);
   const stats = [
@@ -64,14 +64,14 @@ function body({ cluster, brokers, problems, points }) {
     ["Partitions", count(cluster.partitions), `in ${plural(cluster.topics, "topic")}, including internal`],
     ["Upload lag", bytes(sum(loads, (load) => load.upload_lag_bytes)), "not yet in the bucket"],
   ];
-  return html`${problems.map(problem)}
+  return html`${problems.map((each) => notice(each, "bad"))}${warnings.map((each) => notice(each, "warn"))}
     <${Stats} items=${stats} />
     <${Throughput} points=${points} />
     <${Zones} brokers=${brokers} controller=${cluster.controller.node_id} />`;
 }
 
-const problem = ({ summary, advice, runbook }) =>
-  html`<p class="notice bad problem">
+const notice = ({ summary, advice, runbook }, tone) =>
+  html`<p class="notice ${tone} problem">
     <strong>${summary}</strong><span>${advice}</span><a href=${link("runbook", { name: runbook })}>Runbook</a>
   </p>`;
 

@@ -237,9 +237,10 @@ class KubernetesClient:
         except NotFoundError:
             return
 
-    async def may(self, verb: str, kind: Kind, namespace: str = "") -> bool:
+    async def may(self, verb: str, kind: Kind, namespace: str = "", part: str = "") -> bool:
         """See kube.KubeApi."""
         attributes = {"verb": verb, "group": kind.group, "resource": kind.plural, "namespace": namespace}
+        attributes |= {"subresource": part} if part else {}
         review = {
             "apiVersion": "authorization.k8s.io/v1",
             "kind": "SelfSubjectAccessReview",
@@ -322,7 +323,7 @@ def trimmed(kind: Kind, obj: Object) -> Object:
     """
     obj.get("metadata", {}).pop("managedFields", None)
     if kind is NODE and "status" in obj:
-        obj["status"] = {"conditions": obj["status"].get("conditions")}
+        obj["status"] = {key: obj["status"].get(key) for key in ("conditions", "allocatable")}
     return {"apiVersion": kind.api_version, "kind": kind.kind} | obj
 
 
