@@ -20,7 +20,7 @@ from pathlib import Path
 
 import yaml
 
-from bench.operators.api import Served, serve
+from bench.operators.api import EC2_PATH, Served, serve
 from bench.operators.clusters import add_claims, joined, settled
 from bench.operators.measured import Operator, start
 
@@ -86,6 +86,7 @@ _COSTS = {
     "watch": "watches begun",
     "review": "reviews of rights",
     "discovery": "questions for kinds",
+    "ec2": "dry runs at EC2",
     "broker": "questions to brokers",
 }
 
@@ -121,7 +122,8 @@ def main() -> int:
 
 def _measure(port: int, directory: Path, clusters: int, minutes: float, warm_s: float) -> int:
     kubeconfig, log = _kubeconfig(port, directory / "kubeconfig"), directory / "operator.log"
-    first = start(kubeconfig, log)
+    ec2_url = f"http://127.0.0.1:{port}{EC2_PATH}"
+    first = start(kubeconfig, log, ec2_url)
     try:
         print(f"first start: planned for all after{first.planned_after(clusters):8.1f} s", flush=True)
         while unready := _counts(port)["unready"]:
@@ -133,7 +135,7 @@ def _measure(port: int, directory: Path, clusters: int, minutes: float, warm_s: 
         _rest(first, port, minutes)
     finally:
         codes = [first.stop()]
-    again = start(kubeconfig, log)
+    again = start(kubeconfig, log, ec2_url)
     print(f"restarted: planned for all after  {again.planned_after(clusters):8.1f} s", flush=True)
     codes.append(again.stop())
     if any(codes):

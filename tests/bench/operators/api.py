@@ -28,6 +28,8 @@ from bench.operators.clusters import unready_claims
 _ABSENT = (kube.POD_MONITOR, kube.CERTIFICATE, kube.TLS_ROUTE)
 _KINDS = {(each.api_version, each.plural): each for each in KINDS.values() if each not in _ABSENT}
 _MAKES = {"POST": "create", "PUT": "replace"}
+EC2_PATH = "/ec2/"
+_DRY_RUN = b"<Response><Errors><Error><Code>DryRunOperation</Code><Message/></Error></Errors></Response>"
 _PARTITIONS = 200
 """The number of rows in a broker's metrics that describe partitions and groups."""
 _OTHERS = "".join(f'{each.name}{{label="{row}"}} 1234.5\n' for each in metrics.METRICS for row in range(3))
@@ -130,8 +132,16 @@ class KubeApiHandler(BaseHTTPRequestHandler):
             self._list(found, query)
 
     def do_POST(self) -> None:
-        """Grant access reviews, and create any other object."""
-        self._write()
+        """Grant access reviews and EC2's dry runs, and create any other object."""
+        if self.path != EC2_PATH:
+            self._write()
+            return
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self._count("ec2", "")
+        self.send_response(412)
+        self.send_header("Content-Length", str(len(_DRY_RUN)))
+        self.end_headers()
+        self.wfile.write(_DRY_RUN)
 
     def do_PUT(self) -> None:
         """The whole object."""
@@ -182,6 +192,8 @@ class KubeApiHandler(BaseHTTPRequestHandler):
     def _list(self, found: Asked, query: dict[str, str]) -> None:
         call = self.api.list_from(found.kind, found.namespace, query.get("labelSelector", ""))
         items, version = self.api.answer(call)
+        if node := query.get("fieldSelector", "").partition("spec.nodeName=")[2]:
+            items = [each for each in items if each["spec"].get("nodeName") == node]
         kind = {"apiVersion": found.kind.api_version, "kind": f"{found.kind.kind}List"}
         self._say(200, kind | {"metadata": {"resourceVersion": version}, "items": items})
 
@@ -281,8 +293,10 @@ class AdminApiHandler(BaseHTTPRequestHandler):
         self._run(brokers.read(brokers.node_ids[0], admin.TOPICS, admin.TOPICS.answer, **page))
 
     def do_POST(self) -> None:
-        """Topics and users, by the broker's own code."""
-        call = next(each for each in (admin.APPLY_TOPICS, admin.USERS) if each.path == self.path)
+        """Topics and users, by the broker's own code, and reports of failover readiness."""
+        call = next(
+            each for each in (admin.APPLY_TOPICS, admin.USERS, admin.FAILOVER_READINESS) if each.path == self.path
+        )
         assert call.question is not None
         question = call.question.model_validate_json(self.rfile.read(int(self.headers["Content-Length"])))
         brokers = self.brokers[self._address]

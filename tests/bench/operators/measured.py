@@ -58,12 +58,20 @@ class Operator:
         return self.process.wait(30)
 
 
-def start(kubeconfig: Path, log: Path) -> Operator:
-    """A fresh process."""
+def start(kubeconfig: Path, log: Path, ec2_url: str) -> Operator:
+    """A fresh process. Its dry runs of DetachVolume go to `ec2_url`, without the caller's AWS settings."""
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
-    environment = os.environ | {"KUBECONFIG": str(kubeconfig), "AUTOMQ_OPERATOR_PORT": str(port)}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
+        "KUBECONFIG": str(kubeconfig),
+        "AUTOMQ_OPERATOR_PORT": str(port),
+        "AWS_ENDPOINT_URL_EC2": ec2_url,
+        "AWS_ACCESS_KEY_ID": "bench",
+        "AWS_SECRET_ACCESS_KEY": "bench",
+        "AWS_CONFIG_FILE": os.devnull,
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }
     program = str(Path(sys.executable).parent / "automq-operator")
     with log.open("ab") as output:
         process = subprocess.Popen([program, "run"], env=environment, stdout=output, stderr=output)
