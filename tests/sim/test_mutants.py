@@ -179,8 +179,9 @@ MUTANTS = {
     ),
     "a volume without exclusive attachment": Mutant(
         (Edit("cluster/volume.py", "self.is_failed = self.is_pulled = True", "self.is_pulled = True", SIMULATOR),),
-        ("I1", "I2", "I3", "I5"),
+        ("I1", "I2", "I3", "I5", "I13"),
         brokers=3,
+        first_seed=2,
     ),
     "a trim of what is not durable yet": Mutant(
         (Edit("wal/writer.py", "self._ring.trim(min(lsn, self._whole_lsn))", "self._ring.trim(lsn)"),),

@@ -17,6 +17,7 @@ from sim.faults import FaultSchedule
 _CLOCK_JUMP_MAX_MS = 25 * 60_000
 """Two clocks never differ by more than message.timestamp.after.max.ms."""
 
+_FORCED_TAKEOVER_AT_S = (3.0, 20.0)
 _LATE_MAX_S = 20.0
 _MOVES_MAX = 12
 
@@ -30,6 +31,14 @@ class ClusterFaults(FaultSchedule):
     def __init__(self, world: ClusterWorld) -> None:
         super().__init__(world)  # type: ignore[arg-type]
         self._mistakes: list[asyncio.TimerHandle] = []
+
+    async def run(self) -> None:
+        """Run the phases. Most seeds with disks also take over a live broker, whatever the phase."""
+        forced = asyncio.get_running_loop().call_later(self._rng.uniform(*_FORCED_TAKEOVER_AT_S), self._forced_takeover)
+        try:
+            await super().run()
+        finally:
+            forced.cancel()
 
     def heal(self) -> None:
         """Clear all disk, bucket, network and machine faults, and cancel pending volume mix-ups."""
@@ -110,7 +119,7 @@ class ClusterFaults(FaultSchedule):
         if self._world.cluster.has_disks:
             state = self._world.truth.state
             busiest = max(self._world.hosts, key=lambda each: len(state.open_streams_of(NodeId(each.node_id))))
-            machine = self._rng.choice((busiest, self._some()))
+            machine = self._rng.choice((busiest, busiest, self._some()))
             self._world.start(ForcedTakeover(self._world, machine, Random(self._rng.getrandbits(32))).run())
 
     def _freeze_one(self, machine: Machine) -> None:
@@ -244,7 +253,7 @@ _KINDS: list[Callable[..., None]] = [
     *[ClusterFaults._network_is_bad] * 2,
     *[ClusterFaults._freeze] * 2,
     *[ClusterFaults._zombie] * 2,
-    *[ClusterFaults._forced_takeover] * 6,
+    *[ClusterFaults._forced_takeover] * 2,
     *[ClusterFaults._lose_machine] * 2,
     ClusterFaults._detach,
     *[ClusterFaults._kill_controller] * 2,
