@@ -95,6 +95,8 @@ class Silence:
     node_id: int
     broker_epoch: int
     since: float
+    has_responded: bool = False
+    """Whether the broker has responded to the operator since then, and so may only be busy."""
 
 
 class Resource(StrEnum):

@@ -505,9 +505,14 @@ class World:
         return volume is not None and volume.is_in_bucket
 
     def needs_no_proof(self, node_id: int) -> bool:
-        """Whether silence is enough to take over the broker's WAL, because the takeover locks out the old process."""
+        """Whether silence is enough to take over the broker's WAL, because the takeover locks out the old process.
+
+        SAFETY: not for a deleted volume, which would disappear with the broker's pod.
+        """
         volume = self.volume(node_id)
-        return volume is not None and (volume.is_in_bucket or (self.is_unattended and volume.is_exclusive))
+        if volume is None or volume.is_going:
+            return False
+        return volume.is_in_bucket or (self.is_unattended and volume.is_exclusive)
 
     def is_volume_deleted(self, node_id: int) -> bool:
         """Whether the broker's volume was deleted, so that it disappears with the pod that uses it."""

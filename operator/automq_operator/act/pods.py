@@ -118,6 +118,8 @@ async def verify_still_dead(step: GrantRescue, context: StepContext) -> None:
         if node_name(now) and now.get("status", {}).get("phase") != "Pending":
             raise StepFailedError("its next pod has started")
         return
+    if step.proof is None:
+        return
     nodes = await _nodes(instance.host, context)
     now = explained(now, context.snapshot.claims, context.snapshot.complaints)
     again = seen_pods.instance(now, step.key.node_id, nodes, context.snapshot.proofs)

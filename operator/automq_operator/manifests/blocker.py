@@ -15,6 +15,8 @@ from automq_operator.manifests.pods import container_defaults, pod_defaults
 
 _COMPONENT_LABEL: Final = "app.kubernetes.io/component"
 _COMPONENT: Final = "blocker"
+_RESOURCES: Final = {"cpu": "100m", "memory": "128Mi"}
+"""Small enough for a tight ResourceQuota, and large enough for the usual minimum of a LimitRange."""
 
 
 def blocker(cluster: Cluster, host: str) -> Manifest:
@@ -28,7 +30,7 @@ def blocker(cluster: Cluster, host: str) -> Manifest:
         "name": _COMPONENT,
         **container_defaults(cluster),
         "args": ["--version"],
-        "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "64Mi"}},
+        "resources": {"requests": dict(_RESOURCES), "limits": dict(_RESOURCES)},
     }
     return {
         "apiVersion": "v1",

@@ -10,6 +10,7 @@ from uuid import UUID
 from automq_broker.contract import admin
 
 from automq_operator.broker_api import Metadata
+from automq_operator.kube import Object
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.fields import is_ready, node_name
@@ -51,6 +52,10 @@ def _bound(snapshot: Snapshot) -> dict[int, str]:
     return {int(number): volume for number, volume in found if number.isdigit() and volume}
 
 
+def _is_deleted(obj: Object) -> bool:
+    return "deletionTimestamp" in obj["metadata"]
+
+
 class HostProofs:
     """Gives the proofs about nodes that apply to one broker's pod, adopter or volume, by node name.
 
@@ -61,10 +66,13 @@ class HostProofs:
         self._snapshot = snapshot
         self._is_known = metadata is not None
         self._brokers = {each.node_id: each for each in (metadata.brokers if metadata else ())}
-        self._is_deleting = "deletionTimestamp" in snapshot.resource["metadata"]
+        self._is_deleting = _is_deleted(snapshot.resource)
         self._exclusive: set[int] = set()
         if snapshot.stale_leases:
-            volumes = {each["metadata"]["name"] for each in snapshot.volumes or () if is_exclusive(each)}
+            # SAFETY: a deleted PVC or PV would disappear with the pod that uses it.
+            kept = {each["spec"].get("volumeName") for each in snapshot.claims if not _is_deleted(each)}
+            exclusive = (each for each in snapshot.volumes or () if is_exclusive(each) and not _is_deleted(each))
+            volumes = kept & {each["metadata"]["name"] for each in exclusive}
             self._exclusive = {node_id for node_id, volume in _bound(snapshot).items() if volume in volumes}
 
     def for_pod(self, node_id: int) -> Mapping[str, Proof]:

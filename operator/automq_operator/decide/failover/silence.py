@@ -6,6 +6,7 @@ wrong guess costs a restart and no record. So nothing in this module affects saf
 worth that restart.
 """
 
+from dataclasses import replace
 from typing import Final
 
 from automq_operator.decide.death_proof import is_alive, proof_of_death
@@ -92,19 +93,18 @@ def silences(world: World, cut_off: frozenset[int], now: float) -> tuple[Silence
     if not world.is_metadata_known:
         return world.memory.silences
     before = {each.node_id: each for each in world.memory.silences}
+    seen_at = world.metadata_at or now
     found = []
     for broker in world.brokers:
         timer = before.get(broker.node_id)
-        since = timer.since if timer is not None else world.metadata_at or now
+        since = timer.since if timer is not None else seen_at
         if not world.needs_no_proof(broker.node_id) or _is_starting_on_volume(world, broker.node_id, since):
             continue
         if timer is not None and timer.broker_epoch != broker.broker_epoch and broker.status is not Status.RESCUING:
             timer = None  # the broker has restarted since
         if broker.node_id in cut_off:
-            found.append(
-                timer
-                or Silence(node_id=broker.node_id, broker_epoch=broker.broker_epoch, since=world.metadata_at or now)
-            )
+            timer = timer or Silence(node_id=broker.node_id, broker_epoch=broker.broker_epoch, since=seen_at)
+            found.append(replace(timer, has_responded=True) if broker.node_id in (world.responding or ()) else timer)
         elif timer is not None and _is_unconfirmed(world, broker) and elapsed(timer.since, now) < _UNCONFIRMED_MAX_S:
             found.append(timer)
     return tuple(found)
@@ -123,6 +123,7 @@ def volume_silence_s(world: World, node_id: int, now: float) -> float:
 
     The wait is longer if the broker responds to the operator, if the controller may be the one that is cut off, or if
     the broker was recently taken over after silence, so that an overloaded broker is not restarted again and again.
+    The last reason ends when its host is known to be silent too.
     """
     repeats = 0
     for each in world.memory.recoveries:
@@ -130,9 +131,11 @@ def volume_silence_s(world: World, node_id: int, now: float) -> float:
         was_unproven = Stage.GRANTED in stages and Stage.PROVEN not in stages
         if each.key.node_id == node_id and was_unproven and elapsed(each.entered[-1][1], now) < _RECENT_S:
             repeats += 1
-    if repeats:
+    instance = world.instance(node_id)
+    if repeats and not (instance is not None and instance.host in world.silent_hosts):
         return _DOUBTFUL_SILENCE_S * (1 << min(repeats - 1, _DOUBLINGS_MAX))
-    is_doubtful = node_id in (world.responding or ()) or is_controller_cut_off(world)
+    has_responded = any(each.has_responded for each in world.memory.silences if each.node_id == node_id)
+    is_doubtful = has_responded or is_controller_cut_off(world)
     return _DOUBTFUL_SILENCE_S if is_doubtful else _VOLUME_SILENCE_S
 
 

@@ -8,9 +8,12 @@ from automq_operator.decide.failover.broker_state import BrokerState
 from automq_operator.decide.failover.init_containers import restart_uninitialized
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, zone_name
 from automq_operator.gates import Gate
+from automq_operator.persisted_state import Stage
 from automq_operator.steps import ReleaseVolume, StartBroker
 from automq_operator.world import PROOFS_ABOUT_HOSTS, AdopterState, Instance, InstanceState, Proof, Status
 
+_STOP_MAX_S = 30.0
+"""How long a kubelet may take to kill a silent broker before an administrator is asked for help."""
 _DOUBLINGS_MAX = 16
 """The most doublings of the restart backoff.
 
@@ -72,7 +75,7 @@ def start(case: BrokerState, this_pass: FailoverPass, reason: str) -> Outcome:
     if _is_volume_in_the_way(case):
         return _release(case)
     if instance is not None and case.proof is None:
-        return stop_silent(case) or wait_for_proof(case, this_pass)
+        return stop_silent(case, this_pass.now) or wait_for_proof(case, this_pass)
     if any(each.state in (AdopterState.PENDING, AdopterState.RUNNING) for each in case.adopters):
         return Outcome(gate=Gate.VOLUME, reason=_why_after_adopter(case))
     pause = _pause(instance, this_pass) if instance is not None else None
@@ -113,7 +116,7 @@ def _release(case: BrokerState, seen: str = "the volume is still held by the dea
     return Outcome(step, reason=why)
 
 
-def stop_silent(case: BrokerState) -> Outcome | None:
+def stop_silent(case: BrokerState, now: float) -> Outcome | None:
     """Stop a silent broker that still holds its exclusive volume after the grant. Return None for any other broker.
 
     Its host still renews its Lease, and so can kill the process and unmount the volume.
@@ -124,6 +127,12 @@ def stop_silent(case: BrokerState) -> Outcome | None:
         return None
     reason = case.with_volume_error(f"the silent broker still holds the volume on node {case.silent_host}")
     step = ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=None, reason=reason)
+    granted_at = dict(case.recovery.entered if case.recovery else ()).get(Stage.GRANTED, now)
+    if case.instance.is_stopping and elapsed(granted_at, now) >= _STOP_MAX_S:
+        way_out = (
+            "that node renews its Lease but does not stop the pod, so nothing is forced: reboot or stop its machine"
+        )
+        return Outcome(step, Gate.NO_PROOF, f"{reason}; {way_out}")
     return Outcome(step, reason=reason)
 
 

@@ -246,7 +246,7 @@ def _hand_volume_over(case: BrokerState, adopter: Adopter, this_pass: FailoverPa
             ReleaseVolume(node_id=case.node_id, holder=case.instance.uid, proof=case.proof, reason=reason),
             reason=reason,
         )
-    return stop_silent(case) or _await_start(case, adopter, this_pass)
+    return stop_silent(case, this_pass.now) or _await_start(case, adopter, this_pass)
 
 
 def _await_start(case: BrokerState, adopter: Adopter, this_pass: FailoverPass) -> Outcome:

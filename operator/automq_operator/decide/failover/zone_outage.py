@@ -104,6 +104,12 @@ def _choices_with_disks(world: World, zone: str) -> str:
             "Either wait for the zone, which loses nothing, or stop its machines, so that another broker becomes the "
             "controller"
         )
+    if world.is_unattended:
+        return (
+            "The failover continues without loss once the zone has a Ready node, which a node autoscaler may add soon. "
+            "Only if the zone itself is down and you cannot wait, give up the records that its brokers had not "
+            f"uploaded: automq cluster accept-wal-loss --zone {zone}"
+        )
     return (
         "Either wait for the zone, which loses nothing, or give up the records that its brokers had not uploaded: "
         f"automq cluster accept-wal-loss --zone {zone}"

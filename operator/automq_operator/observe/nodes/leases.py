@@ -36,6 +36,9 @@ class _Renewal:
 
     renew_time: str
     seen_at: float
+    watched_since: float
+    read_at: float
+    """The first and the last read without a long gap. During an API server outage, no kubelet can renew its Lease."""
     is_first: bool
     """Whether the operator has seen no earlier renewal, so that only the timestamp tells how old this one is."""
 
@@ -84,12 +87,20 @@ class LeaseMonitor:
         if not renew_time:
             return StaleLease(renew_time="", is_confirmed=True) if is_lost else None
         last = self._renewals.get(host)
+        before = self.stale.get(host)
+        if before is not None and before.is_confirmed and before.renew_time == renew_time:
+            return before
         if last is None or last.renew_time != renew_time:
-            last = self._renewals[host] = _Renewal(renew_time=renew_time, seen_at=clock, is_first=last is None)
+            last = _Renewal(
+                renew_time=renew_time, seen_at=clock, watched_since=clock, read_at=clock, is_first=last is None
+            )
         limit_s = _STALE_SHARE * (lease.get("leaseDurationSeconds") or _DURATION_S)
+        if clock - last.read_at >= limit_s:
+            last.watched_since = clock
+        last.read_at, self._renewals[host] = clock, last
         is_old = last.is_first and now - seconds(renew_time) >= limit_s
-        is_confirmed = clock - last.seen_at >= limit_s or (is_old and is_lost)
-        if is_confirmed or (is_old and (has_sign or host in self.stale)):
+        is_confirmed = clock - (last.seen_at if is_lost else last.watched_since) >= limit_s or (is_old and is_lost)
+        if is_confirmed or (is_old and (has_sign or before is not None)):
             return StaleLease(renew_time=renew_time, is_confirmed=is_confirmed)
         return None
 

@@ -7,6 +7,7 @@ import pytest
 from automq_operator import kube, names
 from automq_operator.kube import ForbiddenError, UnavailableError
 from automq_operator.manifests.blocker import is_blocker
+from automq_operator.observe.nodes.leases import LeaseMonitor
 from automq_operator.observe.volumes.exclusive import is_exclusive
 from fakes.kubernetes.random_faults import KilledError
 from fakes.kubernetes.world import KubeWorld
@@ -149,6 +150,63 @@ def test_a_short_stall_and_a_busy_broker_force_nothing():
         world.run(reconciler, 2)
     assert world.brokers[1].status == "ACTIVE"
     assert_untouched(world, uid)
+
+
+def test_a_busy_broker_that_misses_one_request_keeps_its_longer_wait():
+    world, reconciler = cluster()
+    world.run(reconciler, 1, seconds=20.0)
+    world.unheard.add(uid := world.pod(1)["metadata"]["uid"])
+    world.run(reconciler, 4)
+    world.hung.add(uid)
+    world.run(reconciler, 3)
+    assert_untouched(world, uid)
+
+
+@pytest.mark.sampled(1, ci=1)
+@pytest.mark.parametrize("is_node_lost", [False, True], ids=["hung process", "power loss"])
+def test_a_silent_broker_keeps_its_pod_if_its_deleted_pvc_would_go_with_it(is_node_lost):
+    world, reconciler = cluster()
+    world.run(reconciler, 1, seconds=20.0)
+    uid = world.pod(1)["metadata"]["uid"]
+    world.controllers.kill_node(node_of(world, 1)) if is_node_lost else world.hung.add(uid)
+    world.pass_time()
+    world.controllers.delete_claim(names.claim("orders", "a", 1))
+    world.run(reconciler, 8, seconds=10.0)
+    assert_untouched(world, uid)
+
+
+@pytest.mark.thorough
+def test_a_container_that_exits_just_before_its_node_dies_does_not_delay_the_failover():
+    world, reconciler = cluster()
+    world.controllers._end(world.pod(1), 137)
+    world.controllers.kill_node(node_of(world, 1))
+    assert seconds_until_served(world, reconciler) <= 30
+
+
+@pytest.mark.thorough
+def test_a_kubelet_that_renews_its_lease_but_cannot_stop_the_pod_is_reported(monkeypatch):
+    world, reconciler = cluster()
+    world.run(reconciler, 1, seconds=20.0)
+    pod, kubelet = world.pod(1), type(world.controllers)._kubelet
+    world.hung.add(uid := pod["metadata"]["uid"])
+    monkeypatch.setattr(
+        type(world.controllers), "_kubelet", lambda self, each: each["metadata"]["uid"] == uid or kubelet(self, each)
+    )
+    world.run(reconciler, 8, seconds=10.0)
+    assert "reboot or stop its machine" in world.condition("FencingPending")["message"]
+    world.controllers.kill_node(node_of(world, 1))
+    until_recovered(world, reconciler)
+
+
+def test_an_api_server_outage_does_not_make_a_lease_stale():
+    world = KubeWorld.of(nodes=1)
+    world.pass_time()
+    monitor, nodes, began = LeaseMonitor(world.api), world.api.of("Node"), world.api.now
+    stale = []
+    for seconds in (0, 13, 19, 25):
+        run_virtual(monitor.refresh({"n1": False}, nodes, began + seconds, seconds))
+        stale.append("n1" in monitor.stale)
+    assert stale == [False, False, False, True]
 
 
 def test_a_dead_kubelet_beside_a_healthy_broker_forces_nothing(monkeypatch):
