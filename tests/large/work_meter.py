@@ -4,8 +4,35 @@ import selectors
 import sys
 import traceback
 from collections import Counter
+from itertools import chain
 
 _LINES_PER_SAMPLE = 5000
+
+
+def _line_counter():
+    """Return a trace function, and a function that returns the lines and samples since its last call.
+
+    With closures, traced code runs in 70% of the time that it takes with methods.
+    """
+    until_sample, samples = _LINES_PER_SAMPLE, []
+
+    def trace(frame, event, _argument):
+        nonlocal until_sample
+        if event == "line":
+            until_sample -= 1
+            if not until_sample:
+                until_sample = _LINES_PER_SAMPLE
+                codes = [each.f_code for each, _ in traceback.walk_stack(frame)]
+                samples.append([*{code: None for code in reversed(codes) if "automq_broker" in code.co_filename}])
+        return trace
+
+    def take():
+        nonlocal until_sample, samples
+        taken = (len(samples) + 1) * _LINES_PER_SAMPLE - until_sample, samples
+        until_sample, samples = _LINES_PER_SAMPLE, []
+        return taken
+
+    return trace, take
 
 
 class WorkMeter(selectors.DefaultSelector):
@@ -14,32 +41,26 @@ class WorkMeter(selectors.DefaultSelector):
     def __init__(self):
         super().__init__()
         self.is_on = False
+        self._trace, self._take = _line_counter()
         self.reset()
 
     def reset(self):
-        self.total_lines = self.most_lines = self._lines = 0
-        self._samples, self._most_samples = [], []
+        self._take()
+        self.total_lines = self.most_lines = 0
+        self._most_samples = []
 
     def select(self, timeout=None):
-        self.total_lines += self._lines
-        if self._lines > self.most_lines:
-            self.most_lines, self._most_samples = self._lines, self._samples
-        self._lines, self._samples = 0, []
+        lines, samples = self._take()
+        self.total_lines += lines
+        if lines > self.most_lines:
+            self.most_lines, self._most_samples = lines, samples
         ready = super().select(timeout)
         sys.settrace(self._trace if self.is_on else None)
         return ready
-
-    def _trace(self, frame, event, _argument):
-        if event == "line":
-            self._lines += 1
-            if not self._lines % _LINES_PER_SAMPLE:
-                codes = [each.f_code for each, _ in traceback.walk_stack(frame)]
-                self._samples += {code: None for code in reversed(codes) if "automq_broker" in code.co_filename}
-        return self._trace
 
     def longest_iteration(self):
         """Describe where the longest iteration spent its lines."""
         return "\n".join(
             f"{count * _LINES_PER_SAMPLE:>9} {code.co_filename.rpartition('automq_broker/')[2]}: {code.co_qualname}"
-            for code, count in Counter(self._most_samples).most_common(12)
+            for code, count in Counter(chain.from_iterable(self._most_samples)).most_common(12)
         )
