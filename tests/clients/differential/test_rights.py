@@ -79,7 +79,7 @@ def test_a_principal_without_acls_is_refused_as_by_kafka(tmp_path: Path) -> None
     answers = []
     for server in (
         BrokerProcess(tmp_path / "ours", settings=SETTINGS),
-        KafkaPeer(tmp_path / "kafka", settings=SETTINGS),
+        KafkaPeer(tmp_path / "kafka", settings=SETTINGS, is_short_lived=True),
     ):
         server.start()
         try:

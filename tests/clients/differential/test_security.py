@@ -200,7 +200,7 @@ async def _outcomes(server: Secured) -> dict[str, Any]:
 def test_logins_partial_rights_and_quotas_are_answered_as_by_kafka(tmp_path: Path) -> None:
     require_kafka_jars()
     answers = []
-    for server in (BrokerProcess(tmp_path / "ours"), KafkaPeer(tmp_path / "kafka")):
+    for server in (BrokerProcess(tmp_path / "ours"), KafkaPeer(tmp_path / "kafka", is_short_lived=True)):
         with secured(server) as started:
             answers.append(asyncio.run(_outcomes(started)))
     ours, kafkas = answers

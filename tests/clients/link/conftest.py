@@ -18,7 +18,7 @@ def issuer(tmp_path_factory):
 @pytest.fixture(scope="session")
 def kafka_source(tmp_path_factory):
     require_kafka_jars()
-    peer = KafkaPeer(tmp_path_factory.mktemp("kafka"), heap="512m")
+    peer = KafkaPeer(tmp_path_factory.mktemp("kafka"), heap="512m", is_short_lived=True)
     with secured(peer, QUICK_GROUPS | {"connections.max.reauth.ms": "4000"}) as started:
         grant(started)
         yield started

@@ -4,9 +4,11 @@ It is the reference of the differential test, the peer of the benchmarks, and th
 checked against (`BROKER_UNDER_TEST=kafka`): a test that fails there is a wrong test.
 """
 
+import base64
 import importlib.util
 import shutil
 import subprocess
+import uuid
 from collections.abc import Mapping
 from pathlib import Path
 from types import ModuleType
@@ -85,11 +87,22 @@ class KafkaPeer:
 
     `settings` are added to (and win over) the properties of a one-broker cluster. Attributes after `start`:
     `bootstrap` (host:port), `process`. The same directory and port are kept by kill/start.
+
+    `is_short_lived` turns off the JVM's optimizing compiler, which takes half of the CPU time of a Kafka that lives for
+    a few tests. Benchmarks must not set it.
     """
 
-    def __init__(self, directory: Path, *, heap: str = "1g", settings: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        heap: str = "1g",
+        settings: Mapping[str, str] | None = None,
+        is_short_lived: bool = False,
+    ) -> None:
         self.directory = directory
         self._heap = heap
+        self._is_short_lived = is_short_lived
         self.port, controller_port = free_ports(2)
         self.bootstrap = f"127.0.0.1:{self.port}"
         self.process: ChildProcess | None = None
@@ -135,6 +148,7 @@ class KafkaPeer:
             "-XX:+ExplicitGCInvokesConcurrent",
             "-Djava.awt.headless=true",
         ]
+        java += ["-XX:TieredStopAtLevel=1"] if self._is_short_lived else []
         java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.showDateTime=true"]
         command = [*java, "-cp", f"{jars}/*", "kafka.Kafka", str(file)]
         self.process = ChildProcess(command, log_path=self.directory / "kafka.log")
@@ -155,7 +169,8 @@ class KafkaPeer:
         file.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
         storage = "kafka.tools.StorageTool"
         quiet = {"org.slf4j.simpleLogger.defaultLogLevel": "error"}
-        cluster_id = _run(java_command(storage, "random-uuid", properties=quiet)).strip().splitlines()[-1]
+        # The leading zero byte keeps the id from starting with a dash, which Kafka's tools take for an option.
+        cluster_id = base64.urlsafe_b64encode(b"\0" + uuid.uuid4().bytes[1:]).decode().rstrip("=")
         _run(java_command(storage, "format", "--standalone", "-t", cluster_id, "-c", str(file), properties=quiet))
 
 
