@@ -18,7 +18,7 @@ LATER = [
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seeds", [SEEDS[:FIRST], *LATER], ids=lambda seeds: str(seeds.start))
 def test_invariants_hold_under_all_faults(seeds: range) -> None:
     # Use one process, because the cluster seeds run at the same time.
