@@ -29,11 +29,13 @@ def find_jars(directory: Path) -> list[Path]:
         f"<artifactId>definitions</artifactId><version>1</version><dependencies>{dependencies}</dependencies></project>"
     )
     directory.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as work:
+    with tempfile.TemporaryDirectory(dir=directory) as work:
         (Path(work) / "pom.xml").write_text(pom)
         command = ["mvn", "-q", "-B", "-f", f"{work}/pom.xml", "dependency:copy-dependencies"]
-        command += ["-DincludeGroupIds=org.apache.kafka", f"-DoutputDirectory={directory}"]
+        command += ["-DincludeGroupIds=org.apache.kafka", f"-DoutputDirectory={work}"]
         subprocess.run(command, check=True)
+        for jar in jars:  # another process never sees a part of a jar
+            (Path(work) / jar.name).replace(jar)
     return jars
 
 
