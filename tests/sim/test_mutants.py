@@ -150,6 +150,7 @@ MUTANTS = {
         ),
         ("I1", "I2", "I3", "I5", "I7", "law 4", "a producer was told", "a callback failed", "produce of"),
         brokers=3,
+        first_seed=14,
     ),
     "a start on any volume": Mutant(
         (
@@ -161,7 +162,7 @@ MUTANTS = {
         ),
         ("5a.4",),
         brokers=3,
-        first_seed=7,
+        first_seed=12,
     ),
     "commits at any broker epoch": Mutant(
         (
@@ -175,7 +176,7 @@ MUTANTS = {
         ),
         ("5a.13",),
         brokers=3,
-        first_seed=6,
+        first_seed=7,
     ),
     "a volume without exclusive attachment": Mutant(
         (Edit("cluster/volume.py", "self.is_failed = self.is_pulled = True", "self.is_pulled = True", SIMULATOR),),

@@ -234,7 +234,7 @@ def test_busy_owner_unaware_of_a_takeover_does_not_outrun_it():
         adopter = cluster.node(1, config=config)
         adopter.bucket.faults = slow
         report = await adopter.run(adopter.adopt(await cluster.take_over(1)))
-        assert report.seconds["scan"] < 10
+        assert report.seconds["scan"] + report.seconds["confirm"] < 10
         assert cluster.control.state.stream_head(streams[0]).committed_end >= partition.log.high_watermark > 0
         assert isinstance(await zombie.supervisor.wait_failed(), Fenced)
 
