@@ -33,15 +33,15 @@ def settled(number: int, brokers: int, *, is_closed: bool = False) -> KubeWorld:
         before = len(world.api.writes)
         world.run(reconciler, 1)
         if len(world.api.writes) == before and _is_ready(world.api.objects[kube.CLUSTER.kind, NAMESPACE, name]):
+            world.meta = MetaWorld()
+            for node_id in world.brokers:
+                world.meta.start(node_id)
             return world
     raise AssertionError(f"{name} does not settle: {world.api.writes[-5:]}")
 
 
 def add_claims(world: KubeWorld, topics: int, users: int) -> None:
     """AutoMQTopics and AutoMQUsers of the world's cluster, which the measured operator is to create."""
-    world.meta = MetaWorld()
-    for node_id in world.brokers:
-        world.meta.start(node_id)
     labels = {names.CLUSTER_LABEL: world.api.of(kube.CLUSTER.kind)[0]["metadata"]["name"]}
     topic = {"partitions": 3, "config": {"retention.ms": "86400000"}}
     user = {"allow": [{"topics": ["app-*"], "groups": ["app"], "to": ["Read"]}], "quotas": {"producerByteRate": "10Mi"}}
