@@ -101,7 +101,7 @@ resources:
     # -- CPU request.
     cpu: 50m
     # -- Memory request.
-    memory: 128Mi
+    memory: 192Mi
   limits:
     # -- Memory limit.
     memory: 512Mi

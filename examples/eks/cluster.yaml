@@ -11,12 +11,20 @@ spec:
     type: EBS
     storageClassName: automq-wal
     size: 10Gi
-  # An EBS volume lives in one zone, so a failover needs another node of the pool in that zone.
+  # An EBS volume lives in one zone, so a failover needs another node in that zone.
   zones: [eu-central-1a, eu-central-1b, eu-central-1c]
   brokers:
     replicas: 3
     template:
-      nodeSelector: {karpenter.sh/nodepool: kafka}
+      affinity:  # unlike a nodeSelector, this lets a failover use any node of the zone
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions: [{key: karpenter.sh/nodepool, operator: In, values: [kafka]}]
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {matchLabels: {app.kubernetes.io/component: broker}}
       tolerations:
         - {key: kafka, operator: Exists}
   failover:

@@ -139,7 +139,9 @@ def test_volumes_and_nodes_fit_the_cluster(folder: str, instance_types: dict[str
     assert (storage["metadata"]["name"], storage["parameters"]["encrypted"]) == (spec.wal.storage_class_name, "true")
 
     nodes, pods = pool["spec"]["template"]["spec"], spec.brokers.template
-    assert pods.node_selector == {"karpenter.sh/nodepool": pool["metadata"]["name"]}
+    (term,) = pods.affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"]
+    in_pool = {"key": "karpenter.sh/nodepool", "operator": "In", "values": [pool["metadata"]["name"]]}
+    assert (term, pods.node_selector) == ({"matchExpressions": [in_pool]}, {})
     assert [each["key"] for each in nodes["taints"]] == [each["key"] for each in pods.tolerations]
     required = {each["key"]: each["values"] for each in nodes["requirements"]}
     assert required["topology.kubernetes.io/zone"] == spec.zones
