@@ -54,6 +54,7 @@ class Gate(StrEnum):
     NO_PROOF = "no proof", Report(EventReason.BROKER_UNRESPONSIVE, not_ready_reason="FencingPending")
     SILENCE = "silence", Report(EventReason.BROKER_UNRESPONSIVE)
     UNREACHABLE = "unreachable", Report(EventReason.BROKER_UNRESPONSIVE)
+    NODE_NOT_READY = "node not ready", Report(EventReason.BROKER_UNRESPONSIVE)
     CONTROLLER_CUT_OFF = "controller cut off", Report(EventReason.FAILOVER_WAITING)
     ZONE_UNREACHABLE = "zone unreachable", Report(None)
     RESTART_GRACE = "restart grace", Report(EventReason.BROKER_EXITED)

@@ -126,7 +126,7 @@ class ForceDetach:
     TYPE: ClassVar = StepType(
         "ForceDetach",
         EventReason.VOLUME_DETACH_FORCED,
-        "detach the volume of broker {step.node_id} from node {step.host} by force",
+        "forced detach of the volume of broker {step.node_id} from node {step.host}",
         is_lasting=True,
     )
 

@@ -514,6 +514,14 @@ class World:
             return False
         return volume.is_in_bucket or (self.is_unattended and volume.is_exclusive)
 
+    def serves_without_kubelet(self, node_id: int) -> bool:
+        """Whether the broker's host is not ready, but the broker is active and would be taken over if it fell silent."""
+        broker, instance = self.broker(node_id), self.instance(node_id)
+        if broker is None or instance is None or instance.state is not InstanceState.SILENT or instance.proof:
+            return False
+        is_cut_off = any(each.node_id == node_id for each in self.memory.silences)
+        return broker.status is Status.ACTIVE and not is_cut_off and self.needs_no_proof(node_id)
+
     def is_volume_deleted(self, node_id: int) -> bool:
         """Whether the broker's volume was deleted, so that it disappears with the pod that uses it."""
         volume = self.volume(node_id)

@@ -21,7 +21,8 @@ ERRORS = (kube.KubeError, broker_api.NoAnswerError, broker_api.RefusedError)
 PUBLIC_NAMES = {
     "gates": (
         set(Gate),
-        """no proof; silence; unreachable; controller cut off; zone unreachable; restart grace; brake; survivors busy;
+        """no proof; silence; unreachable; node not ready;
+        controller cut off; zone unreachable; restart grace; brake; survivors busy;
         volume; untried form; not wanted; zone without survivor; adopter without a machine; log out of reach; missed;
         log at stake; cannot start; backoff; init container; not ready; not placed; not well; failed form; retention;
         volume deleted; growing; form; moving; old form; old brokers; bounds; simulation; pause; saturated; held;
@@ -36,7 +37,7 @@ PUBLIC_NAMES = {
         {each.TYPE.name for each in get_args(Step)},
         """GrantRescue; ReleaseVolume; CreateAdopter; DeleteAdopter; ConfirmDrained; StartBroker; DrainBroker;
         UncordonBroker; StopBroker; RetireBroker; SetConfigs; RaiseFeatures; ScaleTo; ApplyObject; DeleteObject;
-        DeleteVolume; UntaintHost; LetGo""",
+        DeleteVolume; UntaintHost; LetGo; ForceDetach""",
     ),
     "errors": (
         {each.reason for base in ERRORS for each in (base, *base.__subclasses__())},

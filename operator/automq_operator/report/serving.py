@@ -42,8 +42,10 @@ def _still_leads(world: World, broker: Broker) -> bool:
     """Whether a broker outside the bootstrap Service still serves its partitions. Clients reach leaders by their own DNS
     names.
 
-    This is true during a controlled shutdown, in the broker's first seconds, and while only a sidecar is unready.
+    This is true during a controlled shutdown, in the broker's first seconds, and while only a sidecar or the kubelet fails.
     """
+    if world.serves_without_kubelet(broker.node_id):
+        return True
     instance = world.instance(broker.node_id)
     if instance is None or instance.state is not InstanceState.RUNNING or broker.status is not Status.ACTIVE:
         return False

@@ -27,7 +27,7 @@ def force_detach(case: BrokerState, planned: Outcome, now: float) -> Outcome | N
     if not volume.can_force_detach:
         way_out = f"the operator cannot force the detach from node {volume.host}; if it hangs, stop that machine"
         return Outcome(planned.step, Gate.VOLUME, case.with_volume_error(way_out))
-    reason = f"the detach has not finished after {_DETACH_S:.0f} s, and the node's Lease is stale; replace that node"
+    reason = f"the detach has not finished after {_DETACH_S:.0f} s, and the node's Lease is stale"
     return Outcome(
         ForceDetach(node_id=case.node_id, host=volume.host, handle=volume.handle, reason=reason), reason=reason
     )

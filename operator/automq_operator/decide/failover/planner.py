@@ -121,6 +121,10 @@ def _is_wrongly_fenced(case: BrokerState) -> bool:
     return is_alive(case.world, case.instance) and is_controller_cut_off(case.world)
 
 
+def _lacks_kubelet(case: BrokerState) -> bool:
+    return case.world.serves_without_kubelet(case.node_id)
+
+
 def _is_relieved(case: BrokerState) -> bool:
     """Whether a desired broker is silent, while other brokers serve its partitions without proof of its death."""
     broker, instance = case.broker, case.instance
@@ -170,6 +174,12 @@ def _await_return(_: BrokerState, __: FailoverPass) -> Outcome:
     return Outcome(gate=Gate.UNREACHABLE, reason=reason)
 
 
+def _await_kubelet(case: BrokerState, _: FailoverPass) -> Outcome:
+    assert case.instance is not None
+    reason = f"it still serves, but node {case.instance.host} is not ready; fix that node, or stop its machine"
+    return Outcome(gate=Gate.NODE_NOT_READY, reason=reason)
+
+
 def _await_controller(case: BrokerState, _: FailoverPass) -> Outcome:
     reason = f"it is healthy, but fenced because the controller, broker {case.world.controller}, is cut off"
     return Outcome(gate=Gate.CONTROLLER_CUT_OFF, reason=reason)
@@ -201,6 +211,7 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
     (Stage.REPLACEMENT, _is_starting, _watch_start),
     (Stage.REPLACEMENT, _is_starting_again, wait_for_proof),
     (Stage.SUSPECT, _is_wrongly_fenced, _await_controller),
+    (Stage.SUSPECT, _lacks_kubelet, _await_kubelet),
     (Stage.SUSPECT, _always, wait_for_proof),
 )
 """Rows of stage, condition and action. A stage of None means that the stage is unknown."""

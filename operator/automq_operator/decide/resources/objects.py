@@ -22,10 +22,11 @@ def plan_objects(world: World) -> Plan:
         if world.waiting_for
         else []
     )
+    adopted = {each.key.node_id for each in world.adopters if each.is_placed}  # such a pod only waits for its volume
     waits += [
         Deferral(subject=f"broker {node_id}", gate=Gate.NOT_PLACED, reason=f"{_lack(world, node_id)}: {why}")
         for node_id, why in world.unschedulable
-        if world.is_wanted(node_id)
+        if world.is_wanted(node_id) and (node_id not in adopted or world.is_wal_in_bucket(node_id))
     ]
     return Plan(steps=tuple(steps), deferrals=tuple(waits), memory=world.memory)
 

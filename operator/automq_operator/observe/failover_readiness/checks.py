@@ -11,7 +11,7 @@ from decimal import Decimal
 from functools import partial
 from typing import Final
 
-from automq_operator import kube
+from automq_operator import kube, names
 from automq_operator.failover_readiness import FailoverReadiness, Gap, Missing
 from automq_operator.kube import ForbiddenError, KubeApi, Object
 from automq_operator.manifests.adopter import LEAST_REQUESTS
@@ -79,7 +79,8 @@ class ReadinessChecks:
         found: dict[Finding, list[int]] = {}
         for count, node_id in enumerate(checked, 1):
             volume = volumes[node_id]
-            async for finding in self._of_broker(volume, terms.get(volume.disk, [])):
+            zone = "" if volume.is_in_bucket else self._cluster.zone_of(node_id)
+            async for finding in self._of_broker(volume, _in_zone(terms.get(volume.disk, []), zone)):
                 found.setdefault(finding, []).append(node_id)
             if count % 50 == 0:
                 await asyncio.sleep(0)  # with cached results, nothing else lets the reconcilers run
@@ -111,7 +112,7 @@ class ReadinessChecks:
             advice = "set it to true, so that a failover does not wait for proof of death"
             yield Missing.UNATTENDED_NOT_SET, f"failover.unattended is unset in a cluster of an older release; {advice}"
         if self._snapshot.volumes is not None and not volume.is_exclusive:
-            driver = f"the driver {volume.driver}" if volume.driver else "a volume without a CSI driver"
+            driver = f"this volume of the driver {volume.driver}" if volume.driver else "a volume without a CSI driver"
             yield (
                 Missing.VOLUME_NOT_EXCLUSIVE,
                 f"exclusive attachment is not guaranteed with {driver}, so a failover waits for proof of death",
@@ -193,6 +194,14 @@ class ReadinessChecks:
                 return None
 
         return await self._cache.result((kube.POD, node, namespace), _ROOM_KEPT_S, read)
+
+
+def _in_zone(terms: list[Object], zone: str) -> list[Object]:
+    """Restrict the terms to the broker's zone, in which its adopter stays even if the volume could leave it."""
+    if not zone:
+        return terms
+    here = {"key": names.TOPOLOGY_ZONE, "operator": "In", "values": [zone]}
+    return [each | {"matchExpressions": [*(each.get("matchExpressions") or ()), here]} for each in terms or [{}]]
 
 
 def _terms(volume: Object) -> list[Object]:

@@ -8,7 +8,8 @@ from typing import Final
 
 from automq_operator.kube import Object
 
-EBS_DRIVERS: Final = frozenset({"ebs.csi.aws.com", "ebs.csi.eks.amazonaws.com"})
+_EBS_DRIVER: Final = "ebs.csi.aws.com"
+EBS_DRIVERS: Final = frozenset({_EBS_DRIVER, "ebs.csi.eks.amazonaws.com"})
 """The drivers whose volumes can be detached by force through EC2."""
 _DRIVERS: Final = EBS_DRIVERS | {"pd.csi.storage.gke.io", "disk.csi.azure.com"}
 _ONE_NODE: Final = frozenset({"ReadWriteOnce", "ReadWriteOncePod"})
@@ -21,19 +22,27 @@ _UNSHARED: Final = {
 """The volume attributes that can make a disk shared, in lower case, with the only value that does not."""
 
 
+def _csi(volume: Object) -> Object:
+    """Return a PV's CSI source. Kubernetes serves the in-tree EBS type, as of EKS's class gp2, through the CSI driver."""
+    spec = volume.get("spec", {})
+    if in_tree := spec.get("awsElasticBlockStore"):
+        return {"driver": _EBS_DRIVER, "volumeHandle": in_tree["volumeID"].rpartition("/")[2]}
+    return spec.get("csi") or {}
+
+
 def driver_of(volume: Object) -> str:
     """Return the name of a PV's CSI driver, or "" if it has none."""
-    return str(volume.get("spec", {}).get("csi", {}).get("driver", ""))
+    return str(_csi(volume).get("driver", ""))
 
 
 def handle_of(volume: Object) -> str:
     """Return the driver's id of a PV, such as an EBS volume id, or "" if it has none."""
-    return str(volume.get("spec", {}).get("csi", {}).get("volumeHandle", ""))
+    return str(_csi(volume).get("volumeHandle", ""))
 
 
 def is_exclusive(volume: Object) -> bool:
     """Whether the PV has a known driver, and neither an access mode nor an attribute that shares it between nodes."""
     if driver_of(volume) not in _DRIVERS or not _ONE_NODE.issuperset(volume["spec"].get("accessModes") or ()):
         return False
-    given = {key.lower(): each.lower() for key, each in (volume["spec"]["csi"].get("volumeAttributes") or {}).items()}
+    given = {key.lower(): each.lower() for key, each in (_csi(volume).get("volumeAttributes") or {}).items()}
     return all(given.get(key, unshared) == unshared for key, unshared in _UNSHARED.items())

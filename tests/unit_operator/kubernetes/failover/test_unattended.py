@@ -8,7 +8,7 @@ from automq_operator import kube, names
 from automq_operator.kube import ForbiddenError, UnavailableError
 from automq_operator.manifests.blocker import is_blocker
 from automq_operator.observe.nodes.leases import LeaseMonitor
-from automq_operator.observe.volumes.exclusive import is_exclusive
+from automq_operator.observe.volumes.exclusive import driver_of, handle_of, is_exclusive
 from fakes.kubernetes.random_faults import KilledError
 from fakes.kubernetes.world import KubeWorld
 from fakes.virtual_time import run_virtual
@@ -72,6 +72,7 @@ def test_power_loss_is_over_before_the_node_is_not_ready_and_touches_nothing_els
     world.run(reconciler, 4, seconds=15.0)
     assert (blockers(world), world.controllers.forced, world.harmed) == ([], [], [])
     assert (reasons(world).count("FailoverStarted"), reasons(world).count("FailoverCompleted")) == (1, 1)
+    assert "BrokerUnschedulable" not in reasons(world)
 
 
 def test_the_only_broker_of_a_zone_is_adopted_on_another_node_of_that_zone():
@@ -217,6 +218,8 @@ def test_a_dead_kubelet_beside_a_healthy_broker_forces_nothing(monkeypatch):
     world.run(reconciler, 6, seconds=30.0)
     assert world.brokers[1].status == "ACTIVE"
     assert_untouched(world, uid)
+    assert (world.condition("Available")["status"], world.condition("FencingPending")) == ("True", {})
+    assert f"it still serves, but node {host} is not ready" in world.condition("Degraded")["message"]
 
 
 def test_a_broker_that_restarts_in_place_may_take_its_time():
@@ -274,6 +277,11 @@ def test_a_cluster_of_an_older_release_waits_for_proof_after_its_manifest_is_app
 )
 def test_only_unshared_disks_of_known_drivers_are_exclusive(csi, modes, expected):
     assert is_exclusive({"spec": {"csi": csi, "accessModes": modes}}) is expected
+
+
+def test_an_in_tree_ebs_volume_counts_as_one_of_the_csi_driver():
+    volume = {"spec": {"awsElasticBlockStore": {"volumeID": "aws://eu-central-1a/vol-0a1"}}}
+    assert (is_exclusive(volume), driver_of(volume), handle_of(volume)) == (True, "ebs.csi.aws.com", "vol-0a1")
 
 
 @pytest.mark.thorough
