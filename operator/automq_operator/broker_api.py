@@ -149,8 +149,12 @@ class _Connection(http.client.HTTPConnection):
 
     def connect(self) -> None:
         """See http.client.HTTPConnection."""
-        super().connect()
-        timeout_s = self.sock.gettimeout()
+        timeout_s = self.timeout
+        self.timeout = min(timeout_s or _QUERY_S, _QUERY_S)  # a change may take long, but connecting does not
+        try:
+            super().connect()
+        finally:
+            self.timeout = timeout_s
         self.sock = _Socket(fileno=self.sock.detach())
         self.sock.settimeout(timeout_s)
         self.sock.ends_at = monotonic() + _WHOLE_FACTOR * (timeout_s or 0.0)

@@ -95,10 +95,19 @@ def _worth_asking(found: Sequence[Object], nodes: Sequence[Object] | None) -> li
 
 def _responding_first(answering: tuple[int, ...], world: World) -> tuple[int, ...]:
     """Return the order in which to send changes. While brokers are cut off, their pods may still look Ready."""
-    if not world.memory.silences:
-        return answering
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
+    if not world.memory.silences and active.issuperset(answering):
+        return answering
     return tuple(sorted(answering, key=lambda each: (each not in (world.responding or ()), each not in active)))
+
+
+def _without_silent(
+    answering: tuple[int, ...], answers: Mapping[int, Metadata], metadata: Metadata | None
+) -> tuple[int, ...]:
+    """Leave out the brokers that are not active and have just failed to respond. Each request to one costs a timeout."""
+    known = metadata.brokers if metadata else ()
+    silent = {each.node_id for each in known if each.status is not admin.BrokerStatus.ACTIVE} - answers.keys()
+    return tuple(each for each in answering if each not in silent)
 
 
 class GoneError(Exception):
@@ -222,7 +231,7 @@ class KubernetesPlatform:
             memory=memory,
             stale=stale_objects(snapshot, cluster, wanted, self._now()),
             metadata=self._metadata,
-            loads=await self._loads(snapshot, cluster, brokers, answering),
+            loads=await self._loads(snapshot, cluster, brokers, _without_silent(answering, answers, self._metadata)),
             waited=self._waiting.ages(snapshot.pods, self._now(), self._shared.clock(), lacking(snapshot, cluster)),
             responding=frozenset(answers),
             metadata_at=metadata_at,

@@ -10,7 +10,7 @@ from automq_operator.manifests.blocker import is_blocker
 from automq_operator.observe.nodes.leases import LeaseMonitor
 from automq_operator.observe.volumes.exclusive import driver_of, handle_of, is_exclusive
 from fakes.kubernetes.random_faults import KilledError
-from fakes.kubernetes.world import KubeWorld
+from fakes.kubernetes.world import Brokers, KubeWorld
 from fakes.virtual_time import run_virtual
 from unit_operator.kubernetes.failover.support import is_recovered, node_of, until_recovered
 
@@ -73,6 +73,22 @@ def test_power_loss_is_over_before_the_node_is_not_ready_and_touches_nothing_els
     assert (blockers(world), world.controllers.forced, world.harmed) == ([], [], [])
     assert (reasons(world).count("FailoverStarted"), reasons(world).count("FailoverCompleted")) == (1, 1)
     assert "BrokerUnschedulable" not in reasons(world)
+
+
+def test_the_grant_is_not_sent_to_the_dead_broker_even_if_the_first_reconcile_decides_it(monkeypatch):
+    world, reconciler = cluster()
+    world.run(reconciler, 1, seconds=20.0)
+    world.controllers.kill_node(node_of(world, 0))
+    world.pass_time()
+    metadata = Brokers.metadata
+
+    async def slowly(brokers, node_ids):
+        world.api.now += 2.0
+        return await metadata(brokers, node_ids)
+
+    monkeypatch.setattr(Brokers, "metadata", slowly)
+    world.run(reconciler, 1)
+    assert (world.brokers[0].status, world.waited_for) == ("RESCUING", [])
 
 
 def test_the_only_broker_of_a_zone_is_adopted_on_another_node_of_that_zone():
