@@ -52,7 +52,7 @@ from automq_operator.platforms.kubernetes.write_scheduler import WriteScheduler
 from automq_operator.report.failures import with_failure
 from automq_operator.report.log_lines import describe
 from automq_operator.report.status import is_worth_writing, stamp, status
-from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, Step, StepFailure, UntaintHost
+from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, GrantRescue, Step, StepFailure, UntaintHost
 from automq_operator.world import InstanceState, Load, Status, World
 
 Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
@@ -156,6 +156,8 @@ class KubernetesPlatform:
         self._loads_seen: tuple[Load, ...] = ()
         self._context: StepContext | None = None
         self._metadata: Metadata | None = None
+        self._revoked: set[int] = set()
+        """The brokers that are being taken over. They are not asked for metadata, because they may hang."""
         self._resource: Object = {}
         self._wanted: int | None = None
         self._ending_since: float | None = None
@@ -207,6 +209,8 @@ class KubernetesPlatform:
         brokers, answering = brokers_of(snapshot.pods, snapshot.secret, self._connect, nodes)
         answers = await self._ask(snapshot, brokers, answering, memory)
         self._metadata = chosen(snapshot, cluster, answers)
+        known = self._metadata.brokers if self._metadata else ()
+        self._revoked = {each.node_id for each in known if each.status is admin.BrokerStatus.RESCUING}
         snapshot = await self._with_leases(snapshot, cluster)
         snapshot = replace(
             snapshot, astray={each: answers[each].cluster.cluster_id for each in astray(snapshot, cluster, answers)}
@@ -361,7 +365,7 @@ class KubernetesPlatform:
             if found.cluster.controller.node_id == controller:
                 others = unaccounted(seen, found) - {controller}
                 return {controller: found} | await answers_of(brokers, [each for each in answering if each in others])
-        return await answers_of(brokers, answering)
+        return await answers_of(brokers, [each for each in answering if each not in self._revoked] or answering)
 
     async def _loads(
         self, seen: Snapshot, cluster: Cluster, brokers: Brokers, answering: tuple[int, ...]
@@ -421,6 +425,8 @@ class KubernetesPlatform:
         is_last_chance = isinstance(step, DeleteVolume) and self._known().world.is_deleting
         if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
             await carry_out(step, self._known())
+            if isinstance(step, GrantRescue):
+                self._revoked.add(step.key.node_id)
             return
         group = step.kind if isinstance(step, ApplyObject | DeleteObject) else step.TYPE.name
         try:
