@@ -12,7 +12,7 @@ import yaml
 
 from e2e.cluster import local, network, node, waiting
 from e2e.cluster.kubectl import Kubectl, KubectlError, Manifest
-from e2e.cluster.layout import NODES, ZONES, Node
+from e2e.cluster.layout import ALL_ZONES, Node
 from e2e.csi.disks import Attachment, Disks
 from e2e.images.images import all_images
 from e2e.kind import cluster as kind
@@ -197,6 +197,14 @@ def machines(platform: Platform) -> None:
         pytest.skip("only the local cluster is ours: its machines are left alone")
 
 
+@pytest.fixture
+def third_zone(machines: None) -> Iterator[None]:
+    """Two more nodes in a third zone. List it first, so that it outlasts the test's namespace."""
+    local.add_third_zone()
+    yield
+    local.remove_third_zone()
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
@@ -239,9 +247,9 @@ def merged(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
 def make_whole(cluster: Kubectl) -> None:
     """Undo all node faults. A node whose instance was terminated returns as a new machine without images."""
     images = [image.archive for image in all_images()]
-    for zone in ZONES:
+    for zone in ALL_ZONES:
         network.heal_zone(zone)
-    for one in NODES:
+    for one in local.members():
         node.thaw(one)
         node.heal(one)
         local.switch_on(one, images)

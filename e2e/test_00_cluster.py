@@ -9,7 +9,7 @@ from e2e.aws.instances import Instances
 from e2e.aws.volumes import machine_of
 from e2e.cluster import layout, local, node
 from e2e.cluster.kubectl import Kubectl
-from e2e.cluster.layout import NODES, ZONES
+from e2e.cluster.layout import ALL_ZONES, NODES, ZONES
 from e2e.csi.disks import Disks
 from e2e.support import budgets
 from e2e.support.platform import Platform
@@ -25,6 +25,21 @@ def test_four_nodes_are_ready_in_two_zones_and_ec2_knows_their_instances(cluster
     assert zones == [ZONES[0], ZONES[0], ZONES[1], ZONES[1]]
     for one in NODES:
         assert nodes[one.name]["spec"]["providerID"] == f"aws:///{one.zone}/{Instances().id_of(one)}"
+
+
+@pytest.mark.usefixtures("third_zone")
+def test_a_third_zone_has_two_nodes_with_network_and_disks(
+    kubectl: Kubectl, cluster: Kubectl, manifest: Callable[..., str]
+) -> None:
+    zones = [each["metadata"]["labels"]["topology.kubernetes.io/zone"] for each in cluster.list("nodes")]
+    assert zones == sorted(2 * ALL_ZONES)
+    kubectl.apply(manifest("page"))
+    kubectl.wait("pod/page", "condition=Ready", seconds=budgets.POD_RUNS)
+    kubectl.apply(manifest("ledger").replace("values: [a1]", "values: [c2]"))
+    roll_out(kubectl, "ledger", seconds=budgets.POD_RUNS)
+    assert where(kubectl, "ledger-0") == "c2"
+    answer = kubectl.execute("ledger-0", ["curl", "-sS", "--retry-connrefused", "--retry", "5", "http://page:8080/"])
+    assert "Directory listing" in answer
 
 
 def test_a_pod_reaches_another_by_its_services_name_across_nodes(

@@ -1,22 +1,41 @@
 """Machine and disk faults, and how Kubernetes reacts to them. All failover tests rely on this."""
 
+import json
 import time
 from collections.abc import Callable
 
 import pytest
 
+from e2e.aws.detach import DENIED
 from e2e.aws.instances import Instances, State
+from e2e.aws.volumes import force_detach, machine_of
 from e2e.cluster import layout, local, node, waiting
 from e2e.cluster.kubectl import Kubectl
 from e2e.cluster.waiting import TooLate
 from e2e.csi.disks import Attachment, Disks
+from e2e.csi.loops import loops_on
 from e2e.images import images
 from e2e.support import budgets
 from e2e.support.pods import attachments, roll_out, uid_of, volume_of, where
 
 pytestmark = pytest.mark.usefixtures("machines")
 
-A1, B1, B2 = layout.node("a1"), layout.node("b1"), layout.node("b2")
+A1, A2, B1, B2 = layout.NODES
+
+COUNT = """
+import os, time
+numbers = os.open("/disk/numbers", os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_DSYNC)
+with open("/tmp/synced", "w", buffering=1) as synced:
+    for number in range(1 << 30):
+        try:
+            os.write(numbers, b"%d\\n" % number)
+        except OSError:
+            synced.write("failed\\n")
+            break
+        synced.write(f"{number}\\n")
+        time.sleep(0.01)
+"""
+"""A program that appends numbers to the disk, and notes in its container which of them are durable."""
 
 
 @pytest.fixture
@@ -58,6 +77,49 @@ def test_partitioned_machine_keeps_writing_and_releases_its_disk_when_it_is_back
     waiting.until(lambda: uid_of(kubectl, "ledger-0") not in ("", before), "a new pod", seconds=budgets.VOLUME_MOVED)
     kubectl.wait("pod/ledger-0", "condition=Ready", seconds=budgets.VOLUME_MOVED)
     assert kubectl.execute("ledger-0", ["cat", "/disk/starts"]).split() == ["a1", where(kubectl, "ledger-0")]
+
+
+@pytest.mark.parametrize("fault", [node.freeze, node.cut_off], ids=["frozen", "cut off"])
+def test_a_forced_detach_moves_the_disk_and_fails_the_old_machines_writes(
+    kubectl: Kubectl, disks: Disks, ledger: str, fault: Callable[[layout.Node], None]
+) -> None:
+    kubectl.execute("ledger-0", ["sh", "-c", 'python3 -c "$0" > /dev/null 2>&1 &', COUNT])
+    (pid,) = node.enter(A1, "pgrep", "--full", "^sleep infinity").split()
+
+    def synced() -> list[str]:
+        return node.enter(A1, "cat", f"/proc/{pid}/root/tmp/synced", check=False).split()
+
+    waiting.until(synced, "the pod writes", seconds=budgets.POD_RUNS)
+    old, other = Instances().id_of(A1), Instances().id_of(A2)
+    fault(A1)
+    disks.inject(DENIED)
+    assert force_detach(ledger, old, is_dry_run=True) == force_detach(ledger, old) == "UnauthorizedOperation"
+    disks.inject({})
+    assert force_detach(ledger, old, is_dry_run=True) == "DryRunOperation"
+    assert force_detach(ledger, other) == "InvalidAttachment.NotFound"
+    assert machine_of(ledger) == old
+
+    assert force_detach(ledger, old) == ""
+    assert machine_of(ledger) is None
+    assert force_detach(ledger, old) == "IncorrectState"
+    kubectl.run("cordon", "a1")
+    kubectl.run("delete", "pod", "ledger-0", "--force", "--grace-period=0")
+    release = [{"op": "add", "path": "/status/volumesInUse", "value": []}]
+    kubectl.run("patch", "node", "a1", "--subresource=status", "--type=json", f"--patch={json.dumps(release)}")
+    waiting.until(lambda: where(kubectl, "ledger-0") == "a2", "the pod is elsewhere", seconds=budgets.VOLUME_MOVED)
+    kubectl.wait("pod/ledger-0", "condition=Ready", seconds=budgets.VOLUME_MOVED)
+    assert force_detach(ledger, old) == "InvalidAttachment.NotFound", "a late call leaves the new machine alone"
+    moved = kubectl.execute("ledger-0", ["cat", "/disk/numbers"]).split()
+
+    node.cut_off(A1)  # the kubelet must not stop the old pod before it has tried to write
+    node.thaw(A1)
+    waiting.until(lambda: synced()[-1] == "failed", "the old pod's write fails", seconds=budgets.POD_RUNS)
+    durable = synced()[:-1]
+    assert moved[: len(durable)] == durable
+    node.heal(A1)
+    waiting.until(lambda: len(loops_on(disks.image(ledger))) == 1, "a1 has unmounted", seconds=budgets.NODE_BACK)
+    read_from_disk = ["dd", "if=/disk/numbers", "iflag=direct", "bs=1M", "status=none"]
+    assert kubectl.execute("ledger-0", read_from_disk).split() == moved
 
 
 def test_terminated_instance_loses_power_and_returns_as_another_machine(cluster: Kubectl) -> None:

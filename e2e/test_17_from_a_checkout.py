@@ -1,5 +1,6 @@
 """The documented ways from a checkout to a running cluster: through a registry, and with images loaded onto the nodes."""
 
+import json
 import os
 import shlex
 import subprocess
@@ -19,6 +20,7 @@ from e2e.support import budgets
 from e2e.support.brokers import brokers
 from e2e.support.helm import Helm
 from e2e.support.paths import ROOT
+from e2e.support.platform import Platform
 from e2e.support.pods import consume, produce
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("machines")]
@@ -28,7 +30,19 @@ Shell = Callable[[str], str]
 
 
 @pytest.fixture
-def shell(cluster: Kubectl) -> Shell:
+def helm_folder(platform: Platform, tmp_path: Path) -> Path:
+    """A folder whose `helm` is Helm 4, and gives the fake EC2 to each operator that a documented command installs."""
+    folder = tmp_path / "bin"
+    folder.mkdir()
+    values = shlex.quote(f"--set-json=extraEnv={json.dumps(platform.operator_environment())}")
+    script = f'#!/bin/sh\ncase $1 in install | upgrade) set -- "$@" {values} ;; esac\nexec {binary("helm4")} "$@"\n'
+    (folder / "helm").write_text(script)
+    (folder / "helm").chmod(0o755)
+    return folder
+
+
+@pytest.fixture
+def shell(cluster: Kubectl, helm_folder: Path) -> Shell:
     """shell(LINE): the output of a command line in the checkout, with Helm 4 and the variables of `e2e.cluster registry`."""
     registry.up()
     # `make e2e ARGS=...` would pass its own variables on to an inner make.
@@ -37,7 +51,7 @@ def shell(cluster: Kubectl) -> Shell:
     }
     environment |= images.make_environment() | registry.client_environment()
     environment["KUBECONFIG"] = str(cluster.kubeconfig)
-    environment["PATH"] = f"{binary('kubectl').parent}:{binary('helm4').parent}:{environment['PATH']}"
+    environment["PATH"] = f"{binary('kubectl').parent}:{helm_folder}:{environment['PATH']}"
 
     def run(line: str) -> str:
         done = subprocess.run(

@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from e2e.aws.endpoints import ACCESS_KEY, EC2, SECRET_KEY
 from e2e.aws.instances import Instances
 from e2e.cluster import layout, node, waiting
 from e2e.cluster.kubectl import Kubectl
@@ -28,13 +27,11 @@ def may_taint() -> bool:
 
 @pytest.fixture
 def operator(platform: Platform, kubectl: Kubectl, helm: Helm, may_taint: bool) -> None:
-    """An operator that can reach EC2."""
-    cloud = {"AWS_ENDPOINT_URL_EC2": EC2, "AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+    """One operator, with or without the permission to taint nodes."""
     values = operator_values(platform, str(kubectl.namespace)) | {
         "replicas": 1,
         "nodeTaints": {"enabled": may_taint},
         "uninstallCheck": {"enabled": False},
-        "extraEnv": [{"name": name, "value": value} for name, value in cloud.items()],
     }
     helm.put("automq", OPERATOR, values)
 

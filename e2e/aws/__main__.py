@@ -2,12 +2,18 @@
 
 import logging
 import time
+from threading import Thread
 
-from moto.server import ThreadedMotoServer
+from moto.server import DomainDispatcherApplication, create_backend_app
+from werkzeug.serving import make_server
 
+from e2e.aws.detach import ForcedDetach
+from e2e.aws.endpoints import EC2_PORT
 from e2e.aws.instances import Instances, State
 from e2e.cluster import node
-from e2e.cluster.layout import CONTROL_PLANE_IP, NODES
+from e2e.cluster.layout import ALL_NODES, CONTROL_PLANE_IP
+from e2e.csi.disks import Disks
+from e2e.support.paths import DISKS
 
 LOOK_EVERY_SECONDS = 0.5
 
@@ -15,13 +21,13 @@ LOOK_EVERY_SECONDS = 0.5
 def main() -> None:
     """Serve for ever, and power off each node whose instance is stopped or terminated."""
     logging.getLogger("werkzeug").setLevel(logging.WARNING)  # it would log every poll of the instances
-    server = ThreadedMotoServer(ip_address=CONTROL_PLANE_IP, port=5000, verbose=False)
-    server.start()
+    ec2 = ForcedDetach(DomainDispatcherApplication(create_backend_app), Disks(DISKS))
+    Thread(target=make_server(CONTROL_PLANE_IP, EC2_PORT, ec2, threaded=True).serve_forever, daemon=True).start()
     instances = Instances()
     while True:
         time.sleep(LOOK_EVERY_SECONDS)
         states = instances.states()
-        for one in NODES:
+        for one in ALL_NODES:
             if states.get(one.name) in (State.STOPPED, State.TERMINATED) and node.is_running(one):
                 print(f"{one.name} is {states[one.name]}: its power goes", flush=True)
                 node.kill(one)

@@ -8,7 +8,8 @@ from botocore.config import Config
 
 from e2e.cluster.layout import CONTROL_PLANE_IP, REGION
 
-EC2 = f"http://{CONTROL_PLANE_IP}:5000"
+EC2_PORT = 5000
+EC2 = f"http://{CONTROL_PLANE_IP}:{EC2_PORT}"
 S3_PORT = 8333
 S3 = f"http://{CONTROL_PLANE_IP}:{S3_PORT}"
 CATALOG_PORT = 8181

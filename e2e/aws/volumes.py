@@ -53,3 +53,12 @@ def machine_of(volume: str) -> str | None:
     """Return the instance to which EC2 says the volume is attached, or None."""
     attachments = client("ec2", EC2).describe_volumes(VolumeIds=[volume])["Volumes"][0]["Attachments"]
     return str(attachments[0]["InstanceId"]) if attachments else None
+
+
+def force_detach(volume: str, machine: str | None, *, is_dry_run: bool = False) -> str:
+    """Call DetachVolume with `Force`, as the operator does. Return EC2's error code, or '' if it succeeded."""
+    try:
+        client("ec2", EC2).detach_volume(VolumeId=volume, InstanceId=machine, Force=True, DryRun=is_dry_run)
+    except ClientError as error:
+        return str(error.response["Error"]["Code"])
+    return ""

@@ -13,12 +13,12 @@ from e2e.cluster import control_plane, layout, local, network, node, pki, regist
 from e2e.cluster.requirements import CannotRun
 from e2e.images.images import all_images, make_environment
 
-NODE = click.argument("name", type=click.Choice([one.name for one in layout.NODES]))
+NODE = click.argument("name", type=click.Choice([one.name for one in layout.ALL_NODES]))
 
 
 @click.group()
 def commands() -> None:
-    """A Kubernetes with four nodes in two zones on this machine."""
+    """A Kubernetes on this machine, with two nodes in each of two or three zones."""
 
 
 @commands.command()
@@ -28,10 +28,11 @@ def check() -> None:
 
 
 @commands.command()
-def up() -> None:
+@click.option("--zones", type=click.IntRange(2, 3), default=2, show_default=True, help="Each zone has two nodes.")
+def up(zones: int) -> None:
     """Build what is missing and start what does not run."""
     _must_run_here()
-    local.up()
+    local.up(has_third_zone=zones > len(layout.ZONES))
     click.echo(
         f"export KUBECONFIG={pki.kubeconfig('admin')} PATH={binary('kubectl').parent}:{binary('helm').parent}:$PATH"
     )
@@ -80,7 +81,7 @@ def start_registry() -> None:
 
 @commands.command()
 @click.argument("action", type=click.Choice(["cut-off", "heal"]))
-@click.argument("name", type=click.Choice(layout.ZONES))
+@click.argument("name", type=click.Choice(layout.ALL_ZONES))
 @click.option("--keep-s3", is_flag=True, help="Let the zone still reach the S3 server.")
 def zone(action: str, name: str, keep_s3: bool) -> None:
     """Disconnect a zone from everything else, or reconnect it. Its nodes keep running and reach each other."""
@@ -110,6 +111,13 @@ def nodes() -> None:
 def kill(name: str) -> None:
     """Power the node off. EC2 still reports it as running."""
     node.kill(layout.node(name))
+
+
+@nodes.command(name="lose-power")
+@NODE
+def lose_power(name: str) -> None:
+    """Power the node off without closing its connections."""
+    node.lose_power(layout.node(name))
 
 
 @nodes.command()

@@ -1,4 +1,7 @@
-"""etcd, API server, controller manager, scheduler and CoreDNS, as processes of one network namespace."""
+"""etcd, API server, controller manager, scheduler and CoreDNS, as processes of one network namespace.
+
+All timers have Kubernetes' defaults, because they decide how long a failover takes.
+"""
 
 import json
 import time
@@ -16,11 +19,6 @@ from e2e.cluster.layout import (
 from e2e.support.paths import PKI, RUN
 
 MANIFESTS = Path(__file__).resolve().parent / "manifests"
-
-UNREACHABLE_SECONDS = 5
-"""How long pods stay on a NotReady node. This shortens Kubernetes' default of 300 s and keeps the order of events."""
-NODE_GRACE_SECONDS = 8
-"""How long a kubelet may be silent before its node is NotReady (Kubernetes: 50 s)."""
 
 API_SERVER_SECONDS = 90.0
 
@@ -127,8 +125,6 @@ def _api_server() -> list[str]:
         "--enable-admission-plugins=NodeRestriction",
         f"--admission-control-config-file={_pod_security()}",
         "--allow-privileged=true",
-        f"--default-not-ready-toleration-seconds={UNREACHABLE_SECONDS}",
-        f"--default-unreachable-toleration-seconds={UNREACHABLE_SECONDS}",
     ]
 
 
@@ -141,10 +137,6 @@ def _controller_manager() -> list[str]:
         f"--cluster-signing-cert-file={PKI}/ca.crt",
         f"--cluster-signing-key-file={PKI}/ca.key",
         "--allocate-node-cidrs=false",
-        "--node-monitor-period=1s",
-        f"--node-monitor-grace-period={NODE_GRACE_SECONDS}s",
-        "--node-startup-grace-period=20s",
-        "--pvclaimbinder-sync-period=5s",
         "--v=2",
     ]
 

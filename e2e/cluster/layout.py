@@ -9,6 +9,9 @@ from typing import Final
 
 REGION: Final = "eu-central-1"
 ZONES: Final = (f"{REGION}a", f"{REGION}b")
+THIRD_ZONE: Final = f"{REGION}c"
+"""A zone whose nodes run only on request."""
+ALL_ZONES: Final = (*ZONES, THIRD_ZONE)
 INSTANCE_TYPE: Final = "m6i.large"
 """The instance type in the nodes' labels and in EC2."""
 
@@ -67,11 +70,14 @@ NODES: Final = (
     Node(name="b1", zone=ZONES[1], index=3),
     Node(name="b2", zone=ZONES[1], index=4),
 )
+"""The nodes that always belong to the cluster."""
+THIRD_ZONE_NODES: Final = (Node(name="c1", zone=THIRD_ZONE, index=5), Node(name="c2", zone=THIRD_ZONE, index=6))
+ALL_NODES: Final = (*NODES, *THIRD_ZONE_NODES)
 
 
 def node(name: str) -> Node:
     """Return the node of that name. Raises KeyError with the valid names."""
-    for one in NODES:
+    for one in ALL_NODES:
         if one.name == name:
             return one
-    raise KeyError(f"no node {name!r}; there are {', '.join(one.name for one in NODES)}")
+    raise KeyError(f"no node {name!r}; there are {', '.join(one.name for one in ALL_NODES)}")

@@ -1,7 +1,7 @@
 """Starting and stopping the whole local cluster. Both are idempotent."""
 
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,8 +23,8 @@ from e2e.cluster import (
     waiting,
 )
 from e2e.cluster.kubectl import Kubectl
-from e2e.cluster.layout import CONTROL_PLANE_NAMESPACE, NODES, Node
-from e2e.csi.loops import LABEL, all_loops, detach, loops_on
+from e2e.cluster.layout import ALL_NODES, CONTROL_PLANE_NAMESPACE, NODES, THIRD_ZONE_NODES, Node
+from e2e.csi.loops import all_loops, detach, loops_on
 from e2e.images.images import Image, all_images
 from e2e.support.paths import DISKS, RUN
 from e2e.support.progress import say, step
@@ -39,7 +39,7 @@ def kubectl() -> Kubectl:
     return Kubectl(pki.kubeconfig("admin"))
 
 
-def up(images: Iterable[Image] | None = None) -> None:
+def up(images: Iterable[Image] | None = None, *, has_third_zone: bool = False) -> None:
     """Start whatever is not running, and wait until all nodes are Ready and S3 stores objects.
 
     `images` are loaded onto every node; the default is all that the tests need. Raises CannotRun on an unsuitable
@@ -56,17 +56,42 @@ def up(images: Iterable[Image] | None = None) -> None:
         services.up()
         control_plane.up()
         storage.up(kubectl(), ec2=EC2)
-    with step(f"{len(NODES)} nodes"):
-        with ThreadPoolExecutor(len(NODES)) as pool:
-            list(pool.map(lambda one: switch_on(one, [image.archive for image in wanted]), NODES))
-        for image in wanted:
-            load(image)
+    if not has_third_zone:
+        remove_third_zone()
+    nodes = ALL_NODES if has_third_zone else NODES
+    with step(f"{len(nodes)} nodes"):
+        _start_nodes(nodes, wanted)
         services.wait_s3()
+
+
+def add_third_zone() -> None:
+    """Boot the nodes of the third zone and wait until they are Ready."""
+    _start_nodes(THIRD_ZONE_NODES, all_images())
+
+
+def remove_third_zone() -> None:
+    """Take the nodes of the third zone out of the cluster. Their disks keep the images for the next time."""
+    for one in members():
+        if one in THIRD_ZONE_NODES:
+            node.remove(one)
+            kubectl().run("delete", "node", one.name, "--ignore-not-found")
+
+
+def members() -> list[Node]:
+    """Return the nodes that belong to the cluster now, including those that are powered off."""
+    return [one for one in ALL_NODES if one in NODES or network.exists(one.namespace)]
+
+
+def _start_nodes(nodes: Sequence[Node], images: Sequence[Image]) -> None:
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        list(pool.map(lambda one: switch_on(one, [image.archive for image in images]), nodes))
+    for image in images:
+        load(image)
 
 
 def down() -> None:
     """Remove all processes, networks, control groups, devices and disks of the cluster."""
-    for one in NODES:
+    for one in ALL_NODES:
         node.remove(one)
     storage.down()
     services.down()
@@ -123,7 +148,7 @@ def vouch_dead(one: Node) -> None:
 
 def load(image: Image) -> None:
     """Load the image onto every running node that lacks it."""
-    for one in NODES:
+    for one in ALL_NODES:
         imported = node_files.folder(one) / "images"
         if node.is_running(one) and str(image.archive) not in imported.read_text().splitlines():
             node.enter(one, "ctr", "--namespace", "k8s.io", "images", "import", str(image.archive))
@@ -136,7 +161,7 @@ def status() -> dict[str, str]:
     parts = {
         name: processes.is_running(name) for name in (*control_plane.PROGRAMS, *storage.PROGRAMS, *services.PROGRAMS)
     }
-    parts |= {one.name: node.is_running(one) for one in NODES}
+    parts |= {one.name: node.is_running(one) for one in members()}
     return {name: "running" if is_running else "down" for name, is_running in parts.items()}
 
 
@@ -147,9 +172,9 @@ def is_up() -> bool:
 
 def leftovers() -> list[str]:
     """Return the networks, control groups, devices and processes that remain after `down`."""
-    spaces = [name for name in (CONTROL_PLANE_NAMESPACE, *(one.namespace for one in NODES)) if network.exists(name)]
-    groups = [str(folder) for one in NODES for folder in cgroups.MOUNTS.rglob(one.namespace)]
-    devices = [loop.path for loop in all_loops() if loop.label == LABEL]
+    spaces = [name for name in (CONTROL_PLANE_NAMESPACE, *(one.namespace for one in ALL_NODES)) if network.exists(name)]
+    groups = [str(folder) for one in ALL_NODES for folder in cgroups.MOUNTS.rglob(one.namespace)]
+    devices = [loop.path for loop in all_loops() if loop.is_ours]
     return spaces + groups + devices + [name for name in processes.names() if processes.is_running(name)]
 
 

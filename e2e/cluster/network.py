@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from e2e.cluster.layout import (
+    ALL_NODES,
     BRIDGE,
     CONTROL_PLANE_IP,
     CONTROL_PLANE_NAMESPACE,
     MACHINE_IP,
     MACHINE_LINK,
-    NODES,
     POD_NETWORK,
     Node,
 )
@@ -38,7 +38,7 @@ def lay_control_plane() -> None:
     ip(f"addr add {CONTROL_PLANE_IP}/24 dev {BRIDGE}", namespace=namespace)
     ip(f"link set {BRIDGE} up", namespace=namespace)
     _forward_packets(namespace)
-    for node in NODES:
+    for node in ALL_NODES:
         ip(f"route add {node.pod_network} via {node.ip}", namespace=namespace)
     ip(f"link add {MACHINE_LINK} type veth peer name machine netns {namespace}")
     ip(f"link set machine master {BRIDGE} up", namespace=namespace)
@@ -59,7 +59,7 @@ def lay_node(node: Node) -> None:
     ip(f"addr add {node.ip}/24 dev eth0", namespace=namespace)
     ip("link set eth0 up", namespace=namespace)
     ip(f"route add default via {CONTROL_PLANE_IP}", namespace=namespace)
-    for other in NODES:
+    for other in ALL_NODES:
         if other != node:
             ip(f"route add {other.pod_network} via {other.ip}", namespace=namespace)
     _forward_packets(namespace)
@@ -75,7 +75,7 @@ def cut_off_zone(zone: str, *, keeps_ports: Sequence[int] = ()) -> None:
 
     The nodes of the zone still reach each other.
     """
-    inside = [one for one in NODES if one.zone == zone]
+    inside = [one for one in ALL_NODES if one.zone == zone and exists(one.namespace)]
     own = [address for one in inside for address in (one.ip, one.pod_network)]
     rules = []
     for chain, link, peer, port in (("PREROUTING", "-i", "-s", "--sport"), ("POSTROUTING", "-o", "-d", "--dport")):
@@ -89,7 +89,7 @@ def cut_off_zone(zone: str, *, keeps_ports: Sequence[int] = ()) -> None:
 
 def heal_zone(zone: str) -> None:
     """Undo `cut_off_zone`."""
-    for one in NODES:
+    for one in ALL_NODES:
         if one.zone == zone and exists(one.namespace):
             _set_zone_rules(one, [])
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from e2e.build.binaries import binary
 from e2e.cluster import cgroups, network, node_files, pki, processes, waiting
 from e2e.cluster.layout import INSTANCE_TYPE, REGION, Node
-from e2e.csi.disks import Attachment, Disks, Machine
-from e2e.csi.loops import detach, loops_on
+from e2e.csi.disks import Disks, Machine
+from e2e.csi.loops import all_loops, detach, label_of, loops_on
 from e2e.support.paths import DISKS, LOGS, ROOT
 
 INIT = Path(__file__).resolve().parent / "node_init.sh"
@@ -71,6 +71,12 @@ def kill(node: Node) -> None:
     processes.stop(node.namespace)
     for device in left_behind:
         detach(device)
+
+
+def lose_power(node: Node) -> None:
+    """Disconnect the node and then kill it, so that its connections hang as after a real power cut."""
+    cut_off(node)
+    kill(node)
 
 
 def freeze(node: Node) -> None:
@@ -136,10 +142,7 @@ def _devices_of_kubelet(node: Node) -> list[str]:
     On a real machine they would die with the kernel; here nothing frees them. They must be looked up before the kill,
     while their disks are still known.
     """
-    disks = Disks(DISKS)
-    machines = {machine.id for machine in disks.all(Machine) if machine.node == node.name}
-    attached = [one.id for one in disks.all(Attachment) if one.machine in machines]
-    drivers = [loop for id in attached for loop in disks.open_devices(id)]
+    drivers = [loop for loop in all_loops() if loop.label == label_of(node.name)]
     return [loop.path for driver in drivers for loop in loops_on(driver.path)]
 
 

@@ -10,8 +10,6 @@ from e2e.cluster.layout import DNS_SERVICE_IP, POD_NETWORK, REGISTRY, Node
 from e2e.support.paths import NODES, PKI
 
 PAUSE_IMAGE = "automq.e2e/pause:1"
-LEASE_SECONDS = 8
-"""The node lease duration. The kubelet renews at a quarter of it, often enough for the short grace period."""
 
 
 def folder(node: Node) -> Path:
@@ -100,7 +98,7 @@ def _kubelet(node: Node, home: Path) -> dict[str, Any]:
         "kind": "KubeletConfiguration",
         "authentication": {
             "anonymous": {"enabled": False},
-            "webhook": {"enabled": True, "cacheTTL": "5s"},
+            "webhook": {"enabled": True},
             "x509": {"clientCAFile": f"{PKI}/ca.crt"},
         },
         "authorization": {"mode": "Webhook"},
@@ -114,10 +112,6 @@ def _kubelet(node: Node, home: Path) -> dict[str, Any]:
         "clusterDomain": "cluster.local",
         "resolvConf": f"{home}/resolv.conf",
         "volumePluginDir": "/var/lib/kubelet/volumeplugins",
-        "nodeStatusUpdateFrequency": "2s",
-        "nodeStatusReportFrequency": "10s",
-        "nodeLeaseDurationSeconds": LEASE_SECONDS,
-        "syncFrequency": "5s",
         # All nodes share one disk, and no registry could restore a garbage-collected image.
         "evictionHard": {"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"},
         "evictionPressureTransitionPeriod": "0s",

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from e2e.cluster.layout import API_SERVER, API_SERVICE_IP, CONTROL_PLANE_IP, NODES
+from e2e.cluster.layout import ALL_NODES, API_SERVER, API_SERVICE_IP, CONTROL_PLANE_IP
 from e2e.support.paths import PKI
 
 API_SERVER_NAMES = (
@@ -41,7 +41,7 @@ CLIENTS = (
     Client(file="kube-proxy", user="system:kube-proxy"),
     Client(file="coredns", user="e2e:coredns"),
     Client(file="csi", user="e2e:csi"),
-    *(Client(file=f"node-{node.name}", user=f"system:node:{node.name}", groups=("system:nodes",)) for node in NODES),
+    *(Client(file=f"node-{node.name}", user=f"system:node:{node.name}", groups=("system:nodes",)) for node in ALL_NODES),
 )
 
 
@@ -95,7 +95,7 @@ def make() -> None:
     for client in CLIENTS:
         authority.issue(client.file, client.user, client.groups)
         _write_kubeconfig(client.file)
-    for node in NODES:
+    for node in ALL_NODES:
         authority.issue(
             f"kubelet-{node.name}", f"system:node:{node.name}", ["system:nodes"], server_names=[node.ip, node.name]
         )

@@ -3,7 +3,6 @@
 import os
 import time
 from collections.abc import Mapping
-from threading import RLock
 from typing import Any, Protocol
 
 import grpc
@@ -13,6 +12,9 @@ from e2e.csi.disks import Attachment, Disks, Machine, Volume, new_volume_id
 from e2e.csi.protos import csi, csi_grpc
 
 DEFAULT_SIZE_BYTES = 1 << 30
+BUSY_POLL_SECONDS = 1.0
+BUSY_WAIT_SECONDS = 15.0
+"""The longest wait for a busy volume, if the caller allows as much."""
 
 
 class Cloud(Protocol):
@@ -49,13 +51,12 @@ class NoCloud:
 
 
 class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
-    """CSI's Controller service. One lock serialises all calls, apart from injected delays."""
+    """CSI's Controller service. One lock serialises all calls, apart from injected delays and waits."""
 
     def __init__(self, disks: Disks, cloud: Cloud, *, region: str) -> None:
         self._disks = disks
         self._cloud = cloud
         self._region = region
-        self._lock = RLock()
 
     def ControllerGetCapabilities(self, request: Any, context: grpc.ServicerContext) -> Any:
         """Create, delete, attach, detach."""
@@ -75,7 +76,7 @@ class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
         if limit and size > limit:
             refuse(context, "OUT_OF_RANGE", f"{size} bytes are more than the limit of {limit}")
         zone = "" if request.parameters.get("zonal") == "false" else _zone_wanted(request)
-        with self._lock:
+        with self._disks.locked():
             known = self.named(request.name)
             if known is not None and known.size_bytes != size:
                 refuse(context, "ALREADY_EXISTS", f"{request.name} exists with {known.size_bytes} bytes")
@@ -86,7 +87,7 @@ class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
         """Delete a volume. Refused while it is attached; a missing volume counts as deleted."""
         require(context, request, "volume_id")
         self._suffer("DeleteVolume", context)
-        with self._lock:
+        with self._disks.locked():
             volume = self._disks.read(Volume, request.volume_id)
             if volume is not None:
                 if self._disks.read(Attachment, volume.id) is not None:
@@ -101,7 +102,7 @@ class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
         """Attach: refused in another zone, and while it is attached to another machine."""
         require(context, request, "volume_id", "node_id", "volume_capability")
         self._suffer("ControllerPublishVolume", context)
-        with self._lock:
+        with self._disks.locked():
             volume = self._disks.read(Volume, request.volume_id)
             machine = self._disks.read(Machine, request.node_id)
             if volume is None or machine is None:
@@ -119,19 +120,20 @@ class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
         return csi.ControllerPublishVolumeResponse()
 
     def ControllerUnpublishVolume(self, request: Any, context: grpc.ServicerContext) -> Any:
-        """Detach: "busy" as long as the machine has the disk open, as a mounted EBS volume of a running instance is."""
+        """Detach: "busy" as long as the machine has the disk open, as a mounted EBS volume of a running instance is.
+
+        Like the EBS driver, it polls a busy volume until shortly before the call's deadline.
+        """
         require(context, request, "volume_id")
         self._suffer("ControllerUnpublishVolume", context)
-        with self._lock:
-            present = self._disks.read(Attachment, request.volume_id)
-            if present is not None and request.node_id in ("", present.machine):
-                users = self._disks.open_devices(present.id)
-                if users:
-                    self._tell("ControllerUnpublishVolume", present.id, present.machine, refused="busy")
-                    refuse(context, "ABORTED", f"{present.id} is busy on {present.machine}")
-                self._cloud.detach_volume(present.id)
-                self._disks.remove(present)
-                self._tell("ControllerUnpublishVolume", present.id, present.machine)
+        end = time.monotonic() + min(context.time_remaining(), BUSY_WAIT_SECONDS) - 2 * BUSY_POLL_SECONDS
+        if holder := self._detach_unless_open(request.volume_id, request.node_id):
+            self._tell("ControllerUnpublishVolume", request.volume_id, holder, refused="busy")
+        while holder:
+            if time.monotonic() > end:
+                refuse(context, "ABORTED", f"{request.volume_id} is busy on {holder}")
+            time.sleep(BUSY_POLL_SECONDS)
+            holder = self._detach_unless_open(request.volume_id, request.node_id)
         return csi.ControllerUnpublishVolumeResponse()
 
     def ValidateVolumeCapabilities(self, request: Any, context: grpc.ServicerContext) -> Any:
@@ -145,6 +147,19 @@ class Controller(csi_grpc.ControllerServicer):  # type: ignore[misc]
     def named(self, name: str) -> Volume | None:
         """The volume that was created under this name."""
         return next((volume for volume in self._disks.all(Volume) if volume.name == name), None)
+
+    def _detach_unless_open(self, volume: str, machine: str) -> str | None:
+        """Detach the volume from that machine, or from any if it is ''. If it has the volume open, return its id."""
+        with self._disks.locked():
+            present = self._disks.read(Attachment, volume)
+            if present is None or machine not in ("", present.machine):
+                return None
+            if self._disks.open_devices(volume):
+                return present.machine
+            self._cloud.detach_volume(volume)
+            self._disks.remove(present)
+            self._tell("ControllerUnpublishVolume", volume, present.machine)
+        return None
 
     def _create(self, name: str, size_bytes: int, zone: str, parameters: Mapping[str, str]) -> Volume:
         id = self._cloud.create_volume(name, size_bytes, zone)

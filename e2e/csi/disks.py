@@ -1,14 +1,17 @@
 """The CSI driver's state, in files that outlive its processes: volumes, attachments, nodes, faults and events."""
 
+import fcntl
 import json
 import os
 import secrets
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from e2e.csi.loops import Loop, loops_on
+from e2e.csi.loops import Loop, loops_on, revoke
 
 Record = TypeVar("Record", "Volume", "Attachment", "Machine")
 
@@ -48,13 +51,20 @@ class Machine:
 class Disks:
     """The folder with the driver's state.
 
-    Only the controller changes volumes and attachments; any process may add events.
+    Volumes and attachments change only while `locked`; any process may add events.
     """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         for kind in (Volume, Attachment, Machine):
             (folder / kind.__name__).mkdir(parents=True, exist_ok=True)
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Exclude all other threads and processes that change volumes or attachments."""
+        with (self._folder / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            yield
 
     def read(self, kind: type[Record], id: str) -> Record | None:
         """One record, or None."""
@@ -87,8 +97,16 @@ class Disks:
         return self._folder / f"{id}.img"
 
     def open_devices(self, id: str) -> list[Loop]:
-        """Return the loop devices that have the volume open now, according to the kernel."""
-        return loops_on(self.image(id))
+        """Return the loop devices that can read and write the volume now, according to the kernel."""
+        return [loop for loop in loops_on(self.image(id)) if not loop.is_revoked]
+
+    def force_detach(self, attachment: Attachment) -> None:
+        """Take the volume from its machine, whose open descriptors fail from then on. The caller holds `locked`."""
+        self.remove(attachment)
+        for loop in self.open_devices(attachment.id):
+            revoke(loop)
+        machine = self.read(Machine, attachment.machine)
+        self.tell("ForcedDetach", volume=attachment.id, node=machine.node if machine else attachment.machine)
 
     def tell(self, event: str, **details: Any) -> None:
         """Add a line to the timeline."""
@@ -108,7 +126,7 @@ class Disks:
         return [event for event in self.events() if event["event"] == "VIOLATION"]
 
     def fault(self, call: str) -> dict[str, Any]:
-        """Return the fault injected for that controller call: `delay_seconds` and `error` (a gRPC status name), or {}."""
+        """Return the fault injected for that call: `delay_seconds` and `error` (a gRPC status or EC2 code), or {}."""
         try:
             faults: dict[str, dict[str, Any]] = json.loads((self._folder / "faults").read_text())
         except FileNotFoundError:

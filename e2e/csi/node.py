@@ -57,7 +57,7 @@ class Node(csi_grpc.NodeServicer):  # type: ignore[misc]
                 self._tell("VIOLATION", volume, devices=[loop.path for loop in users])
                 refuse(context, "INTERNAL", f"{volume} is open already: {users}")
             with ExitStack() as stack:
-                _, device = stack.enter_context(attached(self._disks.image(volume)))
+                _, device = stack.enter_context(attached(self._disks.image(volume), self._machine.node))
                 if request.volume_capability.WhichOneof("access_type") == "block":
                     self._block_devices[volume] = (stack.pop_all(), device)
                 else:

@@ -12,6 +12,8 @@ spec:
       terminationGracePeriodSeconds: 2
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      tolerations:  # by default a pod stays on an unreachable node for five minutes
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
       affinity:
         nodeAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

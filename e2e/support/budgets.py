@@ -13,23 +13,23 @@ def _seconds(value: float) -> float:
     return value * PATIENCE
 
 
-POD_RUNS: Final = _seconds(30)
-"""Start of a pod whose image is present, including its new volume."""
+POD_RUNS: Final = _seconds(40)
+"""Start of a pod whose image is present, including its new volume. A kubelet mounts it at its next status update."""
 
 BROKER_READY: Final = _seconds(60)
 """A first broker on an empty bucket, its volume included."""
 
-NODE_NOT_READY: Final = _seconds(15)
-"""Dead node -> Ready=Unknown: the controller manager's grace period is 8 s."""
+NODE_NOT_READY: Final = _seconds(65)
+"""Dead node -> Ready=Unknown: the controller manager's grace period is 50 s, and it checks every 5 s."""
 
-VOLUME_MOVED: Final = _seconds(45)
+VOLUME_MOVED: Final = _seconds(60)
 """Out-of-service taint -> the pod runs elsewhere with its volume. Pod garbage collection runs every 20 s."""
 
 NODE_BACK: Final = _seconds(60)
 """Power on -> Ready."""
 
-POD_EVICTED: Final = _seconds(15)
-"""Ready=Unknown -> the node's pods are evicted. They tolerate 5 s."""
+POD_EVICTED: Final = _seconds(25)
+"""Ready=Unknown -> a pod that tolerates this for 5 s is evicted."""
 
 SLOW_WRITE: Final = _seconds(10)
 """60 MiB at 10 MiB/s."""
@@ -64,16 +64,16 @@ NODE_DRAINED: Final = _seconds(90)
 SCALED: Final = _seconds(180)
 """kubectl scale -> the brokers are there with their share, or gone with their volumes."""
 
-TAKEN_OVER_BY_TAINT: Final = _seconds(45)
-"""Node killed and declared dead -> every partition takes records, with 256 MiB in the dead broker's WAL."""
+TAKEN_OVER_BY_TAINT: Final = NODE_NOT_READY + _seconds(40)
+"""Node killed, and tainted once NotReady -> every partition takes records, with 256 MiB in the dead broker's WAL."""
 
-TAKEN_OVER_BY_DETACH: Final = _seconds(105)
+TAKEN_OVER_BY_DETACH: Final = NODE_NOT_READY + _seconds(100)
 """The same where the VolumeAttachment is deleted: the controller manager needs 13 to 60 s for it."""
 
-TAKEN_OVER_BY_KUBERNETES: Final = _seconds(540)
+TAKEN_OVER_BY_KUBERNETES: Final = _seconds(560)
 """The same where Kubernetes alone acts: it removes the pods of a deleted node after a minute, attachments after six."""
 
-TAKEN_OVER_UNWRITTEN: Final = _seconds(240)
+TAKEN_OVER_UNWRITTEN: Final = NODE_NOT_READY + _seconds(230)
 """The same where each write of the status fails after 10 s; the operator may die with the node, holding a longer Lease."""
 
 ZONE_TAKEN_OVER: Final = _seconds(90)
@@ -83,7 +83,7 @@ LEADERS_FOUND: Final = _seconds(30)
 """New leaders serve -> clients that refresh their metadata every 10 s write to them, although the old ones never respond."""
 
 ZONE_BACK: Final = _seconds(90)
-"""A zone is reconnected -> its evicted brokers run again."""
+"""A zone is reconnected -> its brokers are healthy again."""
 
 LEASE_STRETCHED: Final = _seconds(60)
 """Writes of the Lease take 5 s -> the operator has restarted, and has written a longer one."""

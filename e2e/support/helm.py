@@ -62,7 +62,7 @@ class Helm:
 
 
 def operator_values(platform: Platform, namespace: str) -> Values:
-    """The chart's values for one namespace and the images of this run."""
+    """The chart's values for one namespace, with the images and the fake EC2 of this run."""
     repository, _, tag = platform.operator_image.rpartition(":")
     brokers, _, brokers_tag = platform.broker_image.rpartition(":")
     return {
@@ -70,4 +70,5 @@ def operator_values(platform: Platform, namespace: str) -> Values:
         "image": {"repository": repository, "tag": tag},
         "brokerImage": {"repository": brokers, "tag": brokers_tag},
         "watchNamespaces": [namespace],
+        "extraEnv": platform.operator_environment(),
     }

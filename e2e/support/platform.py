@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from urllib.parse import parse_qs, urlsplit
 
-from e2e.aws.endpoints import ACCESS_KEY, S3, SECRET_KEY
+from e2e.aws.endpoints import ACCESS_KEY, EC2, S3, SECRET_KEY
 from e2e.aws.services import FIRST_BUCKET
 from e2e.build.binaries import found
 from e2e.cluster import pki
@@ -19,6 +19,9 @@ from e2e.cluster.kubectl import Kubectl
 from e2e.cluster.layout import REGION
 from e2e.images import images
 from e2e.kind import cluster as kind
+
+NO_EC2 = "http://127.0.0.1:9"
+"""The EC2 endpoint on clusters without the fake. Nothing listens there in the operator's pod."""
 
 
 class Ground(StrEnum):
@@ -47,6 +50,16 @@ class Platform:
         """What every manifest may refer to."""
         names = ("broker_image", "operator_image", "tools_image", "storage_class", "access_key", "secret_key")
         return {name: getattr(self, name) for name in names}
+
+    def operator_environment(self) -> list[dict[str, str]]:
+        """Return the chart's `extraEnv`, which keeps the operator from calling AWS or an instance metadata service."""
+        variables = {
+            "AWS_ENDPOINT_URL_EC2": EC2 if self.is_ours else NO_EC2,
+            "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
+        return [{"name": name, "value": value} for name, value in variables.items()]
 
     def bucket_fields(self, name: str) -> dict[str, str]:
         """Return the bucket's URI as fields of an AutoMQCluster manifest."""
