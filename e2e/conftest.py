@@ -136,6 +136,12 @@ def orders_manifest(platform: Platform, kubectl: Kubectl, manifest: Callable[...
 
 
 @pytest.fixture
+def attended(orders_manifest: Manifest) -> None:
+    """Switch unattended failover off, so that the operator waits for proof that a node is dead."""
+    orders_manifest["spec"]["failover"] = {"unattended": False}
+
+
+@pytest.fixture
 def orders(kubectl: Kubectl, orders_manifest: Manifest) -> Orders:
     """orders(...): create that AutoMQCluster, wait until it is Ready, and return its bootstrap servers.
 
@@ -198,8 +204,9 @@ def machines(platform: Platform) -> None:
 
 
 @pytest.fixture
-def third_zone(machines: None) -> Iterator[None]:
+def third_zone(request: pytest.FixtureRequest) -> Iterator[None]:
     """Two more nodes in a third zone. List it first, so that it outlasts the test's namespace."""
+    request.getfixturevalue("machines")
     local.add_third_zone()
     yield
     local.remove_third_zone()

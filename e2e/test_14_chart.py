@@ -1,5 +1,6 @@
 """The operator chart on a real API server: its RBAC and admission policy, the uninstall check, and upgrades."""
 
+import json
 import re
 from collections.abc import Callable
 
@@ -12,7 +13,7 @@ from e2e.support import budgets
 from e2e.support.brokers import brokers, has_ready
 from e2e.support.helm import OPERATOR, PREVIOUS, Helm, HelmError, operator_values
 from e2e.support.platform import Platform
-from e2e.support.pods import consume, produce, uid_of
+from e2e.support.pods import consume, produce, roll_out, uid_of
 
 TAINT = "node.kubernetes.io/out-of-service"
 UNREACHABLE = "node.kubernetes.io/unreachable"
@@ -55,7 +56,7 @@ def test_operator_may_only_set_its_own_taint_and_only_on_a_node_that_is_not_read
     kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl
 ) -> None:
     values = operator_values(platform, str(kubectl.namespace))
-    helm.put("automq", OPERATOR, values | {"nodeTaints": {"enabled": True}})
+    helm.put("automq", OPERATOR, values | {"nodeTaints": {"enabled": True}, "unattendedFailover": {"enabled": True}})
     own, foreign = f"{TAINT}=automq-operator:NoExecute", f"{TAINT}=nodeshutdown:NoExecute"
     who = account(kubectl)
     waiting.until(lambda: is_denied(cluster, who, "taint", "node", "b2", own), "the policy is in force", seconds=30)
@@ -70,7 +71,7 @@ def test_operator_may_only_set_its_own_taint_and_only_on_a_node_that_is_not_read
         assert "nothing of a node but its taints" in denial(cluster, who, "patch", "node", "b2", "-p", patch)
     assert "no taint but" in denial(cluster, who, "taint", "node", "b2", "a=b:NoSchedule")
     status = ("patch", "node", "b2", "--subresource=status", "-p", '{"status":{"phase":"Running"}}')
-    assert re.search("forbidden|only change taints", denial(cluster, who, *status))
+    assert "may only remove entries" in denial(cluster, who, *status)
     assert "forbidden" in denial(cluster, who, "delete", "node", "b2")
 
     victim = layout.node("b2")
@@ -85,6 +86,42 @@ def test_operator_may_only_set_its_own_taint_and_only_on_a_node_that_is_not_read
     cluster.run("taint", "node", "b2", f"{TAINT}-", who)
     local.vouch_dead(victim)
     assert "only the taint that it set" in denial(cluster, who, "taint", "node", "b2", f"{TAINT}-")
+
+
+@pytest.mark.usefixtures("machines")
+@pytest.mark.parametrize("may_taint", [True, False], ids=["with nodeTaints", "default"])
+def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
+    kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl, manifest: Callable[..., str], may_taint: bool
+) -> None:
+    def patch(*operations: dict[str, object]) -> tuple[str, ...]:
+        return "patch", "node", "a1", "--subresource=status", "--type=json", f"--patch={json.dumps(operations)}"
+
+    kubectl.apply(manifest("ledger"))
+    values = {"nodeTaints": {"enabled": may_taint}, "unattendedFailover": {"enabled": True}, "replicas": 1}
+    helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | values)
+    roll_out(kubectl, "ledger", seconds=budgets.POD_RUNS)
+    who = account(kubectl)
+    node.freeze(layout.node("a1"))  # its kubelet would restore the entry
+    (volume,) = cluster.get("node", "a1")["status"]["volumesInUse"]
+    removal: dict[str, object] = {"op": "remove", "path": "/status/volumesInUse/0"}
+    for change in (
+        {"op": "add", "path": "/status/volumesInUse/-", "value": f"{volume}-other"},
+        {"op": "replace", "path": "/status/conditions/0/status", "value": "Unknown"},
+        {"op": "replace", "path": "/status/allocatable/cpu", "value": "0"},
+        {"op": "replace", "path": "/status/addresses/0/address", "value": layout.node("a2").ip},
+        {"op": "remove", "path": "/status/volumesAttached"},
+        {"op": "add", "path": "/metadata/labels/a", "value": "b"},
+        {"op": "add", "path": "/metadata/annotations/a", "value": "b"},
+    ):
+        assert "may only remove entries" in denial(cluster, who, *patch(change)), change
+        assert "may only remove entries" in denial(cluster, who, *patch(change, removal)), change
+    assert re.search("forbidden|nothing of a node", denial(cluster, who, "cordon", "a1"))
+
+    cluster.run(*patch({"op": "test", "path": "/status/volumesInUse/0", "value": volume}, removal), who)
+    assert "volumesInUse" not in cluster.get("node", "a1")["status"]
+    leases = cluster.within("kube-node-lease")
+    assert leases.run("get", "lease", "a1", who)
+    assert "forbidden" in denial(leases, who, "delete", "lease", "a1", "--dry-run=server")
 
 
 def denial(cluster: Kubectl, who: str, *command: str) -> str:

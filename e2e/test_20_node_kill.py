@@ -1,4 +1,4 @@
-"""A broker's node dies: no acknowledged record is lost, whichever pod recovers the WAL and whatever else dies meanwhile."""
+"""A node dies and is tainted: no acknowledged record is lost, whichever pod recovers the WAL and whatever else dies."""
 
 import time
 
@@ -10,18 +10,17 @@ from e2e.conftest import Figure, Orders
 from e2e.support import budgets
 from e2e.support.brokers import brokers, has_ready, id_of, kill_node, one_of_two
 from e2e.support.load import LoadOn
-from e2e.support.node_kill import ALONE, RARE_UPLOADS, adopted, adopters
+from e2e.support.node_kill import ALONE, FULL_WAL, RARE_UPLOADS, adopted, adopters
 from e2e.support.pods import uid_of
 from e2e.support.timeline import timeline
 
-pytestmark = pytest.mark.usefixtures("machines", "operator")
+pytestmark = pytest.mark.usefixtures("machines", "operator", "attended")
 
 
-@pytest.mark.smoke
 def test_dead_brokers_wal_is_taken_over_when_its_replacement_is_unschedulable(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": RARE_UPLOADS}))
+    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": FULL_WAL}))
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
     victim = layout.node(brokers(kubectl)[pod])
@@ -41,7 +40,7 @@ def test_dead_brokers_wal_is_taken_over_when_its_replacement_is_unschedulable(
 def test_takeover_is_as_fast_if_kubernetes_deletes_the_dead_pod_first(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": RARE_UPLOADS}))
+    clients = load(orders(brokers={"template": {"affinity": ALONE}, "config": FULL_WAL}))
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
     victim = layout.node(brokers(kubectl)[pod])

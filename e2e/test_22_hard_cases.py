@@ -8,12 +8,12 @@ from e2e.cluster import layout, local, node, waiting
 from e2e.cluster.kubectl import Kubectl
 from e2e.conftest import Figure, Orders
 from e2e.support import budgets
-from e2e.support.brokers import brokers, condition, has_ready, id_of, kill_node, one_of_two, status
+from e2e.support.brokers import brokers, condition, has_ready, id_of, kill_node, leading_operator, one_of_two, status
 from e2e.support.load import LoadOn
 from e2e.support.node_kill import ALONE, RARE_UPLOADS, adopted, adopters
 from e2e.support.pods import uid_of, where
 
-pytestmark = pytest.mark.usefixtures("machines", "operator")
+pytestmark = pytest.mark.usefixtures("machines", "operator", "attended")
 
 SPOT_TAINT = "aws-node-termination-handler/spot-itn"
 SPOT_NOTICE_SECONDS = 30.0
@@ -137,10 +137,10 @@ def test_standby_operator_continues_where_the_leader_died(
     two_operators(kubectl)
     kubectl.run("scale", "amq/orders", "--replicas=3")
     waiting.until(lambda: "drains" in memory(kubectl), "a broker is being drained", seconds=60)
-    first = holder(kubectl)
+    first = leading_operator(kubectl)
     kubectl.run("delete", "pod", first, "--grace-period=0", "--force", "--wait=false")
     died = time.monotonic()
-    waiting.until(lambda: holder(kubectl) not in ("", first), "the other one holds the Lease", seconds=60)
+    waiting.until(lambda: leading_operator(kubectl) not in ("", first), "the other one holds the Lease", seconds=60)
     figure("operator killed -> the other one holds the Lease", time.monotonic() - died, most=LEASE_OVER_SECONDS)
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are left", seconds=budgets.SCALED)
     stall = clients.longest_stall(died)
@@ -158,7 +158,7 @@ def test_cluster_deletion_is_graceful_with_two_operators_however_slow(
     before = set(brokers(kubectl))
     began = time.monotonic()
     kubectl.run("delete", "amq", "orders", "--wait=false")
-    kubectl.run("delete", "pod", holder(kubectl), "--grace-period=0", "--force", "--wait=false")
+    kubectl.run("delete", "pod", leading_operator(kubectl), "--grace-period=0", "--force", "--wait=false")
     while before & set(brokers(kubectl)):
         assert kubectl.find("amq", "orders") is not None, "it was let go while brokers were there"
         time.sleep(0.2)
@@ -175,12 +175,6 @@ def two_operators(kubectl: Kubectl) -> None:
     kubectl.run("scale", "deployment/automq-operator", "--replicas=2")
     kubectl.run("rollout", "status", "deployment/automq-operator", "--timeout=60s", seconds=65)
     assert condition(kubectl, "Ready") == "True"
-
-
-def holder(kubectl: Kubectl) -> str:
-    """Return the pod of the operator that holds the Lease."""
-    found = kubectl.find("lease", "automq-operator") or {}
-    return str(found.get("spec", {}).get("holderIdentity", ""))
 
 
 def memory(kubectl: Kubectl) -> str:

@@ -12,10 +12,10 @@ from e2e.support import budgets
 from e2e.support.brokers import brokers, has_ready, id_of, kill_node, one_of_two, status
 from e2e.support.helm import OPERATOR, Helm, operator_values
 from e2e.support.load import LoadOn
-from e2e.support.node_kill import ALONE, RARE_UPLOADS, adopted
+from e2e.support.node_kill import ALONE, FULL_WAL, RARE_UPLOADS, adopted
 from e2e.support.platform import Platform
 
-pytestmark = pytest.mark.usefixtures("machines")
+pytestmark = pytest.mark.usefixtures("machines", "attended")
 
 LIMITS = {True: budgets.TAKEN_OVER_BY_TAINT, False: budgets.TAKEN_OVER_BY_DETACH}
 
@@ -44,13 +44,13 @@ def test_a_stopped_instance_is_proof_enough(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, taints: bool, may_taint: bool
 ) -> None:
     failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": taints}}
-    spec = {"template": {"affinity": ALONE, "labels": {"team": "orders"}}, "config": RARE_UPLOADS}
+    spec = {"template": {"affinity": ALONE, "labels": {"team": "orders"}}, "config": FULL_WAL}
     clients = load(orders(brokers=spec, failover=failover))
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
     victim = layout.node(brokers(kubectl)[pod])
     killed = stop(victim)
-    took = clients.writable_after(killed, seconds=180)
+    took = clients.writable_after(killed, seconds=240)
     way = ("taint" if taints else "detach") if may_taint else "detach after a refused taint"
     figure(f"node stopped, EC2 says so -> everything is writable, by {way}", took, most=LIMITS[taints and may_taint])
     waiting.until(lambda: adopted(kubectl), "the recovery is reported", seconds=budgets.TAKEN_OVER)
@@ -62,7 +62,7 @@ def test_a_stopped_instance_is_proof_enough(
 def test_a_node_that_is_deleted_with_its_terminated_instance_is_proof_enough(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    spec = {"template": {"affinity": ALONE}, "config": RARE_UPLOADS}
+    spec = {"template": {"affinity": ALONE}, "config": FULL_WAL}
     clients = load(orders(brokers=spec, failover={"proof": {"cloudApi": "EC2"}}))
     pod = one_of_two(kubectl)
     clients.fill(256, broker=id_of(pod, kubectl))
@@ -72,7 +72,7 @@ def test_a_node_that_is_deleted_with_its_terminated_instance_is_proof_enough(
     killed = time.monotonic()
     kubectl.wait(f"node/{victim.name}", "condition=Ready=Unknown", seconds=budgets.NODE_NOT_READY)
     kubectl.run("delete", "node", victim.name)  # as the cloud's node controller does it
-    took = clients.writable_after(killed, seconds=180)
+    took = clients.writable_after(killed, seconds=240)
     figure("instance terminated, its node deleted -> everything is writable", took, most=budgets.TAKEN_OVER_BY_DETACH)
     waiting.until(lambda: adopted(kubectl), "the recovery is reported", seconds=budgets.TAKEN_OVER)
     clients.judge()
@@ -135,7 +135,7 @@ def test_deletion_with_a_stopped_instance_finishes_and_keeps_that_brokers_volume
     pod = one_of_two(kubectl)
     victim = layout.node(brokers(kubectl)[pod])
     began = stop(victim)
-    kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER + budgets.CLUSTER_ENDED)
+    kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER_BY_TAINT + budgets.CLUSTER_ENDED)
     figure("deleted beside a stopped node -> gone", time.monotonic() - began)
     claims = [each["metadata"] for each in kubectl.list("pvc")]
     assert any(each["name"].endswith(pod) and "deletionTimestamp" not in each for each in claims)

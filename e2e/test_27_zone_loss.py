@@ -18,7 +18,7 @@ from e2e.cluster import layout, network, waiting
 from e2e.cluster.kubectl import Kubectl, KubectlError
 from e2e.conftest import Figure, Orders
 from e2e.support import budgets
-from e2e.support.brokers import brokers, condition, has_ready, id_of, status
+from e2e.support.brokers import brokers, condition, controller, has_ready, id_of, status
 from e2e.support.load import PARTITIONS, PRODUCERS, TOPIC, LoadOn
 from e2e.support.log_in_bucket import LOG_IN_BUCKET
 from e2e.support.node_kill import RARE_UPLOADS
@@ -61,16 +61,10 @@ def outage(kubectl: Kubectl) -> dict[str, Any]:
     return next((each for each in status(kubectl)["conditions"] if each["type"] == "ZoneUnreachable"), {})
 
 
-def controller(kubectl: Kubectl) -> int:
-    """Return the active controller's id. The command's exit status, which reports moving partitions, is ignored."""
-    shown = kubectl.execute(WITNESS, ["sh", "-c", f"automq cluster status --json {' '.join(TOKEN)} || true"])
-    return int(json.loads(shown)["controller"]["node_id"])
-
-
 def move_controller_into_lost_zone(kubectl: Kubectl, count: int) -> None:
     """Restart all other brokers at once, unless the controller is there already."""
     inside = in_lost_zone(kubectl)
-    if controller(kubectl) in inside.values():
+    if controller(kubectl, WITNESS) in inside.values():
         return
     others = sorted(brokers(kubectl).keys() - inside)
     kubectl.run("delete", "pod", *others, seconds=60)
@@ -78,7 +72,7 @@ def move_controller_into_lost_zone(kubectl: Kubectl, count: int) -> None:
     for pod in others:
         kubectl.wait(f"pod/{pod}", "condition=Ready", seconds=budgets.CLUSTER_READY)
     waiting.until(lambda: has_ready(kubectl, count), "all brokers are healthy", seconds=budgets.CLUSTER_READY)
-    assert controller(kubectl) in inside.values()
+    assert controller(kubectl, WITNESS) in inside.values()
 
 
 def acks(histories: list[History]) -> list[Acked]:
@@ -132,7 +126,7 @@ def test_wals_in_s3_are_taken_over_although_the_zone_has_the_controller_and_reac
 def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    bootstrap = orders(brokers={"replicas": 4, "config": RARE_UPLOADS})
+    bootstrap = orders(brokers={"replicas": 4, "config": RARE_UPLOADS}, failover={"unattended": False})
     server, victims = ("--bootstrap-server", bootstrap), in_lost_zone(kubectl)
     clients = load(bootstrap, place=OUTSIDE)
     clients.add_producer("inside", 50, place=INSIDE)
@@ -141,7 +135,7 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
 
     network.cut_off_zone(LOST)
     cut = time.monotonic()
-    waiting.until(lambda: outage(kubectl).get("reason") == "DecisionNeeded", "the outage is reported", seconds=60)
+    waiting.until(lambda: outage(kubectl).get("reason") == "DecisionNeeded", "the outage is reported", seconds=90)
     figure("WALs on disks: zone cut off -> reported", time.monotonic() - cut)
     print(message := outage(kubectl)["message"])
     assert "of 50 group coordinators" in message

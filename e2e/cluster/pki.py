@@ -41,7 +41,10 @@ CLIENTS = (
     Client(file="kube-proxy", user="system:kube-proxy"),
     Client(file="coredns", user="e2e:coredns"),
     Client(file="csi", user="e2e:csi"),
-    *(Client(file=f"node-{node.name}", user=f"system:node:{node.name}", groups=("system:nodes",)) for node in ALL_NODES),
+    *(
+        Client(file=f"node-{node.name}", user=f"system:node:{node.name}", groups=("system:nodes",))
+        for node in ALL_NODES
+    ),
 )
 
 

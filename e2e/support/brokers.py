@@ -1,6 +1,8 @@
 """Queries and actions on the brokers of the cluster `orders`."""
 
+import json
 import time
+from collections.abc import Callable
 from typing import Any
 
 from e2e.cluster import layout, node, waiting
@@ -8,6 +10,7 @@ from e2e.cluster.kubectl import Kubectl
 from e2e.support import budgets
 
 SELECTOR = "--selector=app.kubernetes.io/instance=orders,app.kubernetes.io/component=broker"
+OPERATORS = "--selector=app.kubernetes.io/name=automq-operator"
 
 
 def brokers(kubectl: Kubectl) -> dict[str, str]:
@@ -57,18 +60,39 @@ def operators(kubectl: Kubectl, count: int) -> None:
     """Scale the operator, and wait until exactly `count` of its pods are left."""
     kubectl.run("scale", "deployment/automq-operator", f"--replicas={count}")
     kubectl.run("rollout", "status", "deployment/automq-operator", "--timeout=60s", seconds=65)
-    selector = "--selector=app.kubernetes.io/name=automq-operator"
-    waiting.until(lambda: len(kubectl.list("pods", selector)) == count, f"{count} operators", seconds=60)
+    waiting.until(lambda: len(operator_pods(kubectl)) == count, f"{count} operators", seconds=60)
+
+
+def operator_pods(kubectl: Kubectl) -> dict[str, str]:
+    """Return the node of each operator pod, or '' for an unscheduled pod."""
+    return {pod["metadata"]["name"]: pod["spec"].get("nodeName", "") for pod in kubectl.list("pods", OPERATORS)}
+
+
+def leading_operator(kubectl: Kubectl) -> str:
+    """Return the pod of the operator that holds the Lease, or ''."""
+    found = kubectl.find("lease", "automq-operator") or {}
+    return str(found.get("spec", {}).get("holderIdentity", ""))
+
+
+def controller(kubectl: Kubectl, witness: str) -> int:
+    """Return the active controller's id, as that pod knows it. The exit status, which reports moves, is ignored."""
+    command = "automq cluster status --json --token-file /etc/automq/secrets/admin.token || true"
+    return int(json.loads(kubectl.execute(witness, ["sh", "-c", command]))["controller"]["node_id"])
 
 
 def kill_container(kubectl: Kubectl, pod: str) -> None:
     """SIGKILL to the broker's process, as the kernel does when memory is short."""
+    signal_container(kubectl, pod, "KILL")()
+
+
+def signal_container(kubectl: Kubectl, pod: str, name: str) -> Callable[[], object]:
+    """Find the processes of the broker's container, and return a function that sends them this signal."""
     container = kubectl.get("pod", pod)["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
     find = f"grep -l {container} /proc/[0-9]*/cgroup | cut -d/ -f3"
     place = layout.node(brokers(kubectl)[pod])
     pids = node.enter(place, "sh", "-c", find).split()
     assert pids, f"no process of {pod} on {place.name}"
-    node.enter(place, "kill", "-KILL", *pids)
+    return lambda: node.enter(place, "kill", f"-{name}", *pids, check=False)  # a probe's process may be gone
 
 
 def one_of_two(kubectl: Kubectl) -> str:

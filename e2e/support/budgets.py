@@ -64,6 +64,24 @@ NODE_DRAINED: Final = _seconds(90)
 SCALED: Final = _seconds(180)
 """kubectl scale -> the brokers are there with their share, or gone with their volumes."""
 
+POWER_LOSS: Final = _seconds(40)
+"""Power loss or a deleted Node -> a new producer writes to all partitions. This and the next two are product promises."""
+
+HUNG: Final = _seconds(50)
+"""The same for a frozen or cut-off node, or a hung broker process."""
+
+OPERATOR_LOST: Final = _seconds(60)
+"""The same for the power loss of a node that also runs the leading operator."""
+
+REPLACED: Final = NODE_NOT_READY + _seconds(20)
+"""Dead node -> its broker's replacement pod has a node."""
+
+DEFAULT_CLIENTS_BACK: Final = _seconds(360)
+"""New leaders serve -> clients at their defaults have found them. librdkafka refreshes its metadata every 5 minutes."""
+
+READINESS_CHECKED: Final = _seconds(90)
+"""A permission or a node changes -> the condition FailoverReady follows."""
+
 TAKEN_OVER_BY_TAINT: Final = NODE_NOT_READY + _seconds(40)
 """Node killed, and tainted once NotReady -> every partition takes records, with 256 MiB in the dead broker's WAL."""
 

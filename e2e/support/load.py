@@ -4,10 +4,13 @@ They run in one node's network namespace, with its Services and the cluster's DN
 fault stops them or loses their histories.
 """
 
+import os
+import signal
 import sys
 import time
 from collections import Counter
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol
 
@@ -18,6 +21,7 @@ from fakes.processes.child_process import ChildProcess
 
 from e2e.cluster import layout, waiting
 from e2e.cluster.layout import CONTROL_PLANE_IP, Node
+from e2e.support import fill
 from e2e.support.paths import ROOT
 
 TOPIC = "numbers"
@@ -36,30 +40,67 @@ _WRITTEN_SECONDS = 0.5
 _IN_PLACE = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
 
 
+class NewProducers:
+    """A waiting process of e2e.support.new_producers."""
+
+    def __init__(self, process: ChildProcess) -> None:
+        self._process = process
+
+    def writable_at(self, *, seconds: float) -> float:
+        """Let it begin, and return the monotonic time at which a new producer had written everywhere. Raises TooLate."""
+        os.kill(self._process.pid, signal.SIGUSR1)
+        waiting.until(lambda: not self._process.is_running, "a new producer writes to all partitions", seconds=seconds)
+        assert self._process.exit_code == 0, self._process.log()
+        return float(self._process.log().partition("writable ")[2].split()[0])
+
+
 class Load:
     """Two idempotent producers, a reader and a consumer group of two. `judge` stops them and checks their histories."""
 
     def __init__(self, folder: Path, bootstrap: str, *, place: Node = PLACE) -> None:
         self._folder = folder
-        self._bootstrap = bootstrap
+        self.bootstrap = bootstrap
         self._place = place
         self._added = 0
+        self._filled = 0
+        self._others: list[ChildProcess] = []
         self._clients: dict[str, ChildProcess] = {}
 
     def start(self) -> None:
         """Create the topic, start all clients, and wait until records of all partitions were delivered. Raises TooLate."""
         self._folder.mkdir(parents=True)
-        options = ["--partitions", str(PARTITIONS), "--if-not-exists", "--bootstrap-server", self._bootstrap]
-        self._waited("topic", [*_MODULE, "automq_broker", "topic", "create", TOPIC, *options], seconds=60)
+        self.create_topic(TOPIC)
         for number in range(PRODUCERS):
             self._client(Role.PRODUCER, f"producer-{number}", str(number), str(RATE))
         for role, name in ((Role.READER, "reader"), (Role.MEMBER, "member-1"), (Role.MEMBER, "member-2")):
             self._client(role, name)
         waiting.until(self._is_delivered, f"records are delivered, see {self._folder}", seconds=60)
 
+    def create_topic(self, name: str) -> None:
+        """Create a topic of PARTITIONS, unless it exists."""
+        options = ["--partitions", str(PARTITIONS), "--if-not-exists", "--bootstrap-server", self.bootstrap]
+        self._waited("topic", [*_MODULE, "automq_broker", "topic", "create", name, *options], seconds=60)
+
     def fill(self, mebibytes: int, *, broker: int) -> None:
-        """Write this many MiB into that broker's WAL at full speed, in a separate topic, and wait for all acknowledgements."""
-        self._waited("fill", [*_MODULE, "e2e.support.fill", self._bootstrap, str(mebibytes), str(broker)], seconds=180)
+        """Write this many MiB into that broker's WAL, in a separate topic, and wait for all acknowledgements."""
+        count = (mebibytes << 20) // fill.RECORD_BYTES
+        numbers = map(str, (self._filled, count, broker))
+        self._waited("fill", [*_MODULE, fill.__name__, "write", self.bootstrap, *numbers], seconds=180)
+        self._filled += count
+
+    def prepare_new_producers(self) -> NewProducers:
+        """Start the process of e2e.support.new_producers, so that Python's start is not part of a measurement."""
+        name = f"new-producers-{len(self._others)}"
+        first_number = 1000 * (len(self._others) + 1)
+        arguments = [str(self._folder / f"{name}.jsonl"), self.bootstrap, TOPIC, str(PARTITIONS), str(first_number)]
+        process = self.run_beside(name, [*_MODULE, "e2e.support.new_producers", *arguments])
+        process.wait_ready(lambda: "ready" in process.log(), 60)
+        return NewProducers(process)
+
+    def run_beside(self, name: str, command: Sequence[str]) -> ChildProcess:
+        """Start another program in the clients' network. It is killed with them."""
+        self._others.append(self._run(name, command))
+        return self._others[-1]
 
     def press(self, rate: float) -> None:
         """Add a producer of `rate` records per second until `ease`."""
@@ -108,8 +149,8 @@ class Load:
         self._client(Role.LAST, "last")
         last = self._clients.pop("last")
         last.wait_ready(lambda: not last.is_running, 150)
-        for each in self._clients.values():
-            each.terminate(60)
+        with ThreadPoolExecutor() as pool:  # together, because each waits until it hears nothing more
+            list(pool.map(lambda each: each.terminate(60), self._clients.values()))
         return self.histories("*")
 
     def judge(self) -> None:
@@ -122,7 +163,9 @@ class Load:
         acked = len(answers(histories))
         polled = sum(len(event.offsets) for one in histories for event in one.events if isinstance(event, Polled))
         assert polled >= acked > RATE
-        print(f"{acked} records, each there once; judged in {time.monotonic() - began:.0f} s")
+        if self._filled:
+            self._waited("check", [*_MODULE, fill.__name__, "check", self.bootstrap, str(self._filled)], seconds=180)
+        print(f"{acked + self._filled} records, each there once; judged in {time.monotonic() - began:.0f} s")
 
     def longest_stall(self, since: float) -> float:
         """The longest time since that moment (monotonic) in which some partition acknowledged nothing."""
@@ -131,7 +174,7 @@ class Load:
 
     def end(self) -> None:
         """Kill the clients that still run."""
-        for each in self._clients.values():
+        for each in (*self._clients.values(), *self._others):
             each.kill()
 
     def logs(self) -> str:
@@ -153,7 +196,7 @@ class Load:
 
     def _client(self, role: Role, name: str, *more: str, place: Node | None = None) -> None:
         history = str(self._folder / f"{name}.jsonl")
-        command = [*_MODULE, "chaos.clients", role, history, self._bootstrap, TOPIC, str(PARTITIONS), *more]
+        command = [*_MODULE, "chaos.clients", role, history, self.bootstrap, TOPIC, str(PARTITIONS), *more]
         self._clients[name] = self._run(name, command, place)
 
     def _waited(self, name: str, command: Sequence[str], *, seconds: float) -> None:

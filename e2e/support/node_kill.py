@@ -17,6 +17,8 @@ ALONE: dict[str, Any] = {
 }
 """One broker per node, as in production: a replacement cannot be scheduled beside the survivor, but an adopter can."""
 RARE_UPLOADS = {"s3.wal.upload.interval.ms": "600000"}
+FULL_WAL = RARE_UPLOADS | {"s3.wal.upload.threshold": str(500 << 20)}
+"""Broker settings under which the records of `Load.fill` stay in the WAL."""
 
 
 def adopters(kubectl: Kubectl) -> list[str]:

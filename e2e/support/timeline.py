@@ -14,7 +14,7 @@ from automq_broker.wire.frames import WireError, decode_response, encode_request
 
 from e2e.cluster.kubectl import Kubectl, KubectlError
 from e2e.csi.disks import Disks
-from e2e.support.brokers import SELECTOR, status
+from e2e.support.brokers import SELECTOR, brokers, operator_pods, status
 from e2e.support.load import TOPIC, Load
 from e2e.support.paths import DISKS
 
@@ -37,6 +37,7 @@ class Timeline:
         self._clients = clients
         pods = [pod for pod in kubectl.list("pods", SELECTOR) if pod["metadata"]["name"] != lost]
         self._survivors = {pod["metadata"]["name"]: pod["status"]["podIP"] for pod in pods}
+        self._lost_node = brokers(kubectl)[lost]
         self._began = time.time()
         self._lost = self._began
         self._moments: list[Moment] = []
@@ -50,7 +51,7 @@ class Timeline:
     def lost(self, at: float) -> None:
         """Record the monotonic time of the node's loss, from which all times count."""
         self._lost = _wall(at)
-        self._moments.append((self._lost, "test: the node is gone"))
+        self._moments.append((self._lost, "test: the fault begins"))
 
     def note(self, what: str) -> None:
         """Record an action of the test at the current time."""
@@ -66,7 +67,8 @@ class Timeline:
         found = [*self._moments, *self._acks(), *_disks()]
         try:
             found += self._stages()
-            for source in ("deployment/automq-operator", *self._survivors):
+            operators = [pod for pod, place in operator_pods(self._kubectl).items() if place != self._lost_node]
+            for source in (*operators, *self._survivors):
                 found += self._log(source)
         except KubectlError as error:
             found.append((time.time(), str(error)))
@@ -112,7 +114,7 @@ class Timeline:
                 if at - slow_at < _SLOW_EVERY_S:
                     continue
                 slow_at = at
-            yield at, f"{source.rpartition('/')[2]}: {message}"
+            yield at, f"{source}: {message}"
 
 
 @contextmanager
