@@ -18,7 +18,7 @@ from e2e.images.images import all_images
 from e2e.kind import cluster as kind
 from e2e.support import budgets, report
 from e2e.support.helm import OPERATOR, Helm, operator_values
-from e2e.support.load import PLACE, Load, LoadOn
+from e2e.support.load import PLACE, RATE, Load, LoadOn
 from e2e.support.paths import DISKS
 from e2e.support.platform import Ground, Platform, chosen, given, on_kind, ours
 
@@ -164,8 +164,8 @@ def load(platform: Platform, tmp_path: Path) -> Iterator[LoadOn]:
         pytest.skip("only the local cluster is ours: clients outside of it do not reach it")
     begun: list[Load] = []
 
-    def begin(bootstrap: str, *, place: Node = PLACE) -> Load:
-        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap, place=place))
+    def begin(bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> Load:
+        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap, place=place, rate=rate))
         begun[-1].start()
         return begun[-1]
 

@@ -29,6 +29,8 @@ from e2e.support.stalls import DefaultClients
 pytestmark = pytest.mark.usefixtures("machines")
 
 Start = Callable[..., Scenario]
+RATE = 30.0
+"""Records per second of each producer. The usual rate takes one of the two cores that all nodes and the adopter share."""
 SHORT_STALL_SECONDS = 5.0
 """Less than the 9 s after which the controller fences a broker, even with the last heartbeat's age."""
 
@@ -49,7 +51,7 @@ def start(
 
     def begin(**spec: object) -> Scenario:
         helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | {"watchNamespaces": []})
-        return Scenario(kubectl, load(orders(brokers={"config": FULL_WAL}, **spec)), figure)
+        return Scenario(kubectl, load(orders(brokers={"config": FULL_WAL}, **spec), rate=RATE), figure)
 
     return begin
 
@@ -130,7 +132,7 @@ def test_frozen_node_loses_its_volume_by_force_and_default_clients_recover(start
 def test_cut_off_broker_that_acknowledges_until_the_forced_detach_loses_nothing(start: Start, figure: Figure) -> None:
     scenario = start()
     victim = scenario.choose()
-    scenario.clients.add_producer("inside", 100, place=victim.node)
+    scenario.clients.add_producer("inside", RATE, place=victim.node)
     scenario.fill(victim)
     scenario.measure("cut-off node", victim, node.cut_off, most=budgets.HUNG)
     ((place, detached),) = scenario.forced_detaches()

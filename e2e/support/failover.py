@@ -25,6 +25,7 @@ from e2e.support.brokers import (
 from e2e.support.load import PLACE, Load
 from e2e.support.paths import DISKS
 from e2e.support.pods import uid_of
+from e2e.support.progress import step
 from e2e.support.timeline import timeline
 
 WAL_MIB = 256
@@ -78,7 +79,8 @@ class Scenario:
         for _ in range(_ATTEMPTS):
             if (missing := WAL_MIB - self._waiting_mib(victim)) <= 0:
                 return
-            self.clients.fill(missing, broker=victim.id)
+            with step(f"writing {missing} MiB to {victim.pod}"):
+                self.clients.fill(missing, broker=victim.id)
         raise AssertionError(f"{victim.pod} keeps uploading its WAL")
 
     def measure(self, name: str, victim: Victim, fault: Callable[[Node], None], *, most: float) -> None:

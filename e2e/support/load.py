@@ -34,7 +34,7 @@ PLACE = layout.node("b2")
 
 _PRESSING = f"producer-{PRODUCERS}"
 _WRITTEN_SECONDS = 0.5
-"""Seconds by which the histories on disk may lag, because they are written in batches."""
+"""Seconds by which the histories on disk may lag behind the brokers' answers."""
 
 # The shell execs the client, so that signals reach it.
 _IN_PLACE = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
@@ -57,10 +57,11 @@ class NewProducers:
 class Load:
     """Two idempotent producers, a reader and a consumer group of two. `judge` stops them and checks their histories."""
 
-    def __init__(self, folder: Path, bootstrap: str, *, place: Node = PLACE) -> None:
+    def __init__(self, folder: Path, bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> None:
         self._folder = folder
         self.bootstrap = bootstrap
         self._place = place
+        self._rate = rate
         self._added = 0
         self._filled = 0
         self._others: list[ChildProcess] = []
@@ -71,7 +72,7 @@ class Load:
         self._folder.mkdir(parents=True)
         self.create_topic(TOPIC)
         for number in range(PRODUCERS):
-            self._client(Role.PRODUCER, f"producer-{number}", str(number), str(RATE))
+            self._client(Role.PRODUCER, f"producer-{number}", str(number), str(self._rate))
         for role, name in ((Role.READER, "reader"), (Role.MEMBER, "member-1"), (Role.MEMBER, "member-2")):
             self._client(role, name)
         waiting.until(self._is_delivered, f"records are delivered, see {self._folder}", seconds=60)
@@ -190,13 +191,13 @@ class Load:
         return len({event.partition for event in polled})
 
     def histories(self, names: str) -> list[History]:
-        """Return the histories as far as they are on disk. Clients write them in batches, the first after a short delay."""
+        """Return the histories as far as they are on disk. A client's file is empty until its first event."""
         found = sorted(self._folder.glob(f"{names}.jsonl"))
         return [load(path) for path in found if path.stat().st_size]
 
     def _client(self, role: Role, name: str, *more: str, place: Node | None = None) -> None:
         history = str(self._folder / f"{name}.jsonl")
-        command = [*_MODULE, "chaos.clients", role, history, self.bootstrap, TOPIC, str(PARTITIONS), *more]
+        command = [*_MODULE, "e2e.support.recorded_client", role, history, self.bootstrap, TOPIC, str(PARTITIONS), *more]
         self._clients[name] = self._run(name, command, place)
 
     def _waited(self, name: str, command: Sequence[str], *, seconds: float) -> None:
@@ -225,5 +226,5 @@ _MODULE = (sys.executable, "-m")
 class LoadOn(Protocol):
     """The type of the `load` fixture in e2e/conftest.py."""
 
-    def __call__(self, bootstrap: str, *, place: Node = PLACE) -> Load:
-        """Start the clients in the network of the node `place`."""
+    def __call__(self, bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> Load:
+        """Start the clients in the network of the node `place`. Each producer sends `rate` records a second."""
