@@ -139,11 +139,10 @@ def test_cut_off_broker_that_acknowledges_until_the_forced_detach_loses_nothing(
     assert place == victim.node.name
     healed = time.monotonic()
     scenario.repair(victim)
-    scenario.judge()
-
     inside = [each.acked for each in answers(scenario.clients.histories("producer-inside")) if each.acked < healed]
     figure("cut off -> the last acknowledgement on that node", max(inside) - scenario.fault_at)
     figure("cut off -> forced detach", detached - scenario.fault_at)
+    scenario.judge()
     assert detached - 3 < max(inside) < detached + 1
 
 

@@ -34,7 +34,8 @@ def lay_control_plane() -> None:
         return
     ip(f"netns add {namespace}")
     ip("link set lo up", namespace=namespace)
-    ip(f"link add {BRIDGE} type bridge", namespace=namespace)
+    # Without its own MAC address, a bridge changes it when nodes come and go, and the others' ARP caches go stale.
+    ip(f"link add {BRIDGE} address 02:77:00:00:00:01 type bridge", namespace=namespace)
     ip(f"addr add {CONTROL_PLANE_IP}/24 dev {BRIDGE}", namespace=namespace)
     ip(f"link set {BRIDGE} up", namespace=namespace)
     _forward_packets(namespace)

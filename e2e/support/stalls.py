@@ -23,6 +23,7 @@ _PROGRAMS = {
 }
 _CLIENTS = [(library, role) for library in _PROGRAMS for role in ("producer", "consumer")]
 _LINE = re.compile(r"^([\d.]+) (producer|consumer) (ok|error) (.+)\n", re.MULTILINE)
+_WARNING = re.compile(r"^[%\[].*\n", re.MULTILINE)
 
 
 class DefaultClients:
@@ -56,10 +57,10 @@ class DefaultClients:
             yield f"{library} {role} at its defaults, longest stall; errors: {dict(errors) or 'none'}", longest
 
     def end(self) -> None:
-        """Kill the clients, and print the warnings that their libraries logged."""
+        """Kill the clients, and print the first warnings that their libraries logged."""
         for library, process in self._processes.items():
             process.kill()
-            print(f"--- {library}\n{_LINE.sub('', process.log())[-4000:]}")
+            print(f"--- {library}\n{''.join(_WARNING.findall(process.log())[:12])}")
 
     def _lines(self, library: str, role: str, outcome: str) -> list[tuple[float, str]]:
         found = _LINE.findall(self._processes[library].log())
