@@ -1,6 +1,6 @@
 """Failover without an administrator: Kubernetes' default timers, the default chart and resource, and no taint.
 
-Only the upload settings differ from the defaults, so that 256 MiB stay in the WAL.
+The upload settings differ from the defaults, so that 256 MiB stay in the WAL.
 """
 
 import time
@@ -31,6 +31,8 @@ pytestmark = pytest.mark.usefixtures("machines")
 Start = Callable[..., Scenario]
 RATE = 30.0
 """Records per second of each producer. The usual rate takes one of the two cores that all nodes and the adopter share."""
+NO_BALANCER = FULL_WAL | {"autobalancer.controller.enable": "false"}
+"""For tests of the victim's own clients. The balancer would move their partitions away while its WAL is filled."""
 SHORT_STALL_SECONDS = 5.0
 """Less than the 9 s after which the controller fences a broker, even with the last heartbeat's age."""
 
@@ -45,13 +47,13 @@ def start(
     figure: Figure,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Start:
-    """start(...): install the default chart, and create the cluster and its load. The arguments go into the spec."""
+    """start(CONFIG, ...): install the default chart, and create the cluster and its load. Keywords go into the spec."""
     # These clients only supply records to check. At their defaults they would wait for minutes after each fault.
     monkeypatch.setenv(SHORT_TIMEOUTS, "1")
 
-    def begin(**spec: object) -> Scenario:
+    def begin(config: dict[str, str] = FULL_WAL, **spec: object) -> Scenario:
         helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | {"watchNamespaces": []})
-        return Scenario(kubectl, load(orders(brokers={"config": FULL_WAL}, **spec), rate=RATE), figure)
+        return Scenario(kubectl, load(orders(brokers={"config": config}, **spec), rate=RATE), figure)
 
     return begin
 
@@ -111,7 +113,7 @@ def test_hung_broker_process_and_then_power_loss_of_the_leading_operators_node(s
 
 
 def test_frozen_node_loses_its_volume_by_force_and_default_clients_recover(start: Start, figure: Figure) -> None:
-    scenario = start()
+    scenario = start(NO_BALANCER)
     victim = scenario.choose()
     defaults = DefaultClients(scenario.clients)
     scenario.fill(victim)
@@ -130,7 +132,7 @@ def test_frozen_node_loses_its_volume_by_force_and_default_clients_recover(start
 
 
 def test_cut_off_broker_that_acknowledges_until_the_forced_detach_loses_nothing(start: Start, figure: Figure) -> None:
-    scenario = start()
+    scenario = start(NO_BALANCER)
     victim = scenario.choose()
     scenario.clients.add_producer("inside", RATE, place=victim.node)
     scenario.fill(victim)

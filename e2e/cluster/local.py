@@ -148,12 +148,16 @@ def vouch_dead(one: Node) -> None:
 
 def load(image: Image) -> None:
     """Load the image onto every running node that lacks it."""
-    for one in ALL_NODES:
+
+    def load_onto(one: Node) -> None:
         imported = node_files.folder(one) / "images"
         if node.is_running(one) and str(image.archive) not in imported.read_text().splitlines():
             node.enter(one, "ctr", "--namespace", "k8s.io", "images", "import", str(image.archive))
             with imported.open("a") as log:
                 log.write(f"{image.archive}\n")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(load_onto, ALL_NODES))
 
 
 def status() -> dict[str, str]:

@@ -20,7 +20,6 @@ from e2e.support.brokers import (
     id_of,
     leading_operator,
     operator_pods,
-    status,
 )
 from e2e.support.load import PLACE, Load
 from e2e.support.paths import DISKS
@@ -57,7 +56,7 @@ class Scenario:
     def choose(self, *, is_controller: bool = False, has_operator: bool = False) -> Victim:
         """Return a broker with exactly these roles, by restarting pods gracefully until there is one.
 
-        `has_operator` says whether the leading operator runs on its node. A broker that has not failed yet is preferred,
+        `has_operator` says whether the leading operator runs on its node. No broker is chosen twice,
         because the operator backs off after repeats.
         """
         for _ in range(_ATTEMPTS):
@@ -66,13 +65,13 @@ class Scenario:
             active = controller(self.kubectl, min(places))
             leader = operator_pods(self.kubectl).get(leading_operator(self.kubectl))
             fit = [pod for pod, place in places.items() if layout.node(place).zone != PLACE.zone]
-            if fit := [pod for pod in fit if (ids[pod] == active) == is_controller]:
-                pod = min(fit, key=lambda pod: (self._victims.count(pod), (places[pod] == leader) != has_operator))
+            if fit := [pod for pod in fit if (ids[pod] == active) == is_controller and pod not in self._victims]:
+                pod = min(fit, key=lambda pod: (places[pod] == leader) != has_operator)
                 self._victims.append(pod)
                 self._place_leading_operator(places[pod], is_there=has_operator)
                 return Victim(pod=pod, id=ids[pod], node=layout.node(places[pod]))
             self._restart(next(pod for pod in places if ids[pod] == active))
-        raise AssertionError(f"the controller stays in zone {PLACE.zone}")
+        raise AssertionError("the controller does not move to a suitable broker")
 
     def fill(self, victim: Victim) -> None:
         """Write to the broker until its WAL holds WAL_MIB that are not in the bucket."""
@@ -117,7 +116,7 @@ class Scenario:
         assert any("/orders-adopt" in each for each in recent), recent
 
     def repair(self, victim: Victim) -> None:
-        """Bring the node back, and wait until three healthy brokers run on three nodes and all have partitions."""
+        """Bring the node back, and wait until three healthy brokers run on three nodes."""
         node.thaw(victim.node)
         node.heal(victim.node)
         local.switch_on(victim.node)
@@ -125,12 +124,6 @@ class Scenario:
         places = brokers(self.kubectl)
         if len(set(places.values())) < len(places):
             self._restart(victim.pod)
-        waiting.until(
-            lambda: all(each["partitions"] for each in status(self.kubectl)["brokers"]),
-            "all brokers have partitions",
-            seconds=budgets.SCALED,
-            every_seconds=1.0,
-        )
 
     def forced_detaches(self) -> list[tuple[str, float]]:
         """Return the node and the monotonic time of each forced detach so far."""

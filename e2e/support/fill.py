@@ -12,10 +12,11 @@ import time
 from collections import Counter
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 TOPIC = "fill"
-PARTITIONS = 12
+_PARTITIONS = 12
+_ADDED = 4
 RECORD_BYTES = 16 << 10
 _BYTES_PER_SECOND = 11 << 20
 """A broker uploads at once what arrives faster than 64 MiB in 5 s, so a faster producer would leave little in the WAL."""
@@ -50,10 +51,11 @@ def write(bootstrap: str, numbers: range, broker: int) -> str:
 def check(bootstrap: str, count: int) -> str:
     """Read the whole topic, and ignore records without a key. Return what is lost or duplicated, or ''."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": TOPIC, "enable.partition.eof": True})
-    consumer.assign([TopicPartition(TOPIC, each, OFFSET_BEGINNING) for each in range(PARTITIONS)])
+    partitions = leaders(AdminClient({"bootstrap.servers": bootstrap}))
+    consumer.assign([TopicPartition(TOPIC, each, OFFSET_BEGINNING) for each in partitions])
     found: Counter[int] = Counter()
     ended = set()
-    while len(ended) < PARTITIONS:
+    while len(ended) < len(partitions):
         for message in consumer.consume(500, 0.2):
             if (error := message.error()) is not None and error.code() == KafkaError._PARTITION_EOF:
                 ended.add(message.partition())
@@ -63,15 +65,27 @@ def check(bootstrap: str, count: int) -> str:
     return "" if found == expected else f"{(expected - found).total()} lost, {(found - expected).total()} duplicated"
 
 
+def leaders(admin: AdminClient) -> dict[int, int]:
+    """Return the leader of each partition of the topic, or -1."""
+    return {one.id: one.leader for one in admin.list_topics(TOPIC, 30).topics[TOPIC].partitions.values()}
+
+
 def _partitions(admin: AdminClient, broker: int) -> list[int]:
-    """Create the topic if it is new, wait until all partitions have a leader, and return those that the broker leads."""
+    """Return the partitions that the broker leads. Create the topic if it is new, and add some if the broker has none."""
     if TOPIC not in admin.list_topics(timeout=30).topics:
-        admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(30)
-    while True:
-        leaders = {one.id: one.leader for one in admin.list_topics(TOPIC, 10).topics[TOPIC].partitions.values()}
-        if len(leaders) == PARTITIONS and -1 not in leaders.values():
-            return [partition for partition, leader in leaders.items() if leader == broker]
+        admin.create_topics([NewTopic(TOPIC, _PARTITIONS, 1)])[TOPIC].result(30)
+    found = _settled_leaders(admin, _PARTITIONS)
+    if broker not in found.values():
+        count = len(found) + _ADDED
+        admin.create_partitions([NewPartitions(TOPIC, count, [[broker]] * _ADDED)])[TOPIC].result(30)
+        found = _settled_leaders(admin, count)
+    return [partition for partition, leader in found.items() if leader == broker]
+
+
+def _settled_leaders(admin: AdminClient, at_least: int) -> dict[int, int]:
+    while len(found := leaders(admin)) < at_least or -1 in found.values():
         time.sleep(0.2)
+    return found
 
 
 def main() -> str:

@@ -197,7 +197,16 @@ class Load:
 
     def _client(self, role: Role, name: str, *more: str, place: Node | None = None) -> None:
         history = str(self._folder / f"{name}.jsonl")
-        command = [*_MODULE, "e2e.support.recorded_client", role, history, self.bootstrap, TOPIC, str(PARTITIONS), *more]
+        command = [
+            *_MODULE,
+            "e2e.support.recorded_client",
+            role,
+            history,
+            self.bootstrap,
+            TOPIC,
+            str(PARTITIONS),
+            *more,
+        ]
         self._clients[name] = self._run(name, command, place)
 
     def _waited(self, name: str, command: Sequence[str], *, seconds: float) -> None:

@@ -19,6 +19,7 @@ from threading import Thread
 from chaos.clients import encode_value
 from chaos.history import NUMBERS_PER_PRODUCER, Acked, Recorder, Role, Sent
 from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka.admin import AdminClient
 
 from e2e.support import fill
 
@@ -27,18 +28,20 @@ _AT_ONCE = 4
 
 
 class Attempt:
-    """One producer that sends one record to each partition."""
+    """One producer that sends one record to each partition. `filled` is the number of the fill's partitions."""
 
-    def __init__(self, bootstrap: str, recorder: Recorder, topic: str, partitions: int, number: int) -> None:
+    def __init__(
+        self, bootstrap: str, recorder: Recorder, topic: str, partitions: int, number: int, filled: int
+    ) -> None:
         self._recorder = recorder
-        self.missing = partitions + fill.PARTITIONS
+        self.missing = partitions + filled
         self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 0})
         for partition in range(partitions):
             value = number * NUMBERS_PER_PRODUCER + partition
             recorder.tell(Sent(time.monotonic(), partition, value))
             delivered = partial(self._delivered, value)
             self.producer.produce(topic, encode_value(value), partition=partition, on_delivery=delivered)
-        for partition in range(fill.PARTITIONS):
+        for partition in range(filled):
             self.producer.produce(fill.TOPIC, b"", partition=partition, on_delivery=partial(self._delivered, None))
 
     def abandon(self) -> None:
@@ -58,6 +61,7 @@ def main() -> None:
     history, bootstrap, topic, partitions, first_number = sys.argv[1:]
     recorder = Recorder(Path(history), Role.PRODUCER)
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    filled = len(fill.leaders(AdminClient({"bootstrap.servers": bootstrap})))
     print("ready", flush=True)
     signal.sigwait([signal.SIGUSR1])
     attempts: deque[Attempt] = deque()
@@ -65,7 +69,7 @@ def main() -> None:
     while all(each.missing for each in attempts):
         if time.monotonic() >= due:
             due = time.monotonic() + _EVERY_SECONDS
-            attempts.append(Attempt(bootstrap, recorder, topic, int(partitions), next(numbers)))
+            attempts.append(Attempt(bootstrap, recorder, topic, int(partitions), next(numbers), filled))
         if len(attempts) > _AT_ONCE:
             # In a thread, because librdkafka's destructor waits for its connections.
             Thread(target=attempts.popleft().abandon, daemon=True).start()
