@@ -72,7 +72,8 @@ def test_a_disk_that_is_open_is_neither_detached_nor_opened_again(socket: Path, 
 
 
 def test_a_forced_detach_fails_a_running_writer_and_keeps_all_that_it_wrote(tmp_path: Path) -> None:
-    disks, written = Disks(tmp_path), []
+    disks = Disks(tmp_path)
+    written: list[int] = []
     image = disks.image("vol-1")
     with image.open("wb") as file:
         file.truncate(1 << 30)

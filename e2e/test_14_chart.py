@@ -93,7 +93,7 @@ def test_operator_may_only_set_its_own_taint_and_only_on_a_node_that_is_not_read
 def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
     kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl, manifest: Callable[..., str], may_taint: bool
 ) -> None:
-    def patch(*operations: dict[str, object]) -> tuple[str, ...]:
+    def patch(*operations: dict[str, str]) -> tuple[str, ...]:
         return "patch", "node", "a1", "--subresource=status", "--type=json", f"--patch={json.dumps(operations)}"
 
     kubectl.apply(manifest("ledger"))
@@ -103,7 +103,7 @@ def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
     who = account(kubectl)
     node.freeze(layout.node("a1"))  # its kubelet would restore the entry
     (volume,) = cluster.get("node", "a1")["status"]["volumesInUse"]
-    removal: dict[str, object] = {"op": "remove", "path": "/status/volumesInUse/0"}
+    removal = {"op": "remove", "path": "/status/volumesInUse/0"}
     for change in (
         {"op": "add", "path": "/status/volumesInUse/-", "value": f"{volume}-other"},
         {"op": "replace", "path": "/status/conditions/0/status", "value": "Unknown"},

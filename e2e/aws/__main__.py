@@ -4,7 +4,7 @@ import logging
 import time
 from threading import Thread
 
-from moto.server import DomainDispatcherApplication, create_backend_app
+from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
 from e2e.aws.detach import ForcedDetach

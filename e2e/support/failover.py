@@ -82,7 +82,7 @@ class Scenario:
                 self.clients.fill(missing, broker=victim.id)
         raise AssertionError(f"{victim.pod} keeps uploading its WAL")
 
-    def measure(self, name: str, victim: Victim, fault: Callable[[Node], None], *, most: float) -> None:
+    def measure(self, name: str, victim: Victim, fault: Callable[[Node], object], *, most: float) -> None:
         """Inject the fault, and report the timeline and the time until a new producer can write to all partitions.
 
         A time above `most` fails the test only in `judge`, so that the records are checked and later faults are measured.

@@ -54,7 +54,7 @@ def check(bootstrap: str, count: int) -> str:
     partitions = leaders(AdminClient({"bootstrap.servers": bootstrap}))
     consumer.assign([TopicPartition(TOPIC, each, OFFSET_BEGINNING) for each in partitions])
     found: Counter[int] = Counter()
-    ended = set()
+    ended: set[int | None] = set()
     while len(ended) < len(partitions):
         for message in consumer.consume(500, 0.2):
             if (error := message.error()) is not None and error.code() == KafkaError._PARTITION_EOF:

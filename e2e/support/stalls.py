@@ -4,7 +4,7 @@ import re
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from pathlib import Path
 
@@ -14,7 +14,7 @@ from e2e.cluster import waiting
 from e2e.support import budgets
 from e2e.support.load import PARTITIONS, Load
 
-_PROGRAMS = {
+_PROGRAMS: dict[str, Callable[[], list[str]]] = {
     "java": lambda: java_command(
         str(Path(__file__).with_name("DefaultClients.java")),
         properties={"org.slf4j.simpleLogger.defaultLogLevel": "warn"},
