@@ -53,7 +53,9 @@ def has_ready(kubectl: Kubectl, count: int) -> bool:
 def scale(kubectl: Kubectl, count: int) -> None:
     """Scale with kubectl, and wait until `count` brokers are healthy."""
     kubectl.run("scale", "amq/orders", f"--replicas={count}")
-    waiting.until(lambda: has_ready(kubectl, count), f"{count} brokers are healthy", seconds=budgets.SCALED)
+    waiting.until(
+        lambda: has_ready(kubectl, count), f"{count} brokers are healthy", seconds=budgets.SCALED, every_seconds=1.0
+    )
 
 
 def operators(kubectl: Kubectl, count: int) -> None:

@@ -18,7 +18,7 @@ TOPIC = "fill"
 _PARTITIONS = 12
 _ADDED = 4
 RECORD_BYTES = 16 << 10
-_BYTES_PER_SECOND = 11 << 20
+_BYTES_PER_SECOND = 10 << 20
 """A broker uploads at once what arrives faster than 64 MiB in 5 s, so a faster producer would leave little in the WAL."""
 _BURST = 16
 """The records that are sent together. A late burst is not made up for."""
