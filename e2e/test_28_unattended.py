@@ -77,19 +77,23 @@ def test_power_loss_needs_no_administrator_and_the_cluster_can_then_be_deleted(
     figure("deleted while the node is still off -> gone", time.monotonic() - began)
 
 
-def test_power_loss_of_the_controllers_node_and_then_a_deleted_node(start: Start, kubectl: Kubectl) -> None:
+def test_power_loss_of_the_controllers_node(start: Start, kubectl: Kubectl) -> None:
+    scenario = start()
+    victim = scenario.choose(is_controller=True)
+    scenario.fill(victim)
+    scenario.measure("power loss of the controller's node", victim, node.lose_power, most=budgets.POWER_LOSS)
+    scenario.repair(victim)
+    scenario.judge()
+    assert "FailoverCompleted" in reasons(kubectl)
+
+
+def test_terminated_instance_whose_node_is_deleted(start: Start, kubectl: Kubectl) -> None:
     def terminate_and_delete(victim: Node) -> None:
         node.lose_power(victim)
         Instances().terminate(victim)
         kubectl.run("delete", "node", victim.name)  # as the cloud's node controller does
 
     scenario = start()
-    victim = scenario.choose(is_controller=True)
-    scenario.fill(victim)
-    scenario.measure("power loss of the controller's node", victim, node.lose_power, most=budgets.POWER_LOSS)
-    scenario.repair(victim)
-    assert "FailoverCompleted" in reasons(kubectl)
-
     victim = scenario.choose()
     scenario.fill(victim)
     scenario.measure("deleted Node", victim, terminate_and_delete, most=budgets.POWER_LOSS)
