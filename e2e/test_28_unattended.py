@@ -18,7 +18,7 @@ from e2e.cluster.layout import Node
 from e2e.conftest import Figure, Orders
 from e2e.csi.disks import Disks
 from e2e.support import budgets
-from e2e.support.brokers import brokers, condition, signal_container, starts, status
+from e2e.support.brokers import OPERATORS, brokers, condition, signal_container, starts, status
 from e2e.support.failover import Scenario
 from e2e.support.helm import OPERATOR, Helm, operator_values
 from e2e.support.load import LoadOn
@@ -194,6 +194,8 @@ def test_a_short_stall_and_a_dead_kubelet_beside_a_healthy_broker_force_nothing(
 @pytest.mark.usefixtures("operator")
 def test_failover_ready_names_what_is_missing(kubectl: Kubectl, orders: Orders, disks: Disks) -> None:
     def wait_for(expected: str, cause: str = "") -> None:
+        kubectl.run("delete", "pods", OPERATORS)  # an operator keeps the results of its checks for minutes
+
         def is_reported() -> bool:
             found = [each for each in status(kubectl)["conditions"] if each["type"] == "FailoverReady"]
             return any(each["status"] == expected and cause in each["message"] for each in found)

@@ -80,7 +80,7 @@ DEFAULT_CLIENTS_BACK: Final = _seconds(360)
 """New leaders serve -> clients at their defaults have found them. librdkafka refreshes its metadata every 5 minutes."""
 
 READINESS_CHECKED: Final = _seconds(90)
-"""A permission or a node changes -> the condition FailoverReady follows."""
+"""An operator starts -> the condition FailoverReady has the results of its checks."""
 
 TAKEN_OVER_BY_TAINT: Final = NODE_NOT_READY + _seconds(40)
 """Node killed, and tainted once NotReady -> every partition takes records, with 256 MiB in the dead broker's WAL."""
