@@ -61,7 +61,7 @@ def operators_port() -> Iterator[int]:
     for each in OF_RESOURCES:
         each.clear()  # other tests of this process had clusters of the same name
     world = KubeWorld.of()
-    world.create()
+    world.create(failover={"unattended": False})
     world.utilisation = {"processing_s": 0.5, "cpu_s": 0.6}
     reconciler = world.operator()
     world.settle(reconciler)
