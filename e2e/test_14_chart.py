@@ -114,7 +114,7 @@ def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
         assert "may only remove entries" in patch_status(cluster, who, "a1", change), change
         assert "may only remove entries" in patch_status(cluster, who, "a1", change, removal), change
     cordon = ("patch", "node", "a1", "-p", '{"spec":{"unschedulable":true}}')  # `kubectl cordon` exits with 0 if denied
-    assert "forbidden" in denial(cluster, who, *cordon)
+    assert ("nothing of a node" if may_taint else "forbidden") in denial(cluster, who, *cordon)
 
     is_there = {"op": "test", "path": "/status/volumesInUse/0", "value": volume}
     assert patch_status(cluster, who, "a1", is_there, removal) == ""
