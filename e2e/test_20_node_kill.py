@@ -100,7 +100,7 @@ def test_repeatedly_killed_operator_still_finishes_the_takeover(
     clients.judge()
 
 
-def test_zone_that_lost_its_only_broker_reports_it_and_recovers_from_its_own_wal(
+def test_only_broker_of_a_zone_is_recovered_on_its_other_node(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
     clients = load(orders(brokers={"config": RARE_UPLOADS}))
