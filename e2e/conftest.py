@@ -108,12 +108,14 @@ def manifest(platform: Platform) -> Callable[..., str]:
 
 
 @pytest.fixture
-def helm(kubectl: Kubectl) -> Iterator[Helm]:
+def helm(platform: Platform, kubectl: Kubectl) -> Iterator[Helm]:
     """Helm for the test's namespace. Teardown deletes the clusters and then the releases. The CRDs stay."""
     helm = Helm(kubectl)
     yield helm
     if kubectl.find("crd", "automqclusters.automq.io") is not None:
         end_clusters(kubectl)
+    if platform.is_ours:
+        make_whole(platform.kubectl)  # the pod of an uninstall hook could land on a dead node that still looks Ready
     for release in helm.run("list", "--all", "--short").split():
         helm.uninstall(release)
 
