@@ -88,7 +88,7 @@ def test_killed_broker_is_taken_over_without_losing_or_duplicating_records(
         threading.Event().wait(0.1)
     with watched(lambda: cluster.metrics(1)) as first, watched(lambda: cluster.metrics(3)) as third:
         cluster.signal(2, signal.SIGKILL)
-        cluster.wait_told("recover the WAL of broker 2 on the host of broker", 60)
+        cluster.wait_told("start an adopter to recover the WAL of broker 2", 60)
         cluster.wait_told("broker 2: takeover complete", 60)
         assert leaders(cluster.bootstrap) == {1, 3}
         cluster.wait_told("broker 2: recovered", 60)
