@@ -249,7 +249,7 @@ class BrokerApi:
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
         """Send a query to one broker. Raises NoAnswerError or RefusedError."""
-        path = f"{call.path}?{urlencode(query)}"
+        path = f"{call.path}?{urlencode(query)}" if query else call.path
         return _read(node_id, *await self._in_thread(self._send, node_id, call.method, path, None, _QUERY_S), model)
 
     async def _ask(self, node_id: int, call: admin.Call, model: type[A], question: admin.Question) -> A:
