@@ -14,7 +14,7 @@ from typing import Any
 
 from automq_broker.adapters.bucket.uri import DirectoryLocation, parse_bucket_uri
 from automq_broker.adapters.clock import SystemClock
-from automq_broker.adapters.process.allocator import use_one_arena
+from automq_broker.adapters.process.allocator import keep_free_memory, use_one_arena
 from automq_broker.adapters.process.event_loop import (
     connections_possible,
     end_after,
@@ -63,6 +63,7 @@ def run(
     `cluster_configs` are dynamic configs for all brokers, which are set before the broker is announced.
     """
     use_one_arena()  # ORDER: before the first log line, which may start a thread
+    keep_free_memory()  # `trim_memory_periodically` returns it, outside the event loop
     settings = measured(settings)
     for ignored in settings.ignored:
         log.warning("ignored setting", extra={"key": ignored.key, "reason": ignored.reason, "origin": ignored.origin})

@@ -582,6 +582,7 @@ class Engine:
             cold=self.cold,
             aborted=self.reader.aborted,
             compacted=compacted,
+            make_room=self.outside.make_room,
             workers=self.outside.workers,
             config=self.config,
         )
@@ -596,7 +597,6 @@ class Engine:
             compacted=compacted,
             ids=self.ids,
             aside=aside,
-            make_room=self.outside.make_room,
             workers=self.outside.workers,
             config=self.config,
             clock=self.outside.clock,

@@ -27,10 +27,11 @@ def use_one_arena() -> bool:
     return mallopt is not None and bool(mallopt(_M_ARENA_MAX, _ARENAS))
 
 
-def keep_free_memory(size_bytes: int) -> None:
-    """Let malloc keep this much freed memory for reuse (glibc only).
+def keep_free_memory(size_bytes: int = _INT_MAX) -> None:
+    """Let malloc keep this much freed memory for reuse, until `release_free_pages` is called (glibc only).
 
     COST: a process that allocates and frees megabytes several times a second otherwise pays a page fault for every page.
+    The thread that frees 100 MB also waits 10 ms for the kernel.
     """
     if sys.platform.startswith("linux") and (mallopt := getattr(_libc(), "mallopt", None)) is not None:
         mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_MAX)

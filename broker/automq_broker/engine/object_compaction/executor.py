@@ -112,7 +112,6 @@ class PlanExecutor:
         compacted: CompactedTopics,
         ids: ObjectIds,
         aside: Quarantine,
-        make_room: Callable[[int], None],
         workers: Workers,
         config: EngineConfig,
         clock: Clock,
@@ -124,7 +123,6 @@ class PlanExecutor:
         self._cold = cold
         self._ids = ids
         self._quarantine = aside
-        self._make_room = make_room
         self._workers = workers
         self._config = config
         self._clock = clock
@@ -223,7 +221,6 @@ class PlanExecutor:
         copied = await self._reads.copied_blocks(group, to_copy)
         copied_bytes = sum(block.length for blocks in copied.values() for block in blocks)
         self.memory_bytes = sum(planned.length for planned in group.outputs) - copied_bytes
-        self._make_room(self.memory_bytes)
         pieces = await self._reads.pieces(group, copied)
         waiting = zip(outputs, await self._ids.take(len(outputs)), strict=True)
         await gather_or_cancel(

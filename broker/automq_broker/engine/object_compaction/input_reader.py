@@ -59,6 +59,12 @@ _INDEX_S = 10.0
 HEDGED_BYTES_MAX = 1 << 20
 """Larger requests are not hedged: no client waits for them, and each copy would use memory outside the budget."""
 
+_FRESH_BYTES_MIN = 32 << 20
+"""malloc maps fresh pages for a read of this size. Smaller reads reuse the pages that the previous group has freed.
+
+COST: making room for those too would delay acks by 10 ms for each group, because trimming the heap locks it.
+"""
+
 READ_TIMEOUT_S = 60.0
 """Timeout for reads that would retry forever. One object may stay unreadable, and other partitions are waiting."""
 
@@ -138,6 +144,7 @@ class InputReader:
         cold: ColdReader,
         aborted: AbortedTransactions,
         compacted: CompactedTopics,
+        make_room: Callable[[int], None],
         workers: Workers,
         config: EngineConfig,
     ) -> None:
@@ -146,6 +153,7 @@ class InputReader:
         self._cold = cold
         self._aborted = aborted
         self._compacted = compacted
+        self._make_room = make_room
         self._workers = workers
         self._config = config
         self._limits = config.compaction
@@ -190,6 +198,7 @@ class InputReader:
             await run_sliced(self._compacted.among(streams), Priority.HIGH)
         )
         reads = await self._workers.run(self._planned, group.outputs, copied, needs_all_checkpoints)
+        self._make_room(sum(read.length for read in reads if read.length >= _FRESH_BYTES_MIN))
         lost: dict[ObjectId, str] = {}
         bodies: dict[PlannedRead, Buffer] = {}
         try:

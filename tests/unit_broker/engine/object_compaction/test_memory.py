@@ -79,6 +79,18 @@ async def upload(life: Life) -> None:
         await life.running.engine.uploader.upload_round()
 
 
+@pytest.mark.parametrize("are_reads_large", [False, True])
+def test_idle_memory_is_released_only_for_reads_that_cannot_reuse_it(monkeypatch, are_reads_large) -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            await upload(life)
+            assert await life.running.engine.compactor.compact() == 1
+            assert sum(life.room_made) == (life.running.engine.compactor.bytes_total if are_reads_large else 0)
+
+    monkeypatch.setattr(input_reader, "_FRESH_BYTES_MIN", SMALL_READ if are_reads_large else BUDGET + 1)
+    run_virtual(scenario())
+
+
 @pytest.mark.parametrize(
     "faults",
     [Faults(), Faults(slow=0.3, slow_s=(5.0, 30.0)), Faults(unavailable=0.2), Faults(timeout_lost=0.5)],
@@ -93,7 +105,6 @@ def test_a_plan_many_times_the_budget_is_carried_out_within_it(faults: Faults) -
             assert life.running.engine.compactor.bytes_total > 5 * BUDGET
             assert BUDGET // 2 < held.peak <= BUDGET
             assert held.now == 0
-            assert sum(life.room_made) == life.running.engine.compactor.bytes_total
             life.bucket.faults = Faults()
             assert await read_back(life) == dict.fromkeys(range(3), [VALUE] * ROUNDS)
 
