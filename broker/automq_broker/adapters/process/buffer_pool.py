@@ -4,14 +4,23 @@ COST: writing to fresh memory costs up to eight times as much as writing to reus
 and clear each page. So the pool should be as large as the caches, and release only idle buffers.
 """
 
+import math
 import mmap
 import sys
+import time
 from collections import deque
 from contextlib import suppress
 
 from automq_broker.kernel.mappings import CAN_REUSE, is_unused
 
 _PAGE = mmap.PAGESIZE
+
+_BUSY_S = 0.03
+"""A new slab gets huge pages if the previous one was taken at most this long ago.
+
+COST: small batches are copied all over the slabs, which takes a quarter more CPU time with pages of 4 KiB. But the first
+write to a huge page can take milliseconds in a virtual machine, and at a low throughput that would show in the acks' p99.
+"""
 
 
 class SlabPool:
@@ -29,12 +38,15 @@ class SlabPool:
         self._slabs_max = max(1, max_bytes // self.size_bytes)
         self._slabs: deque[mmap.mmap] = deque()
         self._taken_since = 0
+        self._taken_at = -math.inf
         self.reused_total = 0
 
     def take(self, min_bytes: int = 0) -> memoryview:
         """Return a writable slab of at least `min_bytes`. It may contain data of an earlier user."""
+        previous_at, self._taken_at = self._taken_at, time.monotonic()
+        is_busy = self._taken_at - previous_at <= _BUSY_S
         if min_bytes > self.size_bytes or not CAN_REUSE:
-            return memoryview(_new_slab(max(self.size_bytes, -(-min_bytes // _PAGE) * _PAGE)))
+            return memoryview(_new_slab(max(self.size_bytes, -(-min_bytes // _PAGE) * _PAGE), is_huge=is_busy))
         self._taken_since += 1
         if len(self._slabs) > self._slabs_max:
             self._remove(len(self._slabs) - self._slabs_max, keep=1)
@@ -44,7 +56,7 @@ class SlabPool:
             if is_unused(slab):
                 self.reused_total += 1
                 return memoryview(slab)
-        slab = _new_slab(self.size_bytes)
+        slab = _new_slab(self.size_bytes, is_huge=is_busy)
         self._slabs.append(slab)
         return memoryview(slab)
 
@@ -74,13 +86,9 @@ class SlabPool:
         return len(self._slabs) * self.size_bytes
 
 
-def _new_slab(size_bytes: int) -> mmap.mmap:
-    """Map a slab, in transparent huge pages where Linux offers them.
-
-    COST: small batches are copied all over the slabs. With 4 KiB pages, the event loop needs a quarter more CPU time for them.
-    """
+def _new_slab(size_bytes: int, *, is_huge: bool) -> mmap.mmap:
     slab = mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE)
-    if sys.platform == "linux":
-        with suppress(OSError):  # the kernel was built without them
+    if is_huge and sys.platform == "linux":
+        with suppress(OSError):  # the kernel was built without transparent huge pages
             slab.madvise(mmap.MADV_HUGEPAGE)
     return slab

@@ -1,12 +1,16 @@
 """Tests that the memory of failed calls is freed without waiting for Python's garbage collection threshold."""
 
 import asyncio
+import ctypes
 import gc
+import re
 import weakref
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.bucket.directory.bucket import DirectoryBucket
-from automq_broker.adapters.process import memory_trim
+from automq_broker.adapters.process import buffer_pool, memory_trim
 from automq_broker.adapters.process.buffer_pool import SlabPool
 from automq_broker.adapters.process.memory_trim import release_idle_memory, trim_memory_periodically
 from automq_broker.bucket_client.hedging import Hedge
@@ -85,6 +89,24 @@ def test_idle_memory_is_released_to_make_room_for_a_read(monkeypatch, wanted, le
     asyncio.run(scenario())
     assert (len(mappings), slabs.pooled_bytes, bool(trims)) == (left, left * 4096, is_heap_trimmed)
     assert [bytes(each) for each in held] == [bytes(4096)] * 2
+
+
+def _asks_for_huge_pages(view: memoryview) -> bool:
+    address, is_inside = ctypes.addressof(ctypes.c_char.from_buffer(view)), False
+    for line in Path("/proc/self/smaps").read_text().splitlines():
+        if bounds := re.match(r"([0-9a-f]+)-([0-9a-f]+) ", line):
+            is_inside = int(bounds[1], 16) <= address < int(bounds[2], 16)
+        elif is_inside and line.startswith("VmFlags:"):
+            return "hg" in line.split()
+    raise AssertionError("the slab is not mapped")
+
+
+@pytest.mark.skipif(not Path("/sys/kernel/mm/transparent_hugepage").exists(), reason="needs transparent huge pages")
+def test_only_slabs_that_are_taken_in_quick_succession_get_huge_pages(monkeypatch):
+    monkeypatch.setattr(buffer_pool, "time", SimpleNamespace(monotonic=iter([0.0, 1.0, 1.01, 2.0]).__next__))
+    slabs = SlabPool()
+    held = [slabs.take() for _ in range(4)]
+    assert list(map(_asks_for_huge_pages, held)) == [False, False, True, False]
 
 
 class Cycle:
