@@ -68,6 +68,8 @@ class Consumer:
     """How much to read ahead, if the cache has the space."""
     delivered_bytes: int = 0
     """What it has read in order since its window was last adjusted."""
+    planned_bytes: int = 0
+    """The size of all blocks that were ever pinned for it."""
 
     demand: Collection[StreamId] = ()
     """The partitions of a fetch that waits because none of them has pinned blocks."""

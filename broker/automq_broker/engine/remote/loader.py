@@ -31,6 +31,9 @@ GAP_BYTES_MAX: Final = 32 * 1024
 _GET_BYTES_MAX: Final = 8 << 20
 """One store was measured at 0.7 s of CPU per GB with GETs of 8 MiB, 0.9 s with 4 MiB and 2.4 s with 512 KiB."""
 
+_AWAITED_GET_BYTES_MAX: Final = 2 << 20
+"""The limit for blocks that a consumer will wait for. At S3's 90 MB/s per connection, 8 MiB take twice as long to arrive."""
+
 _GETS_IN_CACHE: Final = 16
 """A GET is at most this fraction of the block cache, because a consumer needs several in flight."""
 
@@ -71,7 +74,8 @@ class BlockLoader:
         self._slicer = TimeSlicer(_BYTES_PER_SLICE, Priority.URGENT)
         self._index_tasks: dict[ObjectId, asyncio.Task[BlockTable]] = {}
         self._loading: dict[BlockKey, asyncio.Future[bytes]] = {}
-        self._requested: list[Block] = []
+        self._requested: dict[int, list[Block]] = {}
+        """The blocks of this loop iteration, by the largest GET that they may be part of."""
 
     async def index(self, row: ObjectRow) -> BlockTable:
         """Return an object's index. This retries for as long as the caller waits."""
@@ -103,20 +107,25 @@ class BlockLoader:
         """Whether the block was requested, and has neither arrived nor failed."""
         return block.key in self._loading
 
-    def load(self, block: Block) -> asyncio.Future[bytes]:
-        """Start or join the load of a block that is not cached. The future is shared, so it must not be cancelled."""
+    def load(self, block: Block, *, is_awaited: bool = False) -> asyncio.Future[bytes]:
+        """Start or join the load of a block that is not cached. The future is shared, so it must not be cancelled.
+
+        `is_awaited` asks for smaller GETs, which cost more but arrive sooner.
+        """
         future = self._loading.get(block.key)
         if future is None:
             future = self._loading[block.key] = asyncio.get_running_loop().create_future()
             if not self._requested:
                 self._start_task("merge gets", self._send_requested())
-            self._requested.append(block)
+            get_bytes = min(self.get_bytes, _AWAITED_GET_BYTES_MAX) if is_awaited else self.get_bytes
+            self._requested.setdefault(get_bytes, []).append(block)
         return future
 
     async def _send_requested(self) -> None:
-        requested, self._requested = self._requested, []
-        for blocks in merged(requested, self.get_bytes):
-            self._start_task(f"get {blocks[0].object_id}@{blocks[0].entry.position}", self._get(blocks))
+        requested, self._requested = self._requested, {}
+        for get_bytes, alike in requested.items():
+            for blocks in merged(alike, get_bytes):
+                self._start_task(f"get {blocks[0].object_id}@{blocks[0].entry.position}", self._get(blocks))
 
     async def _get(self, blocks: list[Block]) -> None:
         """Run one ranged GET. An error goes to the readers of its blocks, and does not fail the process."""

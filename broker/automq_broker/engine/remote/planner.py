@@ -40,7 +40,11 @@ _FIRST_BYTES: Final = 4 << 20
 _UNINDEXED_BYTES: Final = 64 * 1024
 """Without the index, a partition gets one range, or smaller ranges up to this size. Each may cost a GET."""
 
-_WINDOW_BYTES_MAX: Final = 64 << 20
+_AWAITED_BYTES: Final = 48 << 20
+"""A new consumer waits for the GETs of about this much. After that, its window is ahead of it."""
+
+_WINDOW_BYTES_MAX: Final = 96 << 20
+"""Three responses of the usual largest size, so that the GETs for one have the time of two."""
 
 _RUNS_IN_WINDOW: Final = 8
 """Large ranges fill a window with at least this many partitions, because a client takes 1 MiB of each per fetch."""
@@ -452,7 +456,8 @@ class ReadPlanner:
                 outcome = _Outcome.CACHE_FULL
                 break
             if not self._cache.has(block.key):
-                self._loader.load(block)
+                self._loader.load(block, is_awaited=consumer.planned_bytes < _AWAITED_BYTES)
+            consumer.planned_bytes += length
             size, free_bytes = size + length, free_bytes - cost_of(length)
             self._planned_blocks += 1
             self._step_cost += _BLOCK_COST

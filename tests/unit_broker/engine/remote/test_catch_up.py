@@ -7,6 +7,7 @@ import asyncio
 import uuid
 
 import pytest
+from automq_broker.engine.remote import loader, planner
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
@@ -39,6 +40,43 @@ def test_one_consumer_fetches_each_byte_once_in_large_gets(layout) -> None:
             assert stored.amplification < 1.05
             assert stored.bytes_per_get > GET // 3
 
+    run_virtual(scenario())
+
+
+@story
+async def test_the_next_blocks_arrive_while_a_consumer_processes_a_response() -> None:
+    """The consumer does not fetch meanwhile, like the Java client. It needs about as long for a window as two GETs."""
+    async with small_ranges(uploads=12) as stored:
+        consumer, bytes_per_s, loop = stored.consumer(), 20e6, asyncio.get_running_loop()
+        waits = []
+        while not consumer.has_caught_up:
+            asked = loop.time()
+            size = await consumer.poll()
+            waits.append(loop.time() - asked)
+            await asyncio.sleep(size / bytes_per_s)
+        assert sum(waits[3:]) < 0.1 * consumer.size_bytes / bytes_per_s
+
+
+def test_a_new_consumer_starts_with_small_gets_and_goes_on_with_large_ones(monkeypatch) -> None:
+    async def scenario() -> None:
+        async with small_ranges(uploads=6) as stored:
+            bucket, sizes = stored.life.bucket, []
+            get = bucket.get
+
+            async def counted(key, start=0, end=None):
+                sizes.append(len(body := await get(key, start, end)))
+                return body
+
+            consumer = stored.consumer()
+            await consumer.poll()  # without the index, so its blocks are not planned
+            monkeypatch.setattr(bucket, "get", counted)
+            await consumer.catch_up()
+            assert max(sizes[:10]) <= GET // 4
+            assert sum(size for size in sizes if size > GET // 2) > 0.5 * sum(sizes)
+
+    monkeypatch.setattr(loader, "_AWAITED_GET_BYTES_MAX", GET // 4)
+    monkeypatch.setattr(planner, "_AWAITED_BYTES", 6 * GET)
+    monkeypatch.setattr(planner, "_FIRST_BYTES", GET // 2)
     run_virtual(scenario())
 
 
