@@ -9,6 +9,7 @@ The copy of a part takes as long as its upload would, and reports its CRC32C.
 """
 
 import itertools
+import mmap
 import random
 import re
 import socket
@@ -30,11 +31,14 @@ ENVIRONMENT = {"AWS_ACCESS_KEY_ID": "bench", "AWS_SECRET_ACCESS_KEY": "bench"}
 
 _WRITE_S, _READ_S = (0.1, 0.2), (0.03, 0.06)
 _BYTES_PER_S = 90e6
+_STEP_BYTES = 256 * 1024
 _PAGE = 1000
 _PART_BYTES_MIN = 5 << 20
 
-_objects: dict[str, tuple[bytes, str]] = {}
-_uploads: dict[str, dict[int, bytes | memoryview]] = {}
+Body = bytes | bytearray | mmap.mmap | memoryview
+
+_objects: dict[str, tuple[Body, str]] = {}
+_uploads: dict[str, dict[int, Body]] = {}
 _versions = itertools.count()
 _lock = threading.Lock()
 
@@ -64,14 +68,14 @@ class _Handler(BaseHTTPRequestHandler):
         key, query, body = self._receive(_WRITE_S)
         if "delete" in query:
             with _lock:
-                for deleted in re.findall("<Key>(.*?)</Key>", body.decode()):
+                for deleted in re.findall("<Key>(.*?)</Key>", str(body, "utf-8")):
                     _objects.pop(deleted, None)
             self._respond(200, b"<DeleteResult></DeleteResult>")
         elif "uploads" in query:
             _uploads[upload_id := str(next(_versions))] = {}
             self._send_result("InitiateMultipartUploadResult", UploadId=upload_id)
         elif "uploadId" in query:
-            self._complete(key, query["uploadId"], body.decode())
+            self._complete(key, query["uploadId"], str(body, "utf-8"))
         else:
             self._refuse(501, "NotImplemented")
 
@@ -99,13 +103,25 @@ class _Handler(BaseHTTPRequestHandler):
     def log_message(self, format: str, *args: object) -> None:
         """Log nothing."""
 
-    def _receive(self, delay_s: tuple[float, float]) -> tuple[str, dict[str, str], bytes]:
+    def _receive(self, delay_s: tuple[float, float]) -> tuple[str, dict[str, str], Body]:
         url = urlsplit(self.path)
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        time.sleep(random.uniform(*delay_s) + len(body) / _BYTES_PER_S)
+        body = self._read_body(int(self.headers.get("Content-Length", 0)))
+        time.sleep(random.uniform(*delay_s))
         return unquote(url.path[1:].partition("/")[2]), dict(parse_qsl(url.query, keep_blank_values=True)), body
 
-    def _store(self, key: str, body: bytes) -> str | None:
+    def _read_body(self, size: int) -> Body:
+        """Receive a body at the connection's speed. In one piece, two large bodies would occupy two CPUs for a while."""
+        body, began = (
+            (mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) if size > _STEP_BYTES else bytearray(size)),
+            time.monotonic(),
+        )
+        view = memoryview(body)
+        for start in range(0, size, _STEP_BYTES):
+            self.rfile.readinto(view[start : start + _STEP_BYTES])
+            time.sleep(max(0.0, began + min(size, start + _STEP_BYTES) / _BYTES_PER_S - time.monotonic()))
+        return body
+
+    def _store(self, key: str, body: Body) -> str | None:
         """Store an object and return its ETag, or refuse the request if its condition fails."""
         with _lock:
             old = _objects.get(key, (b"", None))[1]
@@ -115,7 +131,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._refuse(412, "PreconditionFailed")
         return None
 
-    def _copy_part(self, parts: dict[int, bytes | memoryview], number: int) -> None:
+    def _copy_part(self, parts: dict[int, Body], number: int) -> None:
         found = _objects.get(unquote(self.headers["x-amz-copy-source"]).lstrip("/").partition("/")[2])
         first, last = map(int, self.headers["x-amz-copy-source-range"].removeprefix("bytes=").split("-"))
         if found is None:
@@ -142,7 +158,7 @@ class _Handler(BaseHTTPRequestHandler):
         content = "".join(f"<{field}>{value}</{field}>" for field, value in fields.items())
         self._respond(200, f"<{name}>{content}</{name}>".encode())
 
-    def _send_object(self, body: bytes, etag: str) -> None:
+    def _send_object(self, body: Body, etag: str) -> None:
         part, headers = memoryview(body), {"ETag": etag, "Last-Modified": self.date_time_string()}
         if wanted := re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("Range", "")):
             start = int(wanted[1])
