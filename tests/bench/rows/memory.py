@@ -14,6 +14,9 @@ from fakes.storage.seaweed import seaweed
 _MIB = 1 << 20
 _SETTLE_S = 5.0
 _PARTITIONS = 10_000
+_IDLE = Demand(must=96, aim=80, is_least=False)
+_IDLE_ON_S3 = Demand(must=136, aim=120, is_least=False)
+"""In MiB. The interpreter and the imported modules alone take 83, so these limits only guard against growth."""
 # The budgets that a laptop's defaults give: tail cache, block cache, in-flight requests, objects on their way to the bucket.
 BUDGETS = {
     "s3.wal.cache.size": 128 * _MIB,
@@ -25,11 +28,11 @@ BUDGETS = {
 
 def memory(bench: Bench) -> list[Row]:
     """All rows about resident memory."""
-    rows = [_idle(bench, None, "RSS idle, directory bucket", Demand(must=80, aim=60, is_least=False))]
+    rows = [_idle(bench, None, "RSS idle, directory bucket", _IDLE)]
     if bench.subject == "automq":
         with seaweed(bench.new_directory()) as store, store.environment():
             uri = store.uri(prefix="idle")
-            rows.append(_idle(bench, uri, "RSS idle, S3 bucket", Demand(must=120, aim=100, is_least=False)))
+            rows.append(_idle(bench, uri, "RSS idle, S3 bucket", _IDLE_ON_S3))
     return [*rows, _many_partitions(bench), _under_load(bench)]
 
 
