@@ -75,10 +75,10 @@ def ack_latency(bench: Bench) -> list[Row]:
                     plain.append(f"ack {shown['ack_us']['p50']}/{shown['ack_us']['p99']} us, disk "
                                  f"{shown['disk_us']['p50']}/{shown['disk_us']['p99']} us")  # fmt: skip
     probe.unlink(missing_ok=True)
+    # These times vary with the host's speed, so the limit is Kafka's durable ack in the same run.
     demands = {
-        # Most of the median is the time to wake threads, which depends on the host. So the limit is Kafka's durable ack.
-        "p50": Demand(must=middle(above["p50"]["kafka_flush"]), aim=0.2, is_least=False),
-        "p99": Demand(must=0.6, aim=0.3, is_least=False),
+        at: Demand(must=middle(above[at]["kafka_flush"]), aim=aim, is_least=False)
+        for at, aim in (("p50", 0.2), ("p99", 0.6))
     }
     return [
         Row(

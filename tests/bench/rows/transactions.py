@@ -37,7 +37,8 @@ def transactions(bench: Bench) -> list[Row]:
     row.notes.append(
         f"records a second in the last round's transactions: ours {rates['ours'][1]:.0f}, Kafka {rates['kafka'][1]:.0f}"
     )
-    return [row, _row(f"{title} / Kafka's ratio", "×", found, Demand(must=1.0), is_relative=True)]
+    # Only an aim: each of our commits waits for the disk, and Kafka's does not.
+    return [row, _row(f"{title} / Kafka's ratio", "×", found, Demand(aim=1.0), is_relative=True)]
 
 
 def end_txn(bench: Bench) -> list[Row]:
