@@ -2,7 +2,7 @@
 
 docs/reference/benchmarks.md has the measurements, which are from an AMD EPYC with the compiled modules.
 
-`automq cost` and the brokers' load reports use these figures. The operator's CPU request uses those for bytes.
+`automq cost` and the brokers' load reports use these figures.
 """
 
 from typing import Final
@@ -13,10 +13,10 @@ CPU_US_PER_PRODUCED_BATCH: Final = 4.8
 CPU_US_PER_READ_BATCH: Final = 0.8
 """Microseconds for a batch of any size, for each consumer that reads it."""
 
-CPU_S_PER_PRODUCED_GB: Final = 1.74
+CPU_S_PER_PRODUCED_GB: Final = 2.44
 """Seconds for a produced GB in large batches, its upload included."""
 
-CPU_S_PER_READ_GB: Final = 0.3
+CPU_S_PER_READ_GB: Final = 0.4
 """Seconds for a GB that is read from the tail cache in large batches."""
 
 BROKER_CORES: Final = 1.0

@@ -368,8 +368,8 @@ def test_small_batches_need_more_brokers_and_the_note_names_the_limit():
 
 def test_the_cpu_time_of_tls_matches_the_benchmark_row_java_secured():
     load = described(bytes_per_s=20e6, fan_out=3, retention_s=3600, zones=3, batch_bytes=1000)
-    assert automq.cores(load, Prices()).value == pytest.approx(0.49, abs=0.01)
-    assert automq.cores(load, with_values({"cpu_factor": 2}, "ours")).value == pytest.approx(0.98, abs=0.02)
+    assert automq.cores(load, Prices()).value == pytest.approx(0.51, abs=0.01)
+    assert automq.cores(load, with_values({"cpu_factor": 2}, "ours")).value == pytest.approx(1.02, abs=0.02)
 
 
 @pytest.mark.parametrize(("mb_per_s", "brokers", "room"), [(2, 3, 45), (93, 3, 45), (95, 6, 0)])
