@@ -26,6 +26,8 @@ _RAW_LOAD = {"producers": 4, "batches": 25, "records": 4, "size": VALUE_BYTES}
 _FILL_BATCHES_PER_S = 10_000
 """41 MB/s. The rate decides how large the uploaded objects are."""
 _TRANSACTION_RECORDS = 4000
+POD_CACHES = {"s3.wal.cache.size": str(512 << 20), "s3.block.cache.size": str(256 << 20)}
+"""The operator's defaults. The tail cache also limits an upload, and so the size of each partition's ranges."""
 COMPACT_OBJECTS_SOON = {
     "s3.stream.set.object.compaction.interval.minutes": "1",
     "s3.stream.set.object.compaction.force.split.minutes": "1",
@@ -127,11 +129,11 @@ def compact_objects(topic: StoredTopic) -> None:
 
 @contextmanager
 def on_our_broker(bench: Bench, partitions: int, fill: Fill) -> Iterator[StoredTopic]:
-    """A new broker and bucket with one filled topic."""
+    """A new broker with a default pod's caches, and a bucket with one filled topic."""
     with (
         delayed_s3(bench.new_directory()) as uri,
         mock.patch.dict(os.environ, ENVIRONMENT),
-        running(new_broker(bench, uri("data"))) as lane,
+        running(new_broker(bench, uri("data"), {**POD_CACHES, **bench.settings})) as lane,
     ):
         create_topic(lane.server.bootstrap, "backlog", partitions=partitions)
         yield _filled(bench, StoredTopic(lane=lane, name="backlog", partitions=partitions), fill)

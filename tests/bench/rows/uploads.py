@@ -24,11 +24,10 @@ from bench.delayed_s3 import ENVIRONMENT, delayed_s3
 from bench.lanes import Bench, Lane, create_topic
 from bench.outcome import Demand, NotMeasured, Row, middle, not_measured, spread
 from bench.rows import catch_up
-from bench.stored_topic import COMPACT_OBJECTS_SOON, VALUE_BYTES, StoredTopic
+from bench.stored_topic import COMPACT_OBJECTS_SOON, POD_CACHES, VALUE_BYTES, StoredTopic
 
 _MIB = 1 << 20
 _SPEED_UP = 6
-_POD = {"s3.wal.cache.size": str(512 * _MIB), "s3.block.cache.size": str(256 * _MIB)}
 _WHILE_WRITING = {"s3.wal.upload.interval.ms": str(60_000 // _SPEED_UP)}
 _WHILE_MERGING = {**COMPACT_OBJECTS_SOON, "s3.wal.upload.interval.ms": "3600000"}
 _ROUND_S_MAX = 75
@@ -127,7 +126,7 @@ def _measure(
     with (
         delayed_s3(bench.new_directory()) as uri,
         mock.patch.dict(os.environ, ENVIRONMENT),
-        running(new_broker(bench, uri("data"), _POD | _WHILE_WRITING)) as lane,
+        running(new_broker(bench, uri("data"), POD_CACHES | _WHILE_WRITING)) as lane,
     ):
         for topic in topics:
             configs = {"retention.ms": str(1000 * topic.retention_s), "segment.ms": str(1000 * topic.segment_s)}
