@@ -95,6 +95,12 @@ def fill_plain(topic: StoredTopic, records: int) -> None:
     )  # fmt: skip
 
 
+def fill_in_small_uploads(topic: StoredTopic, records: int) -> None:
+    """Like `fill_plain`, with a laptop's tail cache. A pod's few ranges per partition would not be worth a merge."""
+    topic.empty_caches({"s3.wal.cache.size": str(128 << 20)})
+    fill_plain(topic, records)
+
+
 def fill_transactions(topic: StoredTopic, records: int) -> None:
     """Transactions of 4 MB over all partitions, of which one in fifty is aborted."""
     producer = Producer(

@@ -107,9 +107,11 @@ CASES = {
     ),
     "librdkafka": _Case(title="librdkafka", read=_librdkafka),
     "other_clients": _Case(title="one consumer at 100 MB/s", read=partial(_java, megabytes_per_s=100)),
-    # The next two change the backlog, so they follow the other cases that use it.
+    # This changes the backlog, so it follows the other cases that use it.
     "live": _Case(title="one consumer while 20 MB/s arrive", arriving_mb_per_s=20, is_beside_kafka=True),
-    "compacted_objects": _Case(title="after object compaction", prepare=stored_topic.compact_objects),
+    "compacted_objects": _Case(
+        title="after object compaction", fill=stored_topic.fill_in_small_uploads, prepare=stored_topic.compact_objects
+    ),
     "wide_one": _Case(title="one consumer", partitions=1000, speed=_WIDE_SPEED, is_beside_kafka=True),
     "wide_ten": _Case(
         title="a group of ten", partitions=1000, read=partial(_java, members=10), gets=_GETS_OF_TEN, is_beside_kafka=True
