@@ -44,7 +44,7 @@ _AWAITED_BYTES: Final = 48 << 20
 """A new consumer waits for the GETs of about this much. After that, its window is ahead of it."""
 
 _WINDOW_BYTES_MAX: Final = 96 << 20
-"""Three responses of the usual largest size, so that the GETs for one have the time of two."""
+"""Three responses of 32 MiB. A response's GETs can then run while the consumer processes the two before it."""
 
 _RUNS_IN_WINDOW: Final = 8
 """Large ranges fill a window with at least this many partitions, because a client takes 1 MiB of each per fetch."""
