@@ -156,7 +156,7 @@ def _violations(policy: api.TopicPolicy) -> list[str]:
     if policy.max_partitions is not None and policy.partitions > policy.max_partitions:
         lines.insert(0, f"  {policy.partitions} partitions, where {policy.max_partitions} are allowed")
     return (
-        [f"\nViolations of the policy of {_owner_text(policy.owner)} for '{policy.prefix}':", *lines] if lines else []
+        ["", f"Violations of the policy of {_owner_text(policy.owner)} for '{policy.prefix}':", *lines] if lines else []
     )
 
 

@@ -14,5 +14,6 @@ It imports no other broker package.
 - `capacity`: measured CPU cost per batch and per byte, used by `cost` and for the operator's CPU request.
 - `zones`: the syntax of the zone hint in `client.id` and of the map from CIDR ranges to zones.
 - `durability_report`: a topic's durability in DescribeConfigs, and the sentences that describe it.
+- `terminal`: escaping of users' text for terminals, and quoting for the shell commands that messages suggest.
 - `mounts`, `stop_signals` and `text`: file system, signal and text-encoding rules that broker and operator share.
 """

@@ -7,10 +7,12 @@ from typing import Any
 
 import click
 from rich.table import Table
+from rich.text import Text
 
 from automq_broker.commands.common.admin_client import connect
-from automq_broker.commands.common.output import console
+from automq_broker.commands.common.output import console, printable_json
 from automq_broker.contract import admin
+from automq_broker.contract.terminal import printable
 
 DEGRADED = 3
 """Exit code if a broker is missing, a WAL is being recovered, a partition is moving, or a deletion was held back."""
@@ -45,11 +47,11 @@ def client_options(run: Callable[..., None]) -> Callable[..., None]:
 def show(answer: admin.Answer, as_json: bool, *lines: Any) -> None:
     """Print the response as JSON, or else print the given lines and tables."""
     if as_json:
-        click.echo(answer.model_dump_json(indent=2))
+        click.echo(printable_json(answer.model_dump_json(indent=2)))
         return
     shown = console()
     for line in lines:
-        shown.print(line)
+        shown.print(printable(line) if isinstance(line, str) else line)
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Table:
@@ -58,5 +60,5 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Table:
     for column in columns:
         made.add_column(column, overflow="fold")
     for row in rows:
-        made.add_row(*(str(cell) for cell in row))
+        made.add_row(*(cell if isinstance(cell, Text) else printable(str(cell)) for cell in row))
     return made

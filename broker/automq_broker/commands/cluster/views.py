@@ -3,10 +3,11 @@
 import time
 
 import click
+from rich.text import Text
 
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show, table
 from automq_broker.commands.common.admin_client import AdminClient
-from automq_broker.commands.common.output import time_text
+from automq_broker.commands.common.output import echo, time_text
 from automq_broker.contract import admin
 from automq_broker.contract.admin.restore import RestoredFrom
 from automq_broker.contract.restore import RELEASE_COMMAND
@@ -69,9 +70,9 @@ def status(client: AdminClient, as_json: bool) -> None:
     )
     problems = client.problems()
     for url, problem in problems.items():
-        click.echo(f"Problem     {url}: {problem}", err=as_json)
+        echo(f"Problem     {url}: {problem}", err=as_json)
     for url in client.silent():
-        click.echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
+        echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
     if problems or not is_healthy or cluster.brokers_lost or cluster.partitions_moving or cluster.recoveries:
         raise SystemExit(DEGRADED)
 
@@ -127,7 +128,7 @@ def brokers(client: AdminClient, as_json: bool) -> None:
     rows = [
         (
             each.node_id,
-            f"[{_STATUS_STYLES[each.status]}]{each.status}[/]" + (" (draining)" if each.is_cordoned else ""),
+            Text.assemble((each.status, _STATUS_STYLES[each.status]), " (draining)" if each.is_cordoned else ""),
             each.broker_epoch,
             each.rack or "-",
             f"{each.partitions_open}/{each.partitions_assigned}",

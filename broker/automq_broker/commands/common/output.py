@@ -1,4 +1,7 @@
-"""Output helpers for commands: tables, JSON, progress bars, prompts, and formatting of sizes and times."""
+"""Output helpers for commands: tables, JSON, progress bars, prompts, and formatting of sizes and times.
+
+Whatever they print may contain names that clients chose, so they escape control characters and interpret no markup.
+"""
 
 import json
 import sys
@@ -10,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import click
 
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 
 if TYPE_CHECKING:
@@ -61,16 +65,16 @@ def progress(doing: str, *, is_shown: bool = True, unit_is_bytes: bool = True) -
     )
 
     amounts = [DownloadColumn(binary_units=True), TransferSpeedColumn()] if unit_is_bytes else [MofNCompleteColumn()]
-    columns = [TextColumn("{task.description}"), BarColumn(), *amounts, TimeRemainingColumn()]
+    columns = [TextColumn("{task.description}", markup=False), BarColumn(), *amounts, TimeRemainingColumn()]
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(doing, total=None)
+        task = bar.add_task(printable(doing), total=None)
 
         class Shown:
             def total(self, amount: float | None) -> None:
                 bar.update(task, total=amount)
 
             def advance(self, amount: float, doing: str = "") -> None:
-                bar.update(task, advance=amount, description=doing or None)
+                bar.update(task, advance=amount, description=printable(doing) or None)
 
         yield Shown()
 
@@ -101,6 +105,11 @@ def copy_progress() -> Iterator[Bar]:
         yield bar if sys.stderr.isatty() else _ProgressLines()
 
 
+def echo(*lines: str, err: bool = False) -> None:
+    """Print each argument as exactly one line, on stderr if `err` is set. Without arguments, print an empty line."""
+    click.echo("\n".join(map(printable, lines)), err=err)
+
+
 def print_table(title: str, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
     """Print a table. Columns whose name ends in a space are right-aligned, for numbers."""
     from rich import box  # noqa: PLC0415
@@ -108,7 +117,7 @@ def print_table(title: str, columns: Sequence[str], rows: Iterable[Iterable[obje
     from rich.text import Text  # noqa: PLC0415
 
     table = Table(
-        title=Text(title, style="table.title") if title else None,
+        title=Text(printable(title), style="table.title") if title else None,
         title_justify="left",
         box=box.SIMPLE_HEAD,
         show_edge=False,
@@ -117,7 +126,7 @@ def print_table(title: str, columns: Sequence[str], rows: Iterable[Iterable[obje
     for name in columns:
         table.add_column(name.rstrip(), justify="right" if name.endswith(" ") else "left", overflow="fold")
     for row in rows:
-        table.add_row(*(Text("" if cell is None else str(cell)) for cell in row))
+        table.add_row(*(Text("" if cell is None else printable(str(cell))) for cell in row))
     console().print(table)
     click.echo()
 
@@ -127,13 +136,14 @@ def console(*, is_error: bool = False) -> "Console":
     from rich.console import Console  # noqa: PLC0415
 
     stream = sys.stderr if is_error else sys.stdout
-    return Console(stderr=is_error, width=None if stream.isatty() else _PIPED_WIDTH, highlight=False)
+    width = None if stream.isatty() else _PIPED_WIDTH
+    return Console(stderr=is_error, width=width, highlight=False, markup=False, emoji=False)
 
 
 def confirm(question: str) -> None:
     """Ask for confirmation on stderr, for a command with --yes. Raises click.Abort on "no", and Refused at end of input."""
     try:
-        click.confirm(question, abort=True, err=True)
+        click.confirm(printable(question), abort=True, err=True)
     except click.Abort as end:
         if not isinstance(end.__context__, EOFError):
             raise
@@ -143,7 +153,14 @@ def confirm(question: str) -> None:
 
 def print_json(value: Any, *, is_line: bool = False) -> None:
     """Print JSON, indented or (with `is_line`) on a single line."""
-    click.echo(json.dumps(value, indent=None if is_line else 2, ensure_ascii=False))
+    click.echo(printable_json(json.dumps(value, indent=None if is_line else 2, ensure_ascii=False)))
+
+
+def printable_json(document: str) -> str:
+    """Return the same JSON document without the control characters that JSON allows in strings, such as U+009B."""
+    if document.replace("\n", "").isprintable():
+        return document
+    return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in document)
 
 
 def size_text(size_bytes: float) -> str:
