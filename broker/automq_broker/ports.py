@@ -12,6 +12,7 @@ from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, runtime_check
 from automq_broker.kernel.errors import AutomqError, NotMine
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.records import Record
+from automq_broker.metadata.serde.head import SavedClock
 from automq_broker.metadata.state import State
 from automq_broker.wire.schema import Message
 
@@ -259,8 +260,8 @@ class SharedWal(Protocol):
         """Wait until the bucket has deleted everything that is trimmed now."""
 
 
-class Clock(Protocol):
-    """The interface for reading wall-clock time, for records and logs, and monotonic time, for intervals.
+class LocalClock(Protocol):
+    """The interface for reading a machine's wall clock, which may be wrong, and its monotonic time, for intervals.
 
     Sleeping is left to the event loop.
     """
@@ -270,6 +271,26 @@ class Clock(Protocol):
 
     def monotonic(self) -> float:
         """Return a time in seconds that never decreases."""
+
+
+class Clock(LocalClock, Protocol):
+    """The interface for reading the cluster's time, which a wrong local clock cannot make delete early.
+
+    `controller.clock` has the protocol. Both times are in milliseconds since the Unix epoch, and may jump.
+    """
+
+    @property
+    def local(self) -> LocalClock:
+        """The machine's own clock, for deadlines that another system has set, such as a token's expiry."""
+
+    def now_ms(self) -> int:
+        """Return the time to store in records and metadata. It may be ahead, so never delete anything because of it."""
+
+    def deletion_ms(self) -> int:
+        """Return the time with which to compare a deadline before a deletion. It may be behind, so never store it."""
+
+    def saved(self) -> SavedClock | None:
+        """Return what the controller stores in the head, or None if the stored value should stay."""
 
 
 class Workers(Protocol):

@@ -79,6 +79,18 @@ class LoopClock:
         """See Clock.now_ms."""
         return self.offset_ms + int(self.monotonic() * 1000)
 
+    def deletion_ms(self) -> int:
+        """See Clock.deletion_ms. This clock is never in doubt, so a change of `offset_ms` counts at once."""
+        return self.now_ms()
+
+    @property
+    def local(self) -> "LoopClock":
+        """See Clock.local."""
+        return self
+
+    def saved(self) -> None:
+        """See Clock.saved."""
+
     def monotonic(self) -> float:
         """See Clock.monotonic."""
         return asyncio.get_running_loop().time()

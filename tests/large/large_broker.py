@@ -16,6 +16,7 @@ from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.wal.device import DirectWal
 from automq_broker.assembly import broker as assembly
 from automq_broker.assembly.admin_pages import AdminPages
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers import registry
 from automq_broker.security.acls import ALL, Kind, Operation, Pattern, Permission
@@ -229,7 +230,7 @@ class LargeBroker:
         self._stack.enter_context(mock.patch.multiple(DirectWal, _write=write_when_idle, _is_quick=lambda *_: False))
 
     async def _serve(self, settings, stack):
-        supervisor, self.pages = Supervisor(), AdminPages(settings, SystemClock())
+        supervisor, self.pages = Supervisor(), AdminPages(settings, ClusterClock(SystemClock()))
         await self.pages.start(stack, supervisor)
         self.broker = assembly.Broker(settings, supervisor, self.pages)
         await self.broker.start(stack)

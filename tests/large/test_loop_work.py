@@ -12,6 +12,7 @@ from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.console.app import SESSION_CALLS
 from automq_broker.console.calls import KAFKA_CALLS
 from automq_broker.console.values import View
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.handlers import registry
 from automq_broker.settings import from_assignments, load_settings
 from large.admin_console_cases import console_calls
@@ -31,7 +32,7 @@ def large(tmp_path_factory):
 def test_every_api_and_admin_route_has_a_case(tmp_path):
     apis = {registry.name(key) for key in registry.HANDLED}
     settings = load_settings(flags=from_assignments([f"automq.data.dir={tmp_path}"]), environment={})
-    routes = {f"{method} {path}" for method, path in AdminPages(settings, SystemClock()).routes()}
+    routes = {f"{method} {path}" for method, path in AdminPages(settings, ClusterClock(SystemClock())).routes()}
     views = [f"cluster {view}" for view in get_args(View.model_fields["view"].annotation)]
     routes |= {f"GET {CONSOLE_PATH}", *console_calls(*SESSION_CALLS, *KAFKA_CALLS, *views)}
     assert sorted((apis | routes).difference(*CASES.values())) == []

@@ -17,6 +17,7 @@ from automq_broker.contract.metrics import Sample, Total
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
 from automq_broker.controller.balancing.takeover_log import TakeoverLog
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.config import Role
 from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.engine import Engine
@@ -173,6 +174,11 @@ def _metadata(state: State) -> Iterator[Sample]:
     statuses = Counter(node.status for node in state.nodes.values())
     for status in NodeStatus:
         yield Sample(metrics.BROKERS, statuses[status], (status.name,))
+
+
+def clock_samples(clock: ClusterClock) -> list[Sample]:
+    """Return by how much the local clock differs from the trusted time."""
+    return [Sample(metrics.CLOCK_SKEW, clock.skew_ms / 1000)]
 
 
 def trash_samples(engine: Engine) -> Steps[list[Sample]]:

@@ -35,6 +35,7 @@ from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
 from automq_broker.controller.balancing.takeover_log import TakeoverLog
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.node import MetadataNode
 from automq_broker.coordinators.groups import GroupCoordinators
 from automq_broker.coordinators.transactions import TransactionCoordinators
@@ -47,7 +48,6 @@ from automq_broker.handlers.listener_auth import SaslLogins
 from automq_broker.kernel.errors import Bug
 from automq_broker.link.control.service import LinkControl
 from automq_broker.network.server import Server
-from automq_broker.ports import Clock
 from automq_broker.settings import Settings
 from automq_broker.settings.live import LiveConfigs
 from automq_broker.telemetry.receiver import ClientMetricsReceiver
@@ -59,9 +59,9 @@ if TYPE_CHECKING:
 class AdminPages:
     """Runs a broker's admin HTTP server, and adds each component to its pages as that component starts."""
 
-    def __init__(self, settings: Settings, clock: Clock) -> None:
+    def __init__(self, settings: Settings, clock: ClusterClock) -> None:
         self._settings = settings
-        self._clock = clock
+        self.clock = clock
         self._metrics = Metrics()
         self._loop_watch = LoopLagMonitor(clock)
         self._running: RunningEngine | None = None
@@ -113,7 +113,7 @@ class AdminPages:
 
     def watch_clients(self, receiver: ClientMetricsReceiver) -> None:
         """Add the metrics that clients push to /metrics."""
-        self._metrics.add_large_source(lambda: in_steps(receiver.samples(self._clock.monotonic())))
+        self._metrics.add_large_source(lambda: in_steps(receiver.samples(self.clock.monotonic())))
 
     def watch_usage(self, meter: UsageMeter) -> None:
         """Add the traffic between zones to /metrics."""
@@ -175,13 +175,14 @@ class AdminPages:
         self._metrics.add_source(lambda: broker_samples.control_samples(control))
         self._metrics.add_large_source(lambda: in_steps(broker_samples.group_samples(groups, end_of)))
         self._metrics.add_large_source(
-            lambda: in_steps(broker_samples.transaction_samples(transactions, self._clock.now_ms()))
+            lambda: in_steps(broker_samples.transaction_samples(transactions, self.clock.now_ms()))
         )
-        self._metrics.add_large_source(lambda: broker_samples.stable_offset_samples(engine, self._clock.now_ms()))
+        self._metrics.add_large_source(lambda: broker_samples.stable_offset_samples(engine, self.clock.now_ms()))
         self._metrics.add_large_source(lambda: broker_samples.trash_samples(engine))
-        self._metrics.add_large_source(lambda: broker_samples.point_samples(control.state, self._clock.now_ms()))
+        self._metrics.add_large_source(lambda: broker_samples.point_samples(control.state, self.clock.now_ms()))
+        self._metrics.add_source(lambda: broker_samples.clock_samples(self.clock))
         self._metrics.add_source(lambda: broker_samples.move_samples(engine))
-        recoveries = RecoveryTimes(control, self._clock)
+        recoveries = RecoveryTimes(control, self.clock)
         self._metrics.add_source(lambda: broker_samples.recovery_samples(recoveries, control.state))
         takeovers = TakeoverLog(control, self.decisions)
         self._metrics.add_source(lambda: broker_samples.takeover_samples(takeovers))
@@ -250,7 +251,7 @@ class AdminPages:
             controller=lambda: _controller(control),
             schemas=schemas,
         )
-        self._console.start(self._clock, supervisor)
+        self._console.start(self.clock, supervisor)
 
     def _measure_utilisation(self, engine: Engine, server: Server, supervisor: Supervisor) -> UtilisationMeter:
         def counters() -> Counters:
@@ -265,7 +266,7 @@ class AdminPages:
             )
 
         bandwidth = wal_bandwidth(self._settings)
-        meter = UtilisationMeter(self._clock, counters, cpu_limit=cpu_limit, wal_bytes_per_s=bandwidth)
+        meter = UtilisationMeter(self.clock, counters, cpu_limit=cpu_limit, wal_bytes_per_s=bandwidth)
         self._metrics.add_source(meter.samples)
         supervisor.start("utilisation", meter.run())
         return meter

@@ -29,11 +29,12 @@ from automq_broker.adapters.wal.device import DirectWal
 from automq_broker.adapters.wal.factory import is_in_use, open_wal_device, parse_wal_uri
 from automq_broker.adapters.wal.s3.device import S3WalDevice
 from automq_broker.assembly import config
-from automq_broker.assembly.bucket import checked_bucket
+from automq_broker.assembly.bucket import checked_bucket, has_clock
 from automq_broker.assembly.inter_broker import caller_tls, cluster_config
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.wal import open_wal_in_bucket, recognize_wal
 from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.config import Identity
 from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.secret_check import SecretCheck
@@ -101,7 +102,7 @@ async def _run(
 ) -> AdoptReport:
     refuse_absent_directory(settings.bucket_uri)
     supervisor = Supervisor()
-    clock, rng = SystemClock(), random.Random()
+    clock, rng = ClusterClock(SystemClock()), random.Random()
     workers, slabs = ThreadWorkers(1), SlabPool()
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(workers.close)
@@ -109,6 +110,7 @@ async def _run(
         bucket.on_response = progress.answered
         device = await stack.enter_async_context(_dead_brokers_wal(settings, check_s, progress))
         metadata = await stack.enter_async_context(_following(settings, bucket, secret_file, rng))
+        await clock.load(bucket, rng, has_clock=has_clock(settings.bucket_uri))
         stack.push_async_callback(supervisor.stop)
         await recognize_wal(device, metadata.state, settings, is_adopter=True)
         adopter = Adopter(
@@ -218,7 +220,9 @@ async def _following(
         is_candidate=False,
     )
     check = SecretCheck(secrets.verifiers)
-    metadata = MetadataNode(bucket, SystemClock(), identity, peers, cluster_config(settings), rng=rng, secrets=check)
+    metadata = MetadataNode(
+        bucket, ClusterClock(SystemClock()), identity, peers, cluster_config(settings), rng=rng, secrets=check
+    )
     try:
         await metadata.start()
         yield metadata

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 
 from automq_broker import compiled
 from automq_broker.adapters.bucket.metered import MeteredBucket
-from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.missing_bucket import refuse_missing_cluster_directory
 from automq_broker.adapters.process.buffer_pool import SlabPool
 from automq_broker.adapters.process.event_loop import freeze_gc
@@ -32,7 +31,7 @@ from automq_broker.adapters.wal.s3.device import S3WalDevice
 from automq_broker.admin.policy_actions import refresh_static_defaults
 from automq_broker.assembly import config
 from automq_broker.assembly.admin_pages import AdminPages
-from automq_broker.assembly.bucket import checked_bucket
+from automq_broker.assembly.bucket import checked_bucket, has_clock
 from automq_broker.assembly.client_zones import follow_broker_zones
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.erasure import build_erasure
@@ -105,7 +104,7 @@ class Broker:
         self._settings = settings
         self._supervisor = supervisor
         self._pages = pages
-        self._clock = SystemClock()
+        self._clock = pages.clock
         self._rng = random.Random()
         self._workers = ThreadWorkers(_WORKER_THREADS)
         self._login_workers = login_workers()
@@ -132,6 +131,8 @@ class Broker:
         self._bind()
         await self._open_storage(stack)
         self._running = running = await self._start_engine()
+        await self._clock.synchronize()
+        self._supervisor.start("clock", self._clock.run())
         record_pod_volume(self._device, running, self._settings)
         balancer = self._join_others(running)
         if isinstance(self._device, FileWal):
@@ -202,6 +203,7 @@ class Broker:
         superblock = await read_superblock(self._device)
         identity = self._identity(superblock)
         await preflight(self._bucket, engine_start.registration(identity, superblock, self._device), self._rng)
+        await self._clock.load(self._bucket, self._rng, has_clock=has_clock(self._settings.bucket_uri))
         await self._start_control(identity, superblock)
         check_known(self.control.state)
         await recognize_wal(self._device, self.control.state, self._settings, is_adopter=False)

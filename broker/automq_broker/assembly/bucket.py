@@ -56,6 +56,11 @@ async def checked_bucket(
         await bucket.close()
 
 
+def has_clock(uri: str) -> bool:
+    """Whether the bucket dates its objects with a clock other than this machine's."""
+    return not isinstance(parse_bucket_uri(uri), DirectoryLocation)
+
+
 async def _learn(bucket: Bucket) -> None:
     _warn(await detect_features(bucket, uuid.uuid4().hex))
 

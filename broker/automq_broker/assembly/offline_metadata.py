@@ -11,6 +11,7 @@ from random import Random
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.missing_bucket import refuse_missing_cluster_directory
 from automq_broker.assembly.bucket import checked_bucket
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.config import ControllerConfig, Identity
 from automq_broker.controller.log.head_store import HeadStore
 from automq_broker.controller.node import MetadataNode
@@ -41,7 +42,7 @@ async def metadata_without_brokers(settings: Settings) -> AsyncIterator[Metadata
     try:
         async with asyncio.timeout(_TIMEOUT_S), checked_bucket(settings.bucket_uri, log.info) as bucket:
             identity = _identity(settings, await _free_head(bucket))
-            metadata = MetadataNode(bucket, SystemClock(), identity, rng=Random())
+            metadata = MetadataNode(bucket, ClusterClock(SystemClock()), identity, rng=Random())
             try:
                 await metadata.start()
                 yield metadata

@@ -28,6 +28,7 @@ from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker import Broker
 from automq_broker.assembly.wal import measured
 from automq_broker.contract.mounts import storage_warning
+from automq_broker.controller.clock import FORWARD_WAIT_MS, ClusterClock
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import AutomqError, Fenced
@@ -56,11 +57,13 @@ def run(
     announce: Announce | None = None,
     wait_for_stop: Callable[[], None] | None = None,
     cluster_configs: Mapping[str, str] | None = None,
+    forward_wait_ms: int = FORWARD_WAIT_MS,
 ) -> int:
     """Run a broker until SIGTERM or Ctrl-C, and return the exit code. Raises Refused if the broker cannot start.
 
     `announce` replaces the banner. `wait_for_stop` blocks in a thread, and the broker stops when it returns.
     `cluster_configs` are dynamic configs for all brokers, which are set before the broker is announced.
+    `forward_wait_ms` is how long a jump of the clock must last before deletions follow it.
     """
     use_one_arena()  # ORDER: before the first log line, which may start a thread
     keep_free_memory()  # `trim_memory_periodically` returns it, outside the event loop
@@ -75,11 +78,13 @@ def run(
     if (possible := connections_possible()) < settings.network.max_connections:
         log.warning("the limit of open files lowers max.connections", extra={"open_files": open_files, "to": possible})
     request_short_slices()
-    return run_loop(_run(settings, announce or print_banner, wait_for_stop, cluster_configs))
+    clock = ClusterClock(SystemClock(), forward_wait_ms=forward_wait_ms)
+    return run_loop(_run(settings, clock, announce or print_banner, wait_for_stop, cluster_configs))
 
 
 async def _run(
     settings: Settings,
+    clock: ClusterClock,
     announce: Announce,
     wait_for_stop: Callable[[], None] | None,
     cluster_configs: Mapping[str, str] | None,
@@ -88,7 +93,7 @@ async def _run(
     stopping = asyncio.Event()
     if wait_for_stop is not None:
         _set_after(wait_for_stop, stopping)
-    pages = AdminPages(settings, SystemClock())
+    pages = AdminPages(settings, clock)
     async with contextlib.AsyncExitStack() as stack:
         await pages.start(stack, supervisor)
         broker = Broker(settings, supervisor, pages)

@@ -70,7 +70,7 @@ class SchemaRegistry:
         engine.validator.schemas.registry = SubjectIds(self.service.ids_of, clock, engine.supervisor.start)
         if others is not None:
             others.register_handler(self.service.answer_peer, READ_SCHEMAS, SUBMIT_SCHEMAS)
-        logins = HttpLogins(services.logins, listener.name, clock) if listener.must_log_in else None
+        logins = HttpLogins(services.logins, listener.name, clock.local) if listener.must_log_in else None
         self._server = HttpServer(listener, self._limits, scheduler, logins, self.service.request)
 
     def serve(self) -> None:

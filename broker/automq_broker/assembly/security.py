@@ -11,7 +11,7 @@ from automq_broker.handlers.listener_auth import Issuer, SaslListenerConfig, Sas
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata import keyspaces
 from automq_broker.network.limits.quotas import ClientQuotas
-from automq_broker.ports import Clock, Metadata, Workers
+from automq_broker.ports import Clock, LocalClock, Metadata, Workers
 from automq_broker.security import delegation
 from automq_broker.security.acls import AclAuthorizer
 from automq_broker.security.credentials import Credentials
@@ -66,7 +66,7 @@ def build_logins(configs: LiveConfigs, metadata: Metadata, workers: Workers, clo
         logins.offers = {name: _offer(each) for name, each in settings.logins.items()}
 
     configs.follow(offer)
-    logins.issuers = _issuers(configs.settings, clock)
+    logins.issuers = _issuers(configs.settings, clock.local)
     logins.tokens = _tokens(configs.settings, metadata, clock)
     _warn_if_no_users(logins, metadata)
     return logins
@@ -85,7 +85,7 @@ def _tokens(settings: Settings, metadata: Metadata, clock: Clock) -> Callable[[]
     return lambda: delegation.Tokens(keyspaces.DELEGATION_TOKENS.read(metadata.state), policy, clock.now_ms())
 
 
-def _issuers(settings: Settings, clock: Clock) -> dict[str, Issuer]:
+def _issuers(settings: Settings, clock: LocalClock) -> dict[str, Issuer]:
     """Return the keys that validate the tokens of each SASL listener. Listeners with equal settings share them."""
     oauth = {name: settings.oauth_of(name) for name in settings.logins}
     shared = {each: _issuer(each, clock) for each in set(oauth.values())}
@@ -94,7 +94,7 @@ def _issuers(settings: Settings, clock: Clock) -> dict[str, Issuer]:
     return {name: keys for name, keys in chosen.items() if keys is not None}
 
 
-def _issuer(oauth: OAuthSettings, clock: Clock) -> Issuer | None:
+def _issuer(oauth: OAuthSettings, clock: LocalClock) -> Issuer | None:
     """Return the OAuth issuer's keys, or None if OAuth is not configured."""
     has_issuer = oauth.issuer or oauth.allows_unverified_issuer
     if not (oauth.jwks_url and has_issuer and (oauth.audience or oauth.allows_unverified_audience)):
@@ -111,7 +111,7 @@ def _issuer(oauth: OAuthSettings, clock: Clock) -> Issuer | None:
     return IssuerKeys(KeysAtUrl(oauth.jwks_url, oauth.ca_file), expected, oauth.refresh_ms / 1000, clock)
 
 
-def _kubernetes(settings: Settings, clock: Clock) -> Issuer | None:
+def _kubernetes(settings: Settings, clock: LocalClock) -> Issuer | None:
     """Return the keys that sign ServiceAccount tokens, or None if no listener accepts such tokens.
 
     `iss` is not checked for the API server's keys. They sign only the tokens of this Kubernetes cluster, whose issuer's

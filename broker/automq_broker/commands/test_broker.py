@@ -118,7 +118,9 @@ def _serve(settings: Settings, data: str, stop_on_eof: bool) -> int:
     from automq_broker.assembly.run import run  # noqa: PLC0415
 
     set_up_logging(level=settings.node.log_level, form=settings.node.log_format)
-    return run(settings, partial(_announce, data), _wait_for_eof if stop_on_eof else None, _CLUSTER_CONFIGS)
+    wait_for_stop = _wait_for_eof if stop_on_eof else None
+    # The data is temporary, and tests expect retention within seconds, also after the machine has slept.
+    return run(settings, partial(_announce, data), wait_for_stop, _CLUSTER_CONFIGS, forward_wait_ms=0)
 
 
 def _announce(data: str, settings: Settings, endpoints: "tuple[Endpoint, ...]", registry_url: str | None) -> None:

@@ -246,6 +246,9 @@ METADATA_UNFOLDED = _gauge(
     "Bytes of commits that a starting broker must read after the newest snapshot.",
 )
 TOPICS = _gauge("automq_topics", "Topics of the cluster.")
+CLOCK_SKEW = _gauge(
+    "automq_clock_skew_seconds", "Local clock minus the cluster's time; 0 within a minute. Deletions wait that long."
+)
 TRASH_TOPICS = _gauge("automq_trash_topics", "Deleted topics that can still be restored.")
 TRASH_BYTES = _gauge("automq_trash_bytes", "Size in the bucket of the topics in the trash.")
 TRASH_PURGED_EARLY = _counter(

@@ -20,5 +20,5 @@ that are computed from current values first submit `metadata.commands.CATCH_UP`,
 
 `election` replaces a failed controller, `log` loads and snapshots the metadata, `balancing` moves partitions, `startup`
 has the checks before the first command, `secret_check` keeps out processes with another inter-broker secret,
-`heartbeat` reports liveness, and `broker_rpc` calls other brokers.
+`clock` keeps the time for deletions, `heartbeat` reports liveness, and `broker_rpc` calls other brokers.
 """

@@ -101,7 +101,8 @@ class Shard(Generic[M]):
 
     def feed(self, event: Callable[..., Effects], *arguments: Any) -> None:
         """Feed one event and the current time to the state machine, and execute its effects in order."""
-        now = Now(int(self._clock.monotonic() * 1000), self._clock.now_ms())
+        wall_ms = self._clock.now_ms()
+        now = Now(int(self._clock.monotonic() * 1000), wall_ms, wall_ms - self._clock.deletion_ms())
         try:
             for effect in event(*arguments, now):
                 if isinstance(effect, Reply):

@@ -81,7 +81,7 @@ def expire(context: EventContext, group: AnyGroup) -> None:
         return  # a paused batch may not have resolved a new member's pattern yet
     if not group.writes.are_settled:
         return  # ORDER: a tombstone must not follow a commit that it has not seen; the next check retries
-    records = tuple(offset_manager.expired(group, context.now.wall_ms, context.config.offsets_retention_ms))
+    records = tuple(offset_manager.expired(group, context.now.deletion_ms, context.config.offsets_retention_ms))
     if group.is_idle and not group.offsets.has_pending and len(records) == len(group.offsets):
         if isinstance(group, ModernGroup):
             dispatch.vacate(

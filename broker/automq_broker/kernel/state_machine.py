@@ -20,6 +20,13 @@ class Now(NamedTuple):
 
     monotonic_ms: int
     wall_ms: int
+    doubt_ms: int = 0
+    """By how much `wall_ms` may be ahead."""
+
+    @property
+    def deletion_ms(self) -> int:
+        """The time with which to compare a deadline before a deletion. See `ports.Clock`."""
+        return self.wall_ms - self.doubt_ms
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,6 +56,8 @@ class Rules:
     unfold_bytes_max: int
     block_bytes: int
     block_span_ms: int = 0
+    doubt_ms: int = 0
+    """By how much `now_ms` may be ahead. A horizon must have passed by that much more."""
     start_offset: int = 0
     """Records below this offset have expired or were deleted, and are not rewritten."""
     has_copies: bool = False
@@ -274,7 +276,7 @@ class Cleaning:
     def _has_expired(self, header: BatchHeader) -> bool:
         """Whether the batch's tombstones, or its marker, may be removed."""
         horizon_ms = header.delete_horizon_ms
-        return horizon_ms is not None and self._rules.now_ms > horizon_ms
+        return horizon_ms is not None and self._rules.now_ms - self._rules.doubt_ms > horizon_ms
 
     def _is_last(self, header: BatchHeader) -> bool:
         """Whether the batch ends the cleaned part of the log. Its last record stays, also if that is a tombstone.

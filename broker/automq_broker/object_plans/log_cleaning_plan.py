@@ -129,11 +129,12 @@ def judge(
     policy: CleaningPolicy,
     config: CleaningConfig,
     forced: ForcedPass | None = None,
+    doubt_ms: int = 0,
 ) -> CleanableRange:
     """Return the dirty range of a stream that is compacted below `compacted_to`, and whether a pass is due.
 
     `stored_bytes` is the size of all its ranges. `since_ms` comes from the previous check, because merges make objects
-    younger.
+    younger. `now_ms` may be ahead by `doubt_ms`, which matters only for the minimum lag.
     """
     first = bisect_right(stream.ranges, compacted_to, key=lambda span: span.end)
     dirty = [stream.ranges[index] for index in range(first, len(stream.ranges))]
@@ -154,7 +155,7 @@ def judge(
     def is_cleanable(span: RangeView, min_age_ms: int = head_ms) -> bool:
         row = objects[span.object_id]
         is_old_enough = has_aged(row.created_ms, now_ms=now_ms, age_ms=min_age_ms)
-        return span.end <= stable_end and _is_past_min_lag(span, row, now_ms, policy) and is_old_enough
+        return span.end <= stable_end and _is_past_min_lag(span, row, now_ms - doubt_ms, policy) and is_old_enough
 
     cleanable = list(takewhile(is_cleanable, dirty))
     since_ms = min(objects[dirty[0].object_id].created_ms, since_ms or now_ms, now_ms)

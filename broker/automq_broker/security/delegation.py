@@ -102,7 +102,7 @@ class Tokens:
 
     def issue(self, token_id: str, owner: str, requester: str, renewers: list[str], lifetime_ms: int) -> Token:
         """Create a token. Raises ClientFault above a limit. COST: milliseconds, for one key derivation per mechanism."""
-        if len(self._stored) - len(self.outdated()) >= 2 * TOKENS_MAX:
+        if len(self._stored) - len(self.outdated(self.now_ms)) >= 2 * TOKENS_MAX:
             raise ClientFault(ErrorCode.POLICY_VIOLATION)
         if sum(map(len, (owner, *renewers))) > PRINCIPALS_LENGTH_MAX:
             raise ClientFault(ErrorCode.INVALID_REQUEST)
@@ -149,9 +149,9 @@ class Tokens:
         """Return the metadata entry with the token's expiry time."""
         return {_EXPIRY + self._key(token.token_id): str(token.expiry_ms)}
 
-    def outdated(self) -> tuple[str, ...]:
-        """Return the metadata keys of the tokens that have been expired for longer than `kept_ms`."""
-        limit_ms = self.now_ms - self.policy.kept_ms
+    def outdated(self, deletion_ms: int) -> tuple[str, ...]:
+        """Return the metadata keys of the tokens that have been expired for longer than `kept_ms` at that time."""
+        limit_ms = deletion_ms - self.policy.kept_ms
         ended = [key for key, text in self._stored.items() if key.startswith(_EXPIRY) and int(text) < limit_ms]
         return (*ended, *(key.removeprefix(_EXPIRY) for key in ended))
 

@@ -375,7 +375,7 @@ class Coordinator:
         effects: list[Effect] = []
 
         def visit(name: str) -> int:
-            if (entry := self._entries.get(name)) and entry.is_idle_since(now.wall_ms - self.config.expiration_ms):
+            if (entry := self._entries.get(name)) and entry.is_idle_since(now.deletion_ms - self.config.expiration_ms):
                 effects.extend(self._change(entry, None, _no_reply))
             return 1
 

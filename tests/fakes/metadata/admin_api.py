@@ -51,6 +51,10 @@ class FixedClock:
         """See ports.Clock."""
         return 1_700_000_000_000
 
+    def deletion_ms(self) -> int:
+        """See ports.Clock."""
+        return self.now_ms()
+
     def monotonic(self) -> float:
         """See ports.Clock."""
         return 0.0

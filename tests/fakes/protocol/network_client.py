@@ -48,6 +48,11 @@ class HandClock:
         """Wall time."""
         return int(time.time() * 1000)
 
+    @property
+    def local(self) -> "HandClock":
+        """See ports.Clock."""
+        return self
+
     def monotonic(self) -> float:
         """Seconds since an unknown start, plus what was pushed."""
         return (self._stopped_at or time.monotonic()) + self.pushed

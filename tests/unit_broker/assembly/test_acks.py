@@ -11,6 +11,7 @@ import pytest
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.assembly import broker as assembly
 from automq_broker.assembly.admin_pages import AdminPages
+from automq_broker.controller.clock import ClusterClock
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.network.connection.inflight_request import RequestSlot
@@ -34,7 +35,7 @@ async def client_of_a_broker(directory: Path) -> AsyncIterator[Client]:
     """Yield a client of a broker that leads the only partition of topic t."""
     words = [f"automq.data.dir={directory}", "listeners=PLAINTEXT://127.0.0.1:0", f"s3.wal.capacity={64 << 20}"]
     settings, supervisor = load_settings(flags=from_assignments(words), environment={}), Supervisor()
-    broker = assembly.Broker(settings, supervisor, AdminPages(settings, SystemClock()))
+    broker = assembly.Broker(settings, supervisor, AdminPages(settings, ClusterClock(SystemClock())))
     async with contextlib.AsyncExitStack() as stack:
         await broker.start(stack)
         stack.push_async_callback(supervisor.stop)

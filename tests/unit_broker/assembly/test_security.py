@@ -13,13 +13,16 @@ from automq_broker.settings import from_assignments, load_settings
 from automq_broker.settings.live import LiveConfigs
 from fakes.metadata.meta_port import MetaPort
 from fakes.metadata.meta_world import MetaWorld
+from fakes.virtual_time import LoopClock
 
 
 def started(world: MetaWorld, *more: str) -> SaslLogins:
     """Return the SASL logins of a broker with one SASL listener."""
     words = ["listeners=SASL_PLAINTEXT://127.0.0.1:9092", "sasl.enabled.mechanisms=SCRAM-SHA-512", *more]
     metadata = MetaPort(world)
-    return build_logins(LiveConfigs(load_settings(flags=from_assignments(words)), metadata), metadata, None, None)  # type: ignore[arg-type]
+    return build_logins(
+        LiveConfigs(load_settings(flags=from_assignments(words)), metadata), metadata, None, LoopClock()
+    )  # type: ignore[arg-type]
 
 
 def test_listener_without_users_warns_at_startup(caplog: pytest.LogCaptureFixture) -> None:

@@ -64,7 +64,8 @@ def test_an_expired_token_is_unknown_after_the_check_interval() -> None:
     policy = replace(POLICY, kept_ms=500)
     assert finish(Tokens(STORED, policy, 3500).all()) == [TOKEN]
     later = Tokens(STORED, policy, 3501)
-    assert (finish(later.all()), set(later.outdated())) == ([], STORED.keys())
+    assert (finish(later.all()), set(later.outdated(3501))) == ([], STORED.keys())
+    assert not later.outdated(3500)
     with pytest.raises(ClientFault) as refused:
         later.managed(POLICY.hmac_of("id"), "User:ann")
     assert refused.value.code == ErrorCode.DELEGATION_TOKEN_NOT_FOUND
@@ -77,7 +78,7 @@ def test_the_number_of_tokens_is_limited_and_those_long_expired_make_room() -> N
     assert refused.value.code == ErrorCode.POLICY_VIOLATION
     later = Tokens(full, POLICY, 4_000_000)
     assert later.issue("more", "User:ann", "User:ann", [], -1).expiry_ms == 4_003_000
-    assert set(later.outdated()) == full.keys()
+    assert set(later.outdated(4_000_000)) == full.keys()
 
 
 @pytest.mark.parametrize(("password", "outcome"), [("new", ("ann", None)), ("old", ("ann", None)), ("other", None)])

@@ -16,7 +16,7 @@ from joserfc.jwk import KeySet
 from automq_broker.adapters.credentials.key_sources import KeySource
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.kernel.rate_limited_log import RateLimitedLog
-from automq_broker.ports import Clock
+from automq_broker.ports import LocalClock
 from automq_broker.security.oauth import ExpectedClaims, Identity, UnknownSigningKey, identity_of
 
 log = logging.getLogger("automq.front")
@@ -40,7 +40,7 @@ class IssuerKeys:
     own_token_check = None
     """The broker has no token from an OAuth issuer."""
 
-    def __init__(self, source: KeySource, expected: ExpectedClaims, refresh_s: float, clock: Clock) -> None:
+    def __init__(self, source: KeySource, expected: ExpectedClaims, refresh_s: float, clock: LocalClock) -> None:
         self.source = source
         self.failure: str | None = None
         """Why the last fetch failed; None if it succeeded."""

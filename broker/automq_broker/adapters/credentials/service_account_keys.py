@@ -20,7 +20,7 @@ from joserfc import errors, jws
 from automq_broker.adapters.credentials.jwks import REFETCH_WAIT_S, IssuerKeys
 from automq_broker.adapters.credentials.key_sources import DiscoveredKeys, KeysAtUrl, read_token
 from automq_broker.concurrency.backoff import Backoff
-from automq_broker.ports import Clock
+from automq_broker.ports import LocalClock
 from automq_broker.security.oauth import ExpectedClaims, Identity, OwnTokenCheck
 
 log = logging.getLogger("automq.front")
@@ -41,7 +41,7 @@ class ServiceAccountKeys:
     `identity` may be called from any thread, one at a time. All other methods run on the event loop.
     """
 
-    def __init__(self, url: str, directory: str, expected: ExpectedClaims, refresh_s: float, clock: Clock) -> None:
+    def __init__(self, url: str, directory: str, expected: ExpectedClaims, refresh_s: float, clock: LocalClock) -> None:
         """`url` has the API server's keys. `directory` has its CA and the broker's token."""
         self._token_file = f"{directory}/token"
         self._expected = expected

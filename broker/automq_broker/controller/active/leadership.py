@@ -165,6 +165,7 @@ class ControllerLeadership:
             base,
             controller=self._identity.as_controller(),
             seq=base.seq + 1,
+            clock=self._clock.saved() or base.clock,
             nonce=self.new_nonce(),
             renew_s=self._config.renew_interval_s,
             is_released=False,

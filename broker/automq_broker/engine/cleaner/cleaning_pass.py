@@ -130,7 +130,8 @@ class CleanerPass:
     async def carry_out(self, cleaning: Helper[Cleaning], partition: Partition, dirt: CleanableRange) -> PassResult:
         """Run a pass over the log up to the end of `dirt`."""
         rules = Rules(
-            now_ms=self._clock.now_ms(),
+            now_ms=(now_ms := self._clock.now_ms()),
+            doubt_ms=now_ms - self._clock.deletion_ms(),
             delete_retention_ms=self._unchanged_policy(partition, dirt).delete_retention_ms,
             aborts_kept_from=partition.log.producers.transactions.aborted_from,
             unfold_bytes_max=self._limits.decompress_limit_bytes,

@@ -166,7 +166,7 @@ class DirtyRangeFinder:
     ) -> ForcedPass | None:
         """Return the pass that erases all that can be erased now, or None if there is nothing."""
         stream, objects = self._stream(partition), self._metadata.state.objects
-        end = end_past_min_lag(stream, objects, compacted_to, self._clock.now_ms(), self.policy(partition))
+        end = end_past_min_lag(stream, objects, compacted_to, self._clock.deletion_ms(), self.policy(partition))
         has_tombstones = may_have_tombstones and bool(stream.ranges) and stream.start_offset < compacted_to
         return ForcedPass(end, has_tombstones, is_urgent) if end > compacted_to or has_tombstones else None
 
@@ -194,7 +194,8 @@ class DirtyRangeFinder:
                 compacted_to=compacted_to,
                 stable_end=stable_end,
                 since_ms=since_ms,
-                now_ms=self._clock.now_ms(),
+                now_ms=(now_ms := self._clock.now_ms()),
+                doubt_ms=now_ms - self._clock.deletion_ms(),
                 policy=self.policy(partition),
                 config=config,
                 forced=forced,

@@ -104,7 +104,7 @@ class ProducerArchive:
             # SAFETY: a load ends without the state once the partition has moved, and the next leader still needs it.
             raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         producers = partition.log.producers
-        producers.expire(self._clock.now_ms())
+        producers.expire(self._clock.deletion_ms())
         if len(producers):
             self._unwritten[partition.stream_id] = head.committed_end, producers.snapshot(head.committed_end)
             await self._writing.done()

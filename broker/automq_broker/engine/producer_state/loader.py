@@ -271,7 +271,7 @@ async def expire_producers(open_partitions: OpenPartitions, interval_s: float, c
         for partition in list(open_partitions.by_stream.values()):
             producers = partition.log.producers
             if producers.is_complete:
-                producers.expire(clock.now_ms())
+                producers.expire(clock.deletion_ms())
             await slicer.spend()
 
 

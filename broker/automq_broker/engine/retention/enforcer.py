@@ -157,7 +157,7 @@ class Retention:
         verdict = judge(
             self._pieces(stream.ranges),
             limits,
-            now_ms=self._clock.now_ms(),
+            now_ms=self._clock.deletion_ms(),
             excess_bytes=excess_bytes,
             waiting=waiting,
         )
@@ -200,7 +200,7 @@ class Retention:
         if limits.retention_ms == OFF:
             return False
         object_id, known, due_ms = self._read.get(first.stream_id, (None, None, 0))
-        if (object_id, known) == (first.object_id, limits) and self._clock.now_ms() < due_ms:
+        if (object_id, known) == (first.object_id, limits) and self._clock.deletion_ms() < due_ms:
             return False
         is_small = first.length <= self._config.block_size_bytes and not partition.log.settings.is_compacted
         self._age_reads[is_small] += 1
@@ -244,7 +244,7 @@ class Retention:
 
         If the index is unreadable, the range stays.
         """
-        span, now_ms = inside.span, self._clock.now_ms()
+        span, now_ms = inside.span, self._clock.deletion_ms()
         self._read.pop(span.stream_id, None)
         self._read[span.stream_id] = span.object_id, limits, now_ms + _FAILED_MS
         row = self._metadata.state.objects.get(span.object_id)

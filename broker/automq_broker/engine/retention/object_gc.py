@@ -161,7 +161,7 @@ class ObjectGarbageCollector:
 
     def _past_their_grace(self) -> list[ObjectId]:
         self._note_misdated()
-        now_ms, now = self._clock.now_ms(), self._clock.monotonic()
+        now_ms, now = self._clock.deletion_ms(), self._clock.monotonic()
         ages_ms = {object_id: now_ms - since_ms for object_id, since_ms in self._metadata.state.deleting.items()}
         ages_ms |= {object_id: int((now - seen) * 1000) for object_id, seen in self._misdated.items()}
         return sorted(object_id for object_id, age_ms in ages_ms.items() if age_ms >= self._config.delete_grace_ms)
@@ -170,10 +170,10 @@ class ObjectGarbageCollector:
         """Track objects with an implausible deletion time. SAFETY: they get a full grace period from when they were first
         seen.
 
-        A time in the future comes from a wrong clock. A time that is already old when it appears comes from a commit
+        A time in the future comes from a clock in doubt. A time that is already old when it appears comes from a commit
         that waited for the bucket.
         """
-        now_ms, now, deleting = self._clock.now_ms(), self._clock.monotonic(), self._metadata.state.deleting
+        now_ms, now, deleting = self._clock.deletion_ms(), self._clock.monotonic(), self._metadata.state.deleting
         fresh_ms = now_ms - _FRESH_ROUNDS * self._config.delete_interval_s * 1000
         self._misdated = {
             object_id: self._misdated.get(object_id, now)
@@ -197,11 +197,12 @@ class ObjectGarbageCollector:
 
     async def sweep_orphans(self) -> int:
         """Retire old id blocks, list the bucket, delete the objects that can never be committed, and return their number."""
-        now_ms = self._clock.now_ms()
+        # Retiring a block early loses nothing: its broker repeats the uploads in flight.
         for lease in leases_to_retire(
-            self._metadata.state.blocks.values(), now_ms=now_ms, age_ms=self._config.id_block_age_ms
+            self._metadata.state.blocks.values(), now_ms=self._clock.now_ms(), age_ms=self._config.id_block_age_ms
         ):
             await self._metadata.submit(RetireBlock(first=lease))
+        now_ms = self._clock.deletion_ms()
         await self._delete_archives(now_ms)
         abandoned = [each.key async for each in self._relay_objects() if each.modified_ms <= now_ms - _RELAY_AGE_MS]
         await self._delete_all(abandoned)

@@ -61,8 +61,9 @@ class PointCollector:
             unpins_max -= 1
 
     async def _expire(self) -> None:
-        now_ms = self._clock.now_ms()
         for point in points.all_points(self._metadata.state):
+            # An unconfirmed point also expires if its time is in the future, as that of a new one may be for `deletion_ms`.
+            now_ms = self._clock.deletion_ms() if point.is_confirmed else self._clock.now_ms()
             if points.is_expired(point, now_ms):
                 await self._metadata.submit(RemovePoint(number=point.number, expired_at_ms=now_ms))
                 if point.is_confirmed and POINTS.get(self._metadata.state, point.number) is None:

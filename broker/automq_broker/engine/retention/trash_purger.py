@@ -90,7 +90,7 @@ class TrashPurger:
         seen_at, self._misdated = self._misdated, {}
         for topic_id in list(self._metadata.state.trash):
             yield _TOPIC_COST
-            state, now_ms, now = self._metadata.state, self._clock.now_ms(), self._clock.monotonic()
+            state, now_ms, now = self._metadata.state, self._clock.deletion_ms(), self._clock.monotonic()
             if (trashed := state.trash.get(topic_id)) is None:
                 continue
             if trashed.deleted_ms > now_ms:

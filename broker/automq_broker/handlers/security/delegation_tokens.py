@@ -76,7 +76,7 @@ async def _issue(request: CreateDelegationTokenRequest, owner: str, tokens: Toke
     token = await context.services.logins.run_in_worker(
         lambda: tokens.issue(token_id, owner, context.principal, renewers, request.max_lifetime_ms)
     )
-    await _commit(tokens.entries(token), tokens.outdated(), context)
+    await _commit(tokens.entries(token), tokens.outdated(context.services.clock.deletion_ms()), context)
     return token
 
 

@@ -126,5 +126,5 @@ def _session_s(login: Login, context: RequestContext) -> float:
     session_s = context.services.logins.session_s(context.listener)
     if login.expires_at is None:
         return session_s
-    left_s = max(login.expires_at - context.services.clock.now_ms() / 1000, _LEAST_S)
+    left_s = max(login.expires_at - context.services.clock.local.now_ms() / 1000, _LEAST_S)
     return min(session_s or left_s, left_s)

@@ -18,7 +18,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from automq_broker.kernel.errors import Corrupt, Refused
@@ -49,6 +49,14 @@ class ActiveController:
     incarnation: UUID
 
 
+class SavedClock(NamedTuple):
+    """The controller's trusted time, and a step of its clock that does not count yet. See `controller.clock`."""
+
+    time_ms: int
+    step_ms: int
+    lasted_ms: int
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:
     """The cluster metadata's root object in S3, which names the active controller, the last commit and the other objects.
@@ -69,6 +77,8 @@ class Head:
     snapshot: str = NO_SNAPSHOT
     snapshot_seq: int = 0
     deltas: tuple[str, ...] = ()
+    clock: SavedClock | None = None
+    """Earlier releases drop this field."""
     inline: bytes = b""
     secret_verifiers: tuple[str, ...] = ()
     """Identifies the controller's inter-broker secrets without revealing them. Releases up to 0.3.0 drop this field."""
@@ -133,6 +143,8 @@ def build(head: Head) -> bytes:
         "snapshot_seq": head.snapshot_seq,
         "deltas": list(head.deltas),
     }
+    if head.clock:
+        fields["clock"] = list(head.clock)
     if head.secret_verifiers:
         fields["secret_verifiers"] = list(head.secret_verifiers)
     rest = json.dumps(fields, separators=(",", ":")).encode() + b"\n" + head.inline
@@ -189,6 +201,7 @@ def _from_fields(fields: dict[str, Any], inline: bytes) -> Head:
         snapshot=str(fields["snapshot"]),
         snapshot_seq=int(fields["snapshot_seq"]),
         deltas=tuple(str(key) for key in fields["deltas"]),
+        clock=SavedClock(*map(int, fields["clock"])) if "clock" in fields else None,
         inline=inline,
         secret_verifiers=tuple(str(each) for each in fields.get("secret_verifiers", ())),
     )

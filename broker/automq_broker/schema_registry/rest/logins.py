@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from automq_broker.handlers.listener_auth import SaslLogins
 from automq_broker.kernel.lru import LruCache
-from automq_broker.ports import Clock
+from automq_broker.ports import LocalClock
 from automq_broker.schema_registry.rest.messages import HttpError
 from automq_broker.security.oauth import OAUTHBEARER, UnknownSigningKey
 
@@ -42,7 +42,7 @@ _Check = Callable[[], Awaitable[_Login | None]]
 class HttpLogins:
     """Turns the Authorization header of a request into a principal."""
 
-    def __init__(self, logins: SaslLogins, listener: str, clock: Clock) -> None:
+    def __init__(self, logins: SaslLogins, listener: str, clock: LocalClock) -> None:
         self._logins = logins
         self._listener = listener
         self._clock = clock

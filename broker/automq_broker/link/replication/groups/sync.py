@@ -253,7 +253,7 @@ class GroupSync:
 
     async def _forget_vanished(self, at_source: set[str]) -> None:
         """Forget old moves of groups that no longer exist, so that groups with random ids do not fill the metadata."""
-        local, old_ms = self._local, self._local.clock.now_ms() - _FORGET_AFTER_MS
+        local, old_ms = self._local, self._local.clock.deletion_ms() - _FORGET_AFTER_MS
         vanished = [
             group_id
             for group_id, moved_ms in links.moved_groups(local.metadata.state, local.name).items()
