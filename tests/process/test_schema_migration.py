@@ -95,7 +95,8 @@ def test_a_link_migrates_another_registrys_schemas_with_equal_ids(tmp_path, endi
             old.kill()
             new.automq("link", "failover", "old", "--all", "--accept-loss")
         wait_until(lambda: "id" in new.register("c", C), 30, "the registry accepts writes", every_s=0.2)
-        assert [new.register(*each)["id"] for each in (("a", A), ("b", B), ("c", C))] == [41, 42, 43 + HISTORY_MARGIN]
+        assert [new.register(*each)["id"] for each in (("a", A), ("b", B))] == [41, 42]
+        assert new.register("c", C)["id"] >= 43 + HISTORY_MARGIN
         assert new.call("/schemas/ids/43")["error_code"] == 40403
         assert new.write_schemas(noop) == [KafkaError.TOPIC_EXCEPTION]
         for gauge in ("leader 1", "blocked 0", "subjects 3", "versions 3"):
@@ -116,7 +117,8 @@ def test_ids_skip_ahead_after_a_restore_and_the_topic_is_ordinary_without_the_re
         old.stop()
         old.settings[ENABLE] = "false"
         start(stack, old, new)
-        assert [new.register(*each)["id"] for each in (("a", A), ("c", C))] == [1, 2 + HISTORY_MARGIN]
+        assert new.register("a", A)["id"] == 1
+        assert new.register("c", C)["id"] >= 2 + HISTORY_MARGIN
         assert new.call("/schemas/ids/2")["error_code"] == 40403
         admin = AdminClient({"bootstrap.servers": new.bootstrap, "log_level": 0})
         (deletion,) = admin.delete_records([TopicPartition("_schemas", 0, 1)]).values()

@@ -252,7 +252,7 @@ def test_the_log_of_another_registry_is_read_in_offset_order(is_karapace):
             assert [each.schema for each in await registry.by_id(1)] == [A1]
             assert (await registry.config(None)).level is Level.FULL
             assert (await registry.lookup("back", A2)).id == (await registry.register("back", A2)).id == 3
-            assert (await registry.register("new", record("New"))).id == 4 + HISTORY_MARGIN
+            assert (await registry.register("new", record("New"))).id >= 4 + HISTORY_MARGIN
             await registry.delete_version("back", 1)
             *_, (_, rewritten) = await compacted(life)
             assert (rewritten["deleted"], rewritten["fromLaterRelease"]) == (True, [1])

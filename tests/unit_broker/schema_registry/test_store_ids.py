@@ -4,7 +4,7 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
-from automq_broker.metadata.commands import DeleteTopic
+from automq_broker.metadata.commands import AssignStreams, DeleteTopic
 from automq_broker.schema_registry.store.errors import Code, Unavailable
 from automq_broker.schema_registry.store.ids import HISTORY_MARGIN, WAL_MARGIN
 from automq_broker.schema_registry.store.log import Machine
@@ -12,6 +12,8 @@ from automq_broker.schema_registry.store.model import Mode
 from automq_broker.schema_registry.store.ownership import release_schemas_topic
 from fakes.engine.engine_world import Fate, World
 from fakes.virtual_time import run_virtual
+from unit_broker.offline.point_support import take_point
+from unit_broker.offline.restore.restore_support import restoring
 from unit_broker.schema_registry.store_support import (
     attach,
     compacted,
@@ -190,7 +192,7 @@ def test_a_lost_object_blocks_the_registry_until_it_is_accepted_and_then_ids_ski
             with pytest.raises(Unavailable, match="accept its loss"):
                 await retried(lambda: registry.by_id(2))
             await registry.accept_loss(life.running.engine.partition("_schemas", 0))
-            assert (await register(registry, "c", C)).id == 2 + HISTORY_MARGIN
+            assert (await register(registry, "c", C)).id >= 2 + HISTORY_MARGIN
             assert await registry.subjects() == ["a", "c"]
 
     run_virtual(scenario())
@@ -205,7 +207,7 @@ def test_ids_skip_ahead_after_the_topic_was_deleted_while_the_registry_was_off()
             await life.start()
             await release_schemas_topic(life.control, 1)
             await life.control.submit(DeleteTopic(topic_id=life.control.state.topic_ids["_schemas"], now_ms=1))
-            assert (await register(await serving(life), "b", B)).id == 1 + HISTORY_MARGIN
+            assert (await register(await serving(life), "b", B)).id >= 1 + HISTORY_MARGIN
 
     run_virtual(scenario())
 
@@ -222,5 +224,23 @@ def test_no_id_is_issued_or_reported_missing_before_a_link_has_created_the_topic
             assert life.control.state.topic("_schemas") is None
             await put_link(life.control, 2, excluded_topics=("_schemas",))
             assert (await register(registry, "a", A)).id == 1
+
+    run_virtual(scenario())
+
+
+def test_two_restores_of_one_point_at_the_same_moment_issue_different_ids():
+    async def scenario():
+        original, clones, ids = World(), [World(), World()], []
+        async with original.life() as life:
+            await register(await started(life), "a", A)
+            await take_point(life)
+        await asyncio.gather(*(restoring(original.store, each.store, seed) for seed, each in enumerate(clones)))
+        for clone, schema in zip(clones, (B, C), strict=True):
+            async with clone.life() as life:
+                await life.start()
+                await life.control.submit(AssignStreams(node_id=1, stream_ids=tuple(life.control.state.streams)))
+                ids.append((await register(await serving(life), "new", schema)).id)
+        assert min(ids) > HISTORY_MARGIN
+        assert abs(ids[0] - ids[1]) > 1000
 
     run_virtual(scenario())

@@ -5,10 +5,13 @@ names the losses that it accounts for, and the metadata has the current ones. If
 
 - by `WAL_MARGIN` after an accepted WAL loss. That is always enough, because no id is issued that is more than this above
   the highest id in the bucket. So the skip itself is uploaded before it is used, and a second loss cannot undo it.
-- by `HISTORY_MARGIN` if the log comes from elsewhere: a restore, a rescue, a link or another registry.
+- by `HISTORY_MARGIN` if the log comes from elsewhere: a restore, a rescue, a link or another registry. Several clusters
+  can continue one log without knowing of each other, so each skips up to `HISTORY_SPREAD` more, by a hash of its own
+  cluster id. Two clusters that each issue n ids then share some with a probability of 2n / `HISTORY_SPREAD`.
 """
 
 import asyncio
+import hashlib
 import logging
 from typing import Final
 
@@ -27,6 +30,10 @@ logger = logging.getLogger("automq.schema_registry")
 
 WAL_MARGIN: Final = 100_000
 HISTORY_MARGIN: Final = 1_000_000
+HISTORY_SPREAD: Final = 20_000_000
+
+_SPREAD_SHARE: Final = 50
+"""The spread takes at most one in this many of the remaining ids, so that repeated recoveries do not use them up."""
 
 _POLL_S: Final = 0.05
 
@@ -52,7 +59,7 @@ class Ids:
         elif floor is None and self._is_new():
             margin = WAL_MARGIN if now.wal_losses else 0
         else:
-            margin = HISTORY_MARGIN
+            margin = HISTORY_MARGIN + self._spread(now)
         await log.write([self.floor_row(state.highest_id + margin), *state.missing_tombstones()])
         if margin:
             logger.warning("schema ids skip ahead, because some may be lost", extra={"next_id": state.highest_id + 1})
@@ -80,6 +87,11 @@ class Ids:
         parts = self._log.partition.topic_id, origin and origin.restored_ms, SCHEMA_LOSSES.get(state, DATA_LOST_MS)
         history = "/".join(str(each or 0) for each in parts)
         return Floor(highest_id, history, SCHEMA_LOSSES.get(state, WAL_LOSSES) or 0)
+
+    def _spread(self, now: Floor) -> int:
+        digest = hashlib.sha256(f"{self._engine.metadata.state.cluster_id}/{now.history}".encode()).digest()
+        room = min(HISTORY_SPREAD, (NUMBER_MAX - self._log.state.highest_id) // _SPREAD_SHARE)
+        return int.from_bytes(digest) % max(1, room)
 
     def _is_new(self) -> bool:
         """Whether the topic is empty, and does not replace one that had schemas."""
