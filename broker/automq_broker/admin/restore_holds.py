@@ -23,7 +23,7 @@ def restored_from(state: State) -> RestoredFrom | None:
         point=origin.point,
         point_ms=origin.point_ms,
         restored_ms=origin.restored_ms,
-        holds=restored.holds(state),
+        holds=restored.holds_of_restore(state),
         partitions_unplaced=state.partition_counts.get(UNPLACED, 0),
     )
 

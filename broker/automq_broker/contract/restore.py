@@ -14,7 +14,7 @@ UNFINISHED_RESTORE: Final = (
 
 
 class Hold(StrEnum):
-    """Work that a restored cluster does not do until a user releases it."""
+    """Work that a restored cluster does not do until a user releases it. A rescue sets only RETENTION."""
 
     RETENTION = "retention"
     """Retention, the log cleaner, the trash's purges and the expiry of group offsets."""

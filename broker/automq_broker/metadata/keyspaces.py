@@ -189,7 +189,7 @@ RESTORE_ORIGIN: Final = _declare("restore-origin", key=TEXT, value=json_of(Resto
 """Under `origin`, what a restored cluster was created from. See `restored`."""
 
 RESTORE_HOLDS: Final = _declare("restore-holds", key=TEXT, value=TEXT)
-"""The holds of a restored cluster that are not released yet. The values are empty."""
+"""The holds that are not released yet. The value is empty for those of a restore, and the time in ms of a rescue."""
 
 SCHEMA_REGISTRIES: Final = _declare("schema-registries", key=INTEGER, value=NOTHING)
 """The ids of the brokers that run the schema registry. See `schemas_topic`."""
@@ -218,6 +218,9 @@ DELEGATION_TOKENS: Final = _declare("delegation-tokens", key=TEXT, value=TEXT, i
 
 USER_OWNERS: Final = _declare("user-owners", key=TEXT, value=TEXT)
 """The owner of each managed user, by user name. See `UserPlan`."""
+
+OF_USERS: Final[tuple[Keyspace[Any, Any], ...]] = (ACLS, QUOTAS, SCRAM_CREDENTIALS, DELEGATION_TOKENS, USER_OWNERS)
+"""The keyspaces that say who may do what. A recovery takes them from the newest metadata that it can find."""
 
 # --- links ---
 

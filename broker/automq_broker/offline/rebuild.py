@@ -19,7 +19,7 @@ from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
 from automq_broker.log import checkpoint
 from automq_broker.log.producer import NO_EPOCH, Producer
-from automq_broker.metadata import durability, features, keyspaces, schemas_topic, trash
+from automq_broker.metadata import durability, features, keyspaces, restored, schemas_topic, trash
 from automq_broker.metadata.control import producer_id_floors, producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.rebuild import build_state
@@ -169,6 +169,8 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
     state.replay(
         keyspaces.SCHEMA_LOSSES.record({schemas_topic.DATA_LOST_MS: now_ms})
     )  # even if the whole topic is lost
+    if plan.topics:  # SAFETY: the configs may be outdated, and the records may have aged during the outage
+        state.replay(restored.of_rescued_cluster(state, now_ms))
     if broken := findings(state):
         raise Bug(f"the rescued metadata breaks an invariant: {broken[0].invariant}: {broken[0].detail}")
     return state

@@ -13,6 +13,7 @@ from itertools import pairwise
 from uuid import UUID
 
 from automq_broker.contract.durability import DEFAULT_CONFIG
+from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata import durability
@@ -42,11 +43,6 @@ PARTITIONS_SETTINGS = {
 }
 
 _DELETED_OR_UNSEEN = "their topic was deleted, or an earlier rescue did not see this log: then add --objects-only"
-
-_OLD_CLEANUP = (
-    "an old retention or cleanup.policy deletes records that were to be kept: until the configs are checked, start brokers "
-    "with log.retention.check.interval.ms=31536000000 and log.cleaner.enable=false"
-)
 
 
 def plan_rescue(
@@ -325,8 +321,8 @@ class _Planner:
             )
         if trashed:
             self._notes.append(
-                f"{len(trashed)} topics stay in the trash for at least {TRASH_DAYS} days, also if they had been restored or "
-                "purged shortly before: list them with `automq topic trash`, and restore or purge them"
+                f"{len(trashed)} topics stay in the trash for at least {TRASH_DAYS} days: "
+                "list them with `automq topic trash`, and restore or purge them"
             )
 
     # streams
@@ -436,14 +432,13 @@ class _Planner:
             )
 
     def _note_unknowns(self, *, has_new_levels: bool) -> None:
+        if self._topics:
+            self._notes.append(f"retention and compaction are on hold: check the configs, then run `{RELEASE_COMMAND}`")
         if count := len(self._survey.points):
             self._notes.append(f"{count} restore points stay for at least {POINT_DAYS} days: see `automq point list`")
         if self._older is not None and (older := self._survey.older) is not None:
             source = f"commit {older.seq} ({older.source})" if older.seq else older.source
-            self._notes.append(
-                f"configs, ACLs, credentials, quotas, trims and deletions are those of {source}: later ones are lost"
-            )
-            self._notes.append(_OLD_CLEANUP)
+            self._notes.append(f"configs, ACLs, credentials, quotas, trims and deletions are those of {source}")
             if durability.kept_default(self._older):
                 default = durability.Policy(self._older).default
                 self._notes.append(f"{DEFAULT_CONFIG} is set to {default}, which was in effect without that config")

@@ -145,11 +145,11 @@ async def survey(
     # SAFETY: in another cluster's metadata, this cluster's streams would appear deleted.
     if use_metadata and of_head in ("", name):
         if state is not None and head is not None and head.head is not None:
-            older = OlderMetadata(
+            older = await metadata_after(bucket, head.head) or OlderMetadata(
                 state=state, seq=head.head.seq, source="the head and all that it names", is_of_head=True
             )
         else:
-            older = _newer_of(await _newest_metadata(bucket, name), points)
+            older = _newer_of(await metadata_without_head(bucket, name), points)
     released = points.released_ids(older.state if older else None)
     objects = [each for each in objects if parse_data_key(each[0]) not in released]
     ids = [number for stat in listed if (number := parse_data_key(stat.key)) is not None]
@@ -304,7 +304,20 @@ def _cluster_of(of_head: str, objects: Iterable[tuple[str, ObjectIndex, int]], o
     return next(iter([*(name for name in of_logs if name in known), *known, *of_logs]), "")
 
 
-async def _newest_metadata(bucket: Bucket, cluster_id: str) -> OlderMetadata | None:
+async def metadata_after(bucket: Bucket, head: Head) -> OlderMetadata | None:
+    """Return newer metadata than that of `head`, if the head is an older version and the bucket has what followed it.
+
+    SAFETY: once brokers have run on an older head, later deltas belong to another history, and their deletions could hit
+    other records. So the next delta must begin with the very batches that are inside the head.
+    """
+    deltas = await _deltas_after(bucket, head.seq)
+    if not deltas or b"".join(each.whole for each in deltas[0][2] if each.seq <= head.seq) != head.inline:
+        return None
+    later = await metadata_without_head(bucket, head.cluster_id)
+    return later if later is not None and later.seq > head.seq else None
+
+
+async def metadata_without_head(bucket: Bucket, cluster_id: str) -> OlderMetadata | None:
     """Return the newest snapshot that loads, with as many of the following deltas as apply consistently.
 
     A young cluster has no snapshot yet, but has all deltas since its creation.
@@ -332,7 +345,7 @@ async def _newest_metadata(bucket: Bucket, cluster_id: str) -> OlderMetadata | N
 def _is_first(batches: list[Batch]) -> bool:
     """Whether these are the cluster's first commits. Otherwise they build on a lost snapshot or delta."""
     records = (record for batch in batches for record in batch.records())
-    return any(isinstance(record, NodeRegistered) and record.broker_epoch == 1 for record in records)
+    return batches[0].seq == 1 or any(isinstance(each, NodeRegistered) and each.broker_epoch == 1 for each in records)
 
 
 async def _deltas_after(bucket: Bucket, seq: int) -> list[tuple[str, int, list[Batch]]]:
@@ -346,6 +359,9 @@ async def _deltas_after(bucket: Bucket, seq: int) -> list[tuple[str, int, list[B
             batches = await read_intact(partial(bucket.get, stat.key), lambda data: list(batches_of_delta(bytes(data))))
         except (Corrupt, NotFound):
             break
+        # A delta that overlaps a later one was stored by a controller that had been replaced, and was never committed.
+        while found and found[-1][1] >= batches[0].seq:
+            found.pop()
         found.append((stat.key, parsed.seq, batches))
     return found
 

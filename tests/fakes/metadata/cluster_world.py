@@ -22,7 +22,7 @@ from automq_broker.metadata.serde import head as heads
 from automq_broker.metadata.serde.head import Head
 from automq_broker.metadata.serde.record_codec import Batch, split_batches
 from automq_broker.metadata.state import State
-from automq_broker.objects.keys import DELTA_PREFIX, HEAD_KEY
+from automq_broker.objects.keys import DELTA_PREFIX, HEAD_KEY, parse_meta_key
 from automq_broker.wire.apis.k20002_submit_commands import SubmitCommandsRequest
 from automq_broker.wire.apis.k20003_node_heartbeat import NodeHeartbeatRequest
 from automq_broker.wire.apis.k20005_describe_nodes import DescribeNodesRequest
@@ -167,7 +167,8 @@ class ClusterWorld:
         async with asyncio.timeout(timeout_s):
             while True:
                 head = self.heads()[-1]
-                last = max((batch.seq for batch in head.inline_batches()), default=head.snapshot_seq)
+                batches = (*map(parse_meta_key, head.deltas), *head.inline_batches())
+                last = max((each.seq for each in batches if each is not None), default=head.snapshot_seq)
                 if len(self.controllers()) == 1 and all(member.node.seq >= last for member in self.members):
                     break
                 await asyncio.sleep(0.25)

@@ -21,6 +21,7 @@ from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.records import TopicTrashed
 from automq_broker.metadata.rows import BlockRow, NodeStatus
 from automq_broker.metadata.serde.head import parse
+from automq_broker.metadata.serde.record_codec import split_batches
 from automq_broker.metadata.trash import PurgeTopic
 from fakes.metadata.control_world import ControlWorld, ask_once, register, topic
 from fakes.metadata.state_data import state_as_data
@@ -479,8 +480,8 @@ def test_lowering_the_topic_version_removes_the_trash_records_from_the_stored_lo
 
         def has_trash_record() -> bool:
             head = parse(world.history[-1])
-            assert not head.deltas
-            return any(isinstance(each, TopicTrashed) for batch in head.inline_batches() for each in batch.records())
+            batches = split_batches(b"".join(map(world.store.data, head.deltas)) + head.inline)
+            return any(isinstance(each, TopicTrashed) for batch in batches for each in batch.records())
 
         await register(control)
         topic_id = (await control.submit(topic(1))).topic.topic_id

@@ -77,12 +77,6 @@ def test_a_topic_whose_configs_are_lost_keeps_its_records() -> None:
     assert any("prices" in note and "cleanup.policy" in note for note in plan.notes)
 
 
-def test_plan_from_older_metadata_says_how_to_start_without_its_retention() -> None:
-    """Retention may have been raised since, and the first check runs before an administrator can react."""
-    plan = planned(older=OlderMetadata(state=MetaWorld(nodes=1).state, seq=1, source="a snapshot"))
-    assert any("log.retention.check.interval.ms=" in note for note in plan.notes)
-
-
 @pytest.mark.parametrize(("held", "owner"), [(tail(5, 9), 0), (tail(0, 5), 1)])
 def test_a_partition_goes_to_the_broker_whose_log_has_its_newest_records(held: WalTail, owner: int) -> None:
     """The partition has moved since its last upload. At startup, a broker skips the records of other brokers' streams."""

@@ -38,6 +38,9 @@ _log = logging.getLogger("automq_broker.controller.leadership")
 _MISSES_BEFORE_ERROR = 3
 """The number of failed loads of the same head before the metadata is reported as lost."""
 
+_SMALL_DELTAS_MAX = 64
+"""The most deltas that `log.deletions` adds between two snapshots. COST: each load and each read-back fetches them all."""
+
 
 class ControllerLeadership:
     """Acquires, uses and releases controller leadership for one broker, by conditional writes of one S3 object.
@@ -75,10 +78,13 @@ class ControllerLeadership:
         self.commits_since_snapshot = 0
         self.bytes_since_snapshot = 0
 
-    async def commit(self, records: Sequence[Record], snapshot: StoredSnapshot | None) -> bytes:
+    async def commit(
+        self, records: Sequence[Record], snapshot: StoredSnapshot | None, *, needs_delta: bool = False
+    ) -> bytes:
         """Durably add `records` and a stored snapshot to the head, and return the batch as stored.
 
-        Without records the commit only renews leadership. Raises Overtaken.
+        Without records the commit only renews leadership. With `needs_delta`, no batch stays inside the head. Raises
+        Overtaken.
         """
         base = self._own_base()
         head = await self._next(base.head)
@@ -89,7 +95,7 @@ class ControllerLeadership:
         if snapshot is not None:
             head = snapshot.put_under(head)
             self.commits_since_snapshot = self.bytes_since_snapshot = 0
-        if len(head.inline) > self._config.inline_bytes_max:
+        if len(head.inline) > (0 if needs_delta else self._config.inline_bytes_max):
             key = delta_key(head.seq, head.nonce)
             await self._bucket.put(key, [head.inline])
             head = replace(head, deltas=(*head.deltas, key), inline=b"")
@@ -146,9 +152,11 @@ class ControllerLeadership:
     @property
     def is_snapshot_due(self) -> bool:
         """Whether enough was committed on top of the last snapshot."""
+        full_deltas = self.bytes_since_snapshot // max(1, self._config.inline_bytes_max)
         return (
             self.commits_since_snapshot >= self._config.snapshot_commits
             or self.bytes_since_snapshot >= self._config.snapshot_bytes
+            or len(self.own_head.deltas) - full_deltas >= _SMALL_DELTAS_MAX
         )
 
     def _own_base(self) -> ConfirmedHead:

@@ -11,12 +11,13 @@ ORDER: delta object, head PUT confirmed, state, subscribers, responses.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.controller.active.leadership import ControllerLeadership
 from automq_broker.controller.config import ControllerConfig
+from automq_broker.controller.log.deletions import NEVER, delta_due_in
 from automq_broker.controller.log.head_store import HeadStore, MetadataLost
 from automq_broker.controller.log.image import WAKES_PER_ITERATION, MetadataImage
 from automq_broker.controller.log.snapshots import SnapshotMaintenance, TermCounters, encode_in_slices
@@ -102,6 +103,8 @@ class Term:
         self._read_back_at = float("-inf")
         self._is_in_doubt = False
         self._is_snapshot_wanted = False
+        self._delta_due_at = NEVER
+        """When the batches inside the head must move to a delta object. See `log.deletions`."""
 
     @property
     def waiting(self) -> int:
@@ -153,8 +156,13 @@ class Term:
         """Commit and renew until `stop`, then release leadership. Raises Overtaken when leadership was lost."""
         try:
             self._start_sweep()
+            inherited = (each for batch in self._leadership.own_head.inline_batches() for each in batch.records())
+            self._note_deletions(inherited)
             while not self._is_stopping or self._queue:
                 await self._step()
+            if self._delta_due_at != NEVER:
+                self._delta_due_at = self._clock.monotonic()
+                await self._commit(())
             await self._maintenance.drop()
             await self._leadership.release()
         except MetadataLost:
@@ -293,9 +301,17 @@ class Term:
         await run_sliced(check_draft(state, draft), Priority.URGENT)
         return records, answers
 
+    def _note_deletions(self, records: Iterable[Record]) -> None:
+        due_at = self._clock.monotonic() + delta_due_in(self._image.state, records)
+        self._delta_due_at = min(self._delta_due_at, due_at)
+
     async def _commit(self, records: Sequence[Record]) -> None:
         snapshot = self._maintenance.take_snapshot()
-        data = await self._leadership.commit(records, snapshot)
+        self._note_deletions(records)
+        needs_delta = self._delta_due_at <= self._clock.monotonic()
+        data = await self._leadership.commit(records, snapshot, needs_delta=needs_delta)
+        if not self._leadership.own_head.inline:
+            self._delta_due_at = NEVER
         self._is_in_doubt = False
         self._counters.commits += 1
         were_on = [name for name in _WITH_NEW_RECORDS if features.is_on(self._image.state, name)]

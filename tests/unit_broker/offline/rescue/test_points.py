@@ -36,8 +36,7 @@ def test_points_survive_a_rescue_and_the_next_sweep(remains):
             assert (plan.source, plan.losses) == ("restore point 2", ())
         async with world.life(config=replace(ENGINE_CONFIG, delete_grace_ms=0)) as life:
             (partition,) = await opened(life)
-            if remains != "older":  # that head does not know the trim
-                assert [*(await read(partition)).values()] == [(None, b"live")]
+            assert [*(await read(partition)).values()] == [(None, b"live")]
             await trim(life)
             await life.running.engine.sweeper.sweep_consented(ANY_NUMBER)
             await asyncio.sleep(300)

@@ -12,7 +12,6 @@ from automq_broker.kernel.ids import successor_topic_id
 from automq_broker.metadata import features, trash
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.keyspaces import TOPIC_POLICIES, TopicLimits
-from automq_broker.objects.keys import HEAD_KEY
 from automq_broker.offline.verify import ProgressCallbacks, verify
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.moves_world import Cluster, one_batch
@@ -30,7 +29,7 @@ class Story:
     def __init__(self):
         self.cluster = Cluster()
         self.nodes = {}
-        self._older_head = b""
+        self._older = {}
 
     @property
     def state(self):
@@ -83,14 +82,14 @@ class Story:
         return [await self.nodes[1].read_back(name, index) for index in (0, 1)]
 
     def keep_metadata(self):
-        self._older_head = self.cluster.store.data(HEAD_KEY)
+        self._older = {key: self.cluster.store.data(key) for key in self.cluster.store.keys("meta/")}
 
     async def rescue(self, remains):
         store = self.cluster.store
-        if remains == "older":
-            store.plant(HEAD_KEY, self._older_head)
-        elif remains == "nothing":
+        if remains != "whole":
             store.objects = {key: each for key, each in store.objects.items() if "meta/" not in key}
+        for key, data in self._older.items() if remains == "older" else ():
+            store.plant(key, data)
         devices = [self.cluster.node(node_id).device for node_id in self.nodes]
         plan = await rescued(store, devices, now_ms=LoopClock().now_ms())
         assert plan.losses == ()
