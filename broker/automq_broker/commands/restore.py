@@ -34,13 +34,16 @@ Examples:
 )
 @click.option("--point", metavar="N|latest", callback=check_point, help="The restore point's number. Default: latest.")
 @click.option("--topics", metavar="NAMES", multiple=True, help="Restore only these topics, separated by commas.")
+@click.option("--users-of-point", is_flag=True, help="Take users and ACLs from the point, also those deleted since.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def command(source: str, target: str, point: str | None, topics: tuple[str, ...], as_json: bool) -> None:
+def command(
+    *, source: str, target: str, point: str | None, topics: tuple[str, ...], users_of_point: bool, as_json: bool
+) -> None:
     """Create a new cluster from a restore point or a backup.
 
-    The cluster has a new id, and the point's topics, offsets, users, ACLs and configs. Open transactions are aborted.
-    The source's brokers need not run. Afterwards, start any brokers on the new prefix, with empty WALs. Retention, links
-    and table workers wait for `automq cluster release-holds`.
+    The cluster has a new id, and the point's topics, offsets and configs, and the source's newest users and ACLs. Open
+    transactions are aborted. The source's brokers need not run. Afterwards, start any brokers on the new prefix, with empty
+    WALs. Retention, links and table workers wait for `automq cluster release-holds`.
 
     Run the same command again to resume it. If the restore is complete, that changes nothing and succeeds.
     """
@@ -55,7 +58,7 @@ def command(source: str, target: str, point: str | None, topics: tuple[str, ...]
     use_one_arena()
     keep_free_memory(_FREE_MEMORY_BYTES)
     with copy_progress() as bar:
-        result = run_offline(_restore(source, target, number, names, bar))
+        result = run_offline(_restore(source, target, number, names, bar, users_of_point))
     if not result.is_repeat:
         _warn_about_used_data_directory(target)
     if as_json:
@@ -64,14 +67,17 @@ def command(source: str, target: str, point: str | None, topics: tuple[str, ...]
         _print(result)
 
 
-async def _restore(source: str, target: str, point: int | None, topics: tuple[str, ...], bar: Bar) -> "RestoreResult":
+async def _restore(
+    source: str, target: str, point: int | None, topics: tuple[str, ...], bar: Bar, users_of_point: bool
+) -> "RestoreResult":
     import time  # noqa: PLC0415 - commands start fast
     from random import Random  # noqa: PLC0415
 
     from automq_broker.adapters.bucket.uri import DirectoryLocation, parse_bucket_uri  # noqa: PLC0415
     from automq_broker.offline.restore.run import RestoreRequest, finished, restore  # noqa: PLC0415
 
-    request, location = RestoreRequest(source=place(source), point=point, topics=topics), parse_bucket_uri(target)
+    request = RestoreRequest(source=place(source), point=point, topics=topics, has_users_of_point=users_of_point)
+    location = parse_bucket_uri(target)
     if f"{place(target)}/".startswith(tuple(f"{request.source}/{name}/" for name in _USED_BY_SOURCE)):
         raise Refused("the new prefix lies among the source's own objects: choose another one")
     if not isinstance(location, DirectoryLocation) or location.path.is_dir():

@@ -31,6 +31,7 @@ from automq_broker.offline.restore.extraction import extract
 from automq_broker.offline.restore.log_ends import LogEnds
 from automq_broker.offline.restore.selection import objects_of, selected_topics
 from automq_broker.offline.restore.storage import exists, put_if_absent
+from automq_broker.offline.restore.users import take_newest_users
 from automq_broker.offline.survey import list_all
 from automq_broker.ports import Buffer, NotFound
 
@@ -48,6 +49,8 @@ class RestoreRequest:
     point: int | None = None
     topics: tuple[str, ...] = ()
     """Sorted, and without repeats."""
+    has_users_of_point: bool = False
+    """Whether the cluster gets the point's users and ACLs, and not the newest that the source knows."""
 
     def matches(self, origin: RestoreOrigin) -> bool:
         """Whether an earlier run had this request."""
@@ -115,6 +118,8 @@ async def restore(
             )
         await _check_keys(target, is_resumed=True)
         state = await _write_data(source, target, origin, total, advance)
+        if not request.has_users_of_point:
+            await take_newest_users(state, source, origin.source_cluster_id, rng)
     except NotFound as error:
         raise Refused(f"{error}: the restore point has expired, or was deleted or pruned. {_START_AGAIN}") from error
     except Corrupt as error:
