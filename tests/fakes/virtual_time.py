@@ -96,6 +96,19 @@ class LoopClock:
         return asyncio.get_running_loop().time()
 
 
+class SteppedClock:
+    """Port LocalClock: a clock whose wall time is `step_ms` ahead of another's."""
+
+    def __init__(self, right: LoopClock, step_ms: int = 0) -> None:
+        self.step_ms = step_ms
+        self.monotonic = right.monotonic
+        self._right = right
+
+    def now_ms(self) -> int:
+        """See LocalClock.now_ms."""
+        return self._right.now_ms() + self.step_ms
+
+
 def run_virtual(work: Coroutine[Any, Any, T], *, is_limited: bool = True) -> T:
     """Run `work` to its end on a loop of its own; tasks that are left are cancelled, as asyncio.run does."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:

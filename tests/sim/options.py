@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, is_dataclass, replace
+from enum import Enum, auto
 from random import Random
 from typing import Any
 
@@ -17,6 +18,16 @@ from fakes.storage.memory_bucket import MemoryStore
 from sim.forgetting import with_producer_limit
 
 KIB = 1024
+FIRST_SEED_WITH_CLOCK_STEPS = 2000
+"""Lower seeds are used to find other mutants, and the clock's requests would change what each of them does."""
+
+
+class BucketClock(Enum):
+    """Whose clock dates the objects."""
+
+    OWN = auto()
+    WRITERS = auto()
+    """As in a directory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,6 +122,8 @@ class Options:
     cluster: ClusterOptions | None = None
     """None for a standalone broker."""
     workload: str = "plain"
+    bucket_clock: BucketClock | None = None
+    """None in a seed without clock steps. See `sim.clock_steps`."""
 
     def new_store(self) -> MemoryStore:
         """Return an empty object store with the seed's abilities."""
@@ -156,6 +169,7 @@ def expand(seed: int, minutes: float = 3.0) -> Options:
             has_copies=copies.random() < 0.75,
         ),
         work=_work(rng),
+        bucket_clock=Random(f"clock {seed}").choice(list(BucketClock)) if seed >= FIRST_SEED_WITH_CLOCK_STEPS else None,
         faults=FaultOptions(
             phase_s=rng.choice(((2.0, 10.0), (5.0, 30.0))),
             calm=0.25,

@@ -11,6 +11,7 @@ from automq_broker.settings.model import load_settings
 
 from sim.checks.checker import Checker
 from sim.checks.history import History, Key, Violation
+from sim.clock_steps import TrashWitness, step_clocks
 from sim.environment.process import BrokerProcess
 from sim.faults import CLOCK_JUMP_MS, FaultSchedule
 from sim.forgetting import watching
@@ -104,17 +105,23 @@ class Run:
             world = [background.create_task(work) for work in self._world.works()]
             looks = background.create_task(self._look())
             faults = background.create_task(self._schedule.run())
+            steps = None if self._options.bucket_clock is None else background.create_task(step_clocks(self._world))
+            witness = TrashWitness(self._scene) if steps and self._options.workload == "plain" else None
             if self._loses_objects():
                 world.append(background.create_task(self._checker.losses.run(self._world)))
             async with asyncio.TaskGroup() as clients:
-                for client in self._make_clients():
+                for client in filter(None, (*self._make_clients(), witness)):
                     clients.create_task(client.run())
                 await asyncio.sleep(self._options.minutes * 60)
                 faults.cancel()
+                if steps:
+                    steps.cancel()
                 self._heal()
                 await self._lasting_fault()
                 self._scene.is_ending = True
             await self._end()
+            if witness:
+                witness.check()
             for task in (*world, looks):
                 task.cancel()
 

@@ -98,6 +98,33 @@ MUTANTS = {
         ),
         ("I9",),
     ),
+    "deletions that trust the local clock": Mutant(
+        (Edit("controller/clock.py", "trusted_ms if trusted_ms < local_ms - TOLERANCE_MS else local_ms", "local_ms"),),
+        ("I1", "C1"),
+        first_seed=2000,
+    ),
+    "stored times that trust the local clock": Mutant(
+        (Edit("controller/clock.py", "trusted_ms if trusted_ms > local_ms + TOLERANCE_MS else local_ms", "local_ms"),),
+        ("C1",),
+        first_seed=2000,
+    ),
+    "a start that trusts the local clock": Mutant(
+        (Edit("controller/clock.py", "            if self.skew_ms:\n", "            if False:\n"),),
+        ("I1", "C1"),
+        first_seed=2000,
+    ),
+    "retention that trusts the local clock": Mutant(
+        (
+            Edit(
+                "engine/retention/enforcer.py",
+                "now_ms=self._clock.deletion_ms(),",
+                "now_ms=self._clock.local.now_ms(),",
+            ),
+        ),
+        ("I1",),
+        brokers=3,
+        first_seed=2000,
+    ),
     "a copy whose checksum is not compared": Mutant(
         (Edit("adapters/bucket/composition.py", "if crc != source.crc:", "if False:"),),
         ("I1", "I15", "read of"),
@@ -388,6 +415,7 @@ def test_violation_is_matched_by_its_whole_name() -> None:
 
 IN_CI = (
     "a sweep by age alone",
+    "deletions that trust the local clock",
     "commits at any broker epoch",
     "an aborted list lost in object compaction",
     "a WAL recovery that drops trashed streams",

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -16,6 +17,7 @@ from fakes.virtual_time import LoopClock
 from sim.checks.checker import Checker
 from sim.checks.history import Key
 from sim.environment.bucket import SimBucket
+from sim.environment.clock import HostClock
 from sim.environment.disk import SimWal
 from sim.environment.process import BrokerProcess, Gone
 from sim.environment.tasks import SimulatorTasks
@@ -28,7 +30,7 @@ class Host:
 
     def __init__(self, world: "World", node_id: int) -> None:
         self.node_id = node_id
-        self.clock = LoopClock()
+        self.clock = HostClock()
         self.disk_faults = WalFaults(latency_s=world.options.world.disk_latency_s)
         self.process: BrokerProcess | None = None
         self.lives = 0
@@ -85,7 +87,12 @@ class Host:
         device.on_write = lambda position, length, error: world.trace.note(
             "write", f"{position} {length} {error or ''}"
         )
-        bucket = SimBucket(world.store, faults=world.bucket_faults, seed=self._rng.getrandbits(32))
+        bucket = SimBucket(
+            world.store,
+            faults=world.bucket_faults,
+            seed=self._rng.getrandbits(32),
+            now_ms=partial(self.clock.modified_ms, world.options),
+        )
         bucket.fate = fate
         bucket.on_change = lambda kind, key: world.trace.note("bucket", f"{kind} {key}")
         self.process = process = world.make_process(

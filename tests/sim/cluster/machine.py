@@ -15,6 +15,7 @@ from fakes.storage.memory_wal import WalFaults
 from fakes.virtual_time import LoopClock
 from sim.cluster.member import Member
 from sim.cluster.volume import Volume
+from sim.environment.clock import HostClock
 from sim.environment.process import Gone
 from sim.environment.s3_wal import S3WalVolume
 from sim.environment.signals import kill
@@ -33,7 +34,7 @@ class Machine:
         self._rng = Random(f"machine {node_id} {options.seed}")
         self.node_id = node_id
         self.place = f"m{node_id}"
-        self.clock = LoopClock()
+        self.clock = HostClock()
         self.clock.offset_ms += self._rng.randint(-cluster.clock_offset_max_ms, cluster.clock_offset_max_ms)
         self.volume = _log_of(world, node_id)
         self.bucket_faults = Faults(latency_s=options.world.bucket_latency_s)

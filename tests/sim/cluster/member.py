@@ -34,7 +34,7 @@ from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.rows import Endpoint, NodeRow
-from automq_broker.ports import WalDevice
+from automq_broker.ports import Clock, WalDevice
 from automq_broker.settings import Settings
 from automq_broker.settings.live import LiveConfigs
 from automq_broker.wal.superblock import Superblock
@@ -42,10 +42,10 @@ from automq_broker.wire.apis.k20002_submit_commands import SubmitCommandsRequest
 from automq_broker.wire.apis.k20003_node_heartbeat import NodeHeartbeatRequest
 from automq_broker.wire.apis.k20005_describe_nodes import DescribeNodesRequest
 from fakes.engine.engine_world import Fate, Workers
-from fakes.virtual_time import LoopClock
 from sim.cluster.network import SimNetwork
 from sim.cluster.volume import AttachedWal
 from sim.environment.bucket import SimBucket
+from sim.environment.clock import load_clock, process_clock
 from sim.environment.process import BrokerProcess, Gone, Process, outside
 from sim.environment.s3_wal import AttachedS3Wal
 from sim.environment.signals import kill
@@ -244,7 +244,7 @@ class AdopterProcess(Process):
 
     def __init__(
         self, *, node_id: int, granted_epoch: int, place: str, endpoint: str, network: SimNetwork, options: Options,
-        settings: Settings, device: AttachedWal | AttachedS3Wal, bucket: SimBucket, clock: LoopClock, seed: str,
+        settings: Settings, device: AttachedWal | AttachedS3Wal, bucket: SimBucket, clock: Clock, seed: str,
     ) -> None:  # fmt: skip
         super().__init__(device.fate)
         device.context = self.context
@@ -255,7 +255,7 @@ class AdopterProcess(Process):
         self._granted_epoch = BrokerEpoch(granted_epoch)
         self._options = options
         self._settings = settings
-        self._clock = clock
+        self._clock = clock = process_clock(clock, options)
         self._rng = Random(seed)
         network.places[endpoint] = place
         identity = ControlIdentity(
@@ -273,6 +273,7 @@ class AdopterProcess(Process):
         supervisor = Supervisor()
         wal = await self.device.open()
         await self._metadata.start()
+        await load_clock(self._clock, self.bucket, self._options, self._rng)
         adopter = Adopter(
             node_id=self._node_id,
             broker_epoch=self._granted_epoch,

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Iterator, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -94,7 +95,9 @@ class ClusterWorld:
 
     def bucket(self, machine: Machine, fate: Fate, uid: str, seed: int) -> SimBucket:
         """Create a bucket client for a process on this machine."""
-        bucket = SimBucket(self.store, faults=machine.bucket_faults, seed=seed)
+        bucket = SimBucket(
+            self.store, faults=machine.bucket_faults, seed=seed, now_ms=partial(machine.clock.modified_ms, self.options)
+        )
         bucket.fate = fate
         bucket.on_change = lambda kind, key: self.trace.note("bucket", f"{uid} {kind} {key}")
         bucket.on_delete = self.checker.deleted

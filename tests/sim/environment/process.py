@@ -30,6 +30,7 @@ from automq_broker.wal.superblock import Superblock
 from fakes.engine.engine_world import Fate, Workers
 from fakes.engine.helpers import Helpers
 from sim.environment.bucket import SimBucket
+from sim.environment.clock import load_clock, process_clock, run_clock
 from sim.environment.disk import SimWal
 from sim.environment.loop import OWNER
 from sim.options import Options
@@ -116,7 +117,7 @@ class BrokerProcess(Process):
         self.control: MetadataNode
         self.running: RunningEngine
         self.groups: GroupCoordinators
-        self.clock = clock
+        self.clock = process_clock(clock, options)
         self._rng = Random(seed)
         self._options = options
         self._settings = settings
@@ -159,6 +160,7 @@ class BrokerProcess(Process):
             rack=self.rack,
             endpoints=self._endpoints(),
         )
+        await load_clock(self.clock, self.bucket, self._options, self._rng)
         await self._start_control(identity, superblock, wal)
         self.running = await engine_start.start(
             identity=identity,
@@ -170,6 +172,7 @@ class BrokerProcess(Process):
             budgets=self._options.budgets,
             topics=topic_settings(LiveConfigs(self._settings, self.control)),
         )
+        await run_clock(self.clock, supervisor)
         self._announce(supervisor)
         self._start_groups(supervisor)
         self.running.engine.open_partitions.announce_all()
