@@ -15,8 +15,6 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -30,10 +28,8 @@ from chaos.history import History, Polled, Recorder, Role, load
 from chaos.stores import DIRECTORY, SERVERS
 from chaos.transaction_checker import Attempt, Log, check_transactions
 from chaos.transaction_clients import final_log, transacting
-from fakes.processes.child_process import ChildProcess
+from chaos.workload import PARTITIONS, read_to_the_end, running_clients
 
-_PARTITIONS = 12
-_PRODUCERS = 2
 _LIVENESS_S = 60.0
 _PROBE_NUMBER = 99
 _LONGEST_S = 60.0
@@ -73,13 +69,13 @@ def run(directory: Path, *, seed: int, seconds: float, store: str, rate: float, 
     histories = directory / "histories"
     histories.mkdir(parents=True)
     with cluster(directory, store=store, settings=outcome.settings, has_relays=has_relays) as hurt:
-        hurt.make_topic(_PARTITIONS)
-        with _clients(histories, hurt, rate) as end_producers:
+        hurt.make_topic(PARTITIONS)
+        with running_clients(histories, hurt.up.bootstrap, rate) as end_producers:
             with transacting(hurt.up.bootstrap, seed) as attempts:
                 time.sleep(_WARM_UP_S)
                 _inject_faults(hurt, rng, outcome, histories, seconds)
             end_producers()
-            _read_to_the_end(histories, hurt)
+            read_to_the_end(histories, hurt.up.bootstrap)
         if not outcome.problems:
             _judge_transactions(outcome, attempts, final_log(hurt.up.bootstrap))
         code = hurt.up.stop()
@@ -108,43 +104,6 @@ def _draw_relay_settings(rng: Random) -> list[str]:
     ]
 
 
-@contextmanager
-def _clients(histories: Path, hurt: Cluster, rate: float) -> Iterator[Callable[[], None]]:
-    """Producers, a reader and a group of two; yields what ends the producers. All have ended behind the block."""
-    producers = [
-        _client(histories, hurt, Role.PRODUCER, f"producer-{number}", str(number), str(rate / _PRODUCERS))
-        for number in range(_PRODUCERS)
-    ]
-    consumers = [
-        _client(histories, hurt, role, name)
-        for role, name in ((Role.READER, "reader"), (Role.MEMBER, "member-1"), (Role.MEMBER, "member-2"))
-    ]
-
-    def end_producers() -> None:
-        for each in producers:
-            each.terminate(150)
-
-    try:
-        yield end_producers
-        for each in consumers:
-            each.terminate(60)
-    finally:
-        for each in (*producers, *consumers):
-            each.kill()
-
-
-def _client(histories: Path, hurt: Cluster, role: Role, name: str, *more: str) -> ChildProcess:
-    history, log = histories / f"{name}.jsonl", histories / f"{name}.log"
-    command = [sys.executable, "-m", "chaos.clients", role, str(history), hurt.up.bootstrap, TOPIC, str(_PARTITIONS)]
-    path = str(Path(__file__).resolve().parents[1])
-    return ChildProcess([*command, *more], log_path=log, environment={"PYTHONPATH": path})
-
-
-def _read_to_the_end(histories: Path, hurt: Cluster) -> None:
-    last = _client(histories, hurt, Role.LAST, "last")
-    last.wait_ready(lambda: not last.is_running, 150)
-
-
 def _inject_faults(hurt: Cluster, rng: Random, outcome: Outcome, histories: Path, seconds: float) -> None:
     """Inject faults one at a time; the cluster must recover from each before the next."""
     recorder = Recorder(histories / "probe.jsonl", Role.PRODUCER)
@@ -168,7 +127,7 @@ def _inject_faults(hurt: Cluster, rng: Random, outcome: Outcome, histories: Path
 def _wait_recovered(hurt: Cluster, probe: NumberingProducer, injected: InjectedFault, outcome: Outcome) -> None:
     """Wait until every broker serves and every partition accepts a record. Record a problem after a minute."""
     deadline = injected.ended + _LIVENESS_S
-    for partition in range(_PARTITIONS):
+    for partition in range(PARTITIONS):
         probe.send(partition)
     while probe.unanswered or not hurt.is_well():
         probe.poll(0.1)

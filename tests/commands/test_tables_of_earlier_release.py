@@ -4,10 +4,8 @@ Iceberg stores absolute paths, so the release writes its tables in each run inst
 """
 
 import json
-import subprocess
 import sys
 from contextlib import closing, contextmanager
-from pathlib import Path
 
 import pytest
 from automq_broker.contract import tables
@@ -21,9 +19,9 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes import forked
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until
+from fakes.processes.releases import sources_of
 from fakes.processes.schema_registry import schema_registry
 from fakes.storage.lake import sqlite_lake
-from fakes.system import skip_unless_on_github
 from fakes.table_records import encoder
 from unit_broker.tables.rows.support import avro_bytes, record_type
 
@@ -122,12 +120,7 @@ class Site:
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
     """The directory from which the release is imported."""
-    checkout, directory = Path(__file__).parents[2], tmp_path_factory.mktemp("release")
-    archive = subprocess.run(["git", "archive", RELEASE, "broker"], cwd=checkout, capture_output=True, check=False)
-    if archive.returncode:
-        skip_unless_on_github(f"the history of this checkout lacks {RELEASE}")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory / "broker"
+    return sources_of(RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture

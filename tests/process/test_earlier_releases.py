@@ -1,47 +1,90 @@
 """Data directories that earlier releases wrote open without loss. `releases/make.py` describes their content."""
 
-import sys
 import tarfile
-from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
+from automq_broker.cli import OK, run
 from automq_broker.wire.apis.k22_init_producer_id import InitProducerIdRequest
 from automq_broker.wire.apis.k57_update_features import FeatureUpdateKey, UpdateFeaturesRequest
 from clients.confluent import read_partition
 from clients.differential.cases_transactions import Producer
 from clients.differential.world import World, records
-from clients.tooling import run
 from fakes.processes.broker_process import BrokerProcess
-from process.releases.content import IN_OBJECTS, IN_WAL, PRODUCERS, SETTINGS, TOPIC, Sent, committed, send
+from process.releases.content import IN_OBJECTS, IN_WAL, PRODUCERS, TOPIC, Sent, committed, send
+from process.releases.parts import (
+    PARTS,
+    CompactedTopic,
+    PointAndBackup,
+    Site,
+    Users,
+    broker_of,
+    source_of,
+    sources_of_restores,
+)
+
+pytestmark = pytest.mark.thorough
 
 
-@pytest.fixture(params=["0.1.0"])
-def upgraded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[BrokerProcess]:
-    with tarfile.open(Path(__file__).parent / "releases" / f"{request.param}.tar.xz") as packed:
+def _unpack(release: str, directory: Path) -> None:
+    with tarfile.open(Path(__file__).parent / "releases" / f"{release}.tar.xz") as packed:
         packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
-        packed.extractall(tmp_path)
-    # Unpacked, the WAL is a copy of the one that the metadata name.
-    run([sys.executable, "-m", "automq_broker", "wal", "accept-copy", "--yes", "--data", str(tmp_path / "data")])
-    broker = BrokerProcess(tmp_path, settings=SETTINGS)
+        packed.extractall(directory)
+    for each in directory.glob("data/bucket/**/producers/*/*"):
+        each.touch()  # they are deleted by their age
+
+
+def _accept_copy(broker: BrokerProcess) -> None:
+    """Unpacked, a WAL on disk is a copy of the one that the metadata names."""
+    if "s3.wal.path" not in broker.settings:
+        assert run(["wal", "accept-copy", "--yes", "--data", str(broker.directory / "data")]) == OK
+
+
+@pytest.mark.parametrize("release", PARTS)
+def test_all_that_a_release_stored_is_there_and_stays_after_new_writes(release: str, tmp_path: Path) -> None:
+    _unpack(release, tmp_path)
+    broker, source = broker_of(release, tmp_path), source_of(release, tmp_path)
+    with ExitStack() as stack:
+        for each in filter(None, (source, broker)):
+            _accept_copy(each)
+            each.start()
+            stack.callback(each.stop)
+        with closing(World("127.0.0.1", broker.port)) as world:
+            _check(world, broker.bootstrap, ends=(8, 2))
+            for part in PARTS[release]:
+                part().check(Site(broker, world, source))
+            assert world.aside(InitProducerIdRequest(transactional_id=None), 4).producer_id > max(PRODUCERS)
+            assert send(world, Sent(partition=0, offset=8, producer=0, sequence=2)) == (0, 8)
+            _abort_a_transaction(world)
+        broker.stop()
+        broker.start()
+        with closing(World("127.0.0.1", broker.port)) as world:
+            _check(world, broker.bootstrap, ends=(10, 2))
+            for part in PARTS[release]:
+                part().check(Site(broker, world, source))
+    assert run(["verify", "--deep", "--bucket", str(tmp_path / "data" / "bucket")]) == OK
+
+
+@pytest.mark.parametrize("kind", ["point", "backup"])
+@pytest.mark.parametrize("release", [name for name, parts in PARTS.items() if PointAndBackup in parts])
+def test_a_point_and_a_backup_of_a_release_are_restored(release: str, kind: str, tmp_path: Path) -> None:
+    _unpack(release, tmp_path)
+    bucket, target = sources_of_restores(tmp_path)
+    (tmp_path / "new").mkdir()
+    broker = broker_of(release, tmp_path / "new")
+    origin = bucket if kind == "point" else target
+    assert run(["restore", "--from", str(origin), "--to", str(broker.directory / "data" / "bucket")]) == OK
     broker.start()
-    yield broker
-    broker.stop()
-
-
-@pytest.mark.thorough
-def test_records_producers_and_offsets_are_there_and_stay_once_transactions_are_used(upgraded: BrokerProcess) -> None:
-    with closing(World("127.0.0.1", upgraded.port)) as world:
-        _check(world, upgraded.bootstrap, ends=(8, 2))
-        assert world.aside(InitProducerIdRequest(transactional_id=None), 4).producer_id > max(PRODUCERS)
-        assert send(world, Sent(partition=0, offset=8, producer=0, sequence=2)) == (0, 8)
-        _abort_a_first_transaction(world)
-    upgraded.stop()
-    upgraded.start()
-    with closing(World("127.0.0.1", upgraded.port)) as world:
-        _check(world, upgraded.bootstrap, ends=(10, 2))
+    with ExitStack() as stack:
+        stack.callback(broker.stop)
+        site = Site(broker, stack.enter_context(closing(World("127.0.0.1", broker.port))))
+        assert len(site.values(TOPIC)) == 4
+        assert site.values("ledger") == [b"committed"]
+        assert site.values("renamed") == [b"before-rename"]
+        assert committed(site.world, "behind-snapshot") == [(2, "größe")]
+        CompactedTopic().check(site)
+        Users().check(site)
 
 
 def _check(world: World, bootstrap: str, ends: tuple[int, int]) -> None:
@@ -56,9 +99,8 @@ def _check(world: World, bootstrap: str, ends: tuple[int, int]) -> None:
         assert committed(world, group) == [(offset, "größe")]
 
 
-def _abort_a_first_transaction(world: World) -> None:
-    features = world.aside(ApiVersionsRequest(client_software_name="tests", client_software_version="1"), 3)
-    assert "transaction.version" not in [each.name for each in features.finalized_features]
+def _abort_a_transaction(world: World) -> None:
+    """For 0.1.0, it is the cluster's first."""
     update = FeatureUpdateKey(feature="transaction.version", max_version_level=2)
     assert world.aside(UpdateFeaturesRequest(feature_updates=[update])).error_code == 0
     producer = Producer(world).begun()

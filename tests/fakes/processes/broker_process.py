@@ -37,7 +37,7 @@ class BrokerProcess:
         self.bootstrap = f"127.0.0.1:{self.port}"
         self.process: ChildProcess | None = None
         self._bucket = bucket
-        self._environment = dict(environment or {})
+        self.environment = dict(environment or {})
         self._arguments = list(arguments)
         self.settings = {"group.initial.rebalance.delay.ms": "0", **(settings or {})}
 
@@ -56,7 +56,7 @@ class BrokerProcess:
         self.process = ChildProcess(
             self.command(),
             log_path=self.directory / "broker.log",
-            environment={"PYTHONUNBUFFERED": "1", **self._environment},
+            environment={"PYTHONUNBUFFERED": "1", **self.environment},
         )
         return self.process
 

@@ -1,8 +1,7 @@
-"""What the archived data directories hold, and the requests that write and read it."""
+"""What every archived data directory holds, and the requests that write and read it. `parts` has the later formats."""
 
 from typing import NamedTuple
 
-from automq_broker.wire.apis import k02_list_offsets as listing
 from automq_broker.wire.apis import k08_offset_commit as committing
 from automq_broker.wire.apis.k00_produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from automq_broker.wire.apis.k09_offset_fetch import OffsetFetchRequest
@@ -45,10 +44,10 @@ def send(world: World, sent: Sent) -> tuple[int, int]:
     return row.error_code, row.base_offset
 
 
-def commit(world: World, group: str, offset: int, metadata: str = "größe") -> None:
+def commit(world: World, group: str, offset: int, metadata: str = "größe", topic: str = TOPIC) -> None:
     world.until(FindCoordinatorRequest(key=group), 3, lambda answer: answer.error_code == 0)
     row = committing.OffsetCommitRequestPartition(committed_offset=offset, committed_metadata=metadata)
-    topics = [committing.OffsetCommitRequestTopic(name=TOPIC, partitions=[row])]
+    topics = [committing.OffsetCommitRequestTopic(name=topic, partitions=[row])]
     request = committing.OffsetCommitRequest(group_id=group, topics=topics)
     world.until(request, 8, lambda answer: answer.topics[0].partitions[0].error_code == 0)
 
@@ -56,8 +55,3 @@ def commit(world: World, group: str, offset: int, metadata: str = "größe") -> 
 def committed(world: World, group: str) -> list[tuple[int, str]]:
     found = world.until(OffsetFetchRequest(group_id=group, topics=None), 7, lambda answer: answer.error_code == 0)
     return [(row.committed_offset, row.metadata) for topic in found.topics for row in topic.partitions]
-
-
-def start_offset(world: World, topic: str) -> int:
-    rows = [listing.ListOffsetsTopic(name=topic, partitions=[listing.ListOffsetsPartition(timestamp=-2)])]
-    return world.aside(listing.ListOffsetsRequest(replica_id=-1, topics=rows), 6).topics[0].partitions[0].offset

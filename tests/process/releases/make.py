@@ -1,41 +1,43 @@
 """Have a release write a small data directory, and pack it for `test_earlier_releases.py`.
 
-    git worktree add ../release 9fbc582
-    PYTHONPATH=tests .venv/bin/python tests/process/releases/make.py ../release tests/process/releases/0.1.0.tar.xz
+    PYTHONPATH=tests .venv/bin/python -m process.releases.make COMMIT
 
-The broker lives twice. What the first life got is in objects, with group offsets behind a snapshot. The second ends by kill -9, so
-what it got is in the WAL alone. An archive is never made again: each release adds its own.
+First give the commit a row in `parts.PARTS`, with a part for each new format. The broker runs twice. What the first run got is in
+objects (in 0.1.0, with group offsets behind a snapshot). The second ends by kill -9, so what it got is in the WAL alone. An archive is never
+made again: each release adds its own. Making one needs Linux.
 """
 
 import sys
 import tarfile
 import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 
 from automq_broker.wire.apis.k22_init_producer_id import InitProducerIdRequest
 from clients.differential.world import World
-from fakes.processes.broker_process import BrokerProcess
-from fakes.processes.child_process import wait_until
-from process.releases.content import IN_OBJECTS, IN_WAL, PRODUCERS, SETTINGS, TOPIC, commit, send, start_offset
+from fakes.processes.releases import sources_of
+from process.releases.content import IN_OBJECTS, IN_WAL, PRODUCERS, TOPIC, commit, send
+from process.releases.parts import PARTS, SOURCE_HOST, Site, broker_of, source_of
 
-_GROUPS_TOPIC = "__consumer_offsets"
+_PROMPT = {
+    "s3.wal.upload.interval.ms": "500",
+    "log.cleaner.backoff.ms": "500",
+}
 
 
-def _first_life(world: World) -> None:
+def _first_run(world: World) -> None:
     world.create(TOPIC, 2, {"retention.ms": "-1"})
-    for producer in PRODUCERS:
-        assert world.aside(InitProducerIdRequest(transactional_id=None), 4).producer_id == producer
+    for _ in PRODUCERS:  # later releases begin their ids at the time, so the batches' fixed ids stay below them
+        assert world.aside(InitProducerIdRequest(transactional_id=None), 4).error_code == 0
     for sent in IN_OBJECTS:
         assert send(world, sent) == (0, sent.offset)
     commit(world, "in-snapshot", 1)
     commit(world, "in-wal", 1)
-    for _ in range(70):  # a snapshot is due after 256 KiB
-        commit(world, "behind-snapshot", 1, "x" * 4000)
-    wait_until(lambda: start_offset(world, _GROUPS_TOPIC) > 0, 30, "the log before the snapshot is deleted")
+    commit(world, "behind-snapshot", 1)
     commit(world, "behind-snapshot", 2)
 
 
-def _second_life(world: World) -> None:
+def _second_run(world: World) -> None:
     for sent in IN_WAL:
         assert send(world, sent) == (0, sent.offset)
     commit(world, "in-wal", 3)
@@ -46,25 +48,40 @@ def _without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def make(checkout: Path, archive: Path, directory: Path) -> None:
-    settings = SETTINGS | {"automq.group.snapshot.interval.ms": "1000", "s3.wal.upload.interval.ms": "500"}
-    broker = BrokerProcess(directory, settings=settings, environment={"PYTHONPATH": str(checkout / "broker")})
-    try:
+def make(release: str, directory: Path) -> None:
+    environment = {"PYTHONPATH": str(sources_of(release, directory))}
+    parts = [each() for each in PARTS[release]]
+    broker, source = broker_of(release, directory), source_of(release, directory)
+    settings, broker.environment = broker.settings, environment
+    with ExitStack() as stack:
+        if source is not None:
+            source.environment = environment
+            source.settings["listeners"] = f"PLAINTEXT://{SOURCE_HOST}:{source.port}"
+            source.spawn().wait_ready(lambda: source.alive() == 200, 60)
+            stack.callback(source.stop)
+        stack.callback(broker.kill)
+        broker.settings = settings | _PROMPT
         broker.start()
-        _first_life(World("127.0.0.1", broker.port))
+        site = Site(broker, World("127.0.0.1", broker.port), source)
+        _first_run(site.world)
+        for part in parts:
+            part.write(site)
         broker.stop()
-        broker.settings = SETTINGS
+        broker.settings = settings
         broker.start()
         objects = set(directory.glob("data/bucket/**/data/*/*"))
-        _second_life(World("127.0.0.1", broker.port))
-    finally:
-        broker.kill()
+        site = Site(broker, World("127.0.0.1", broker.port), source)
+        _second_run(site.world)
+        for part in parts:
+            part.append(site)
     assert objects
-    assert objects == set(directory.glob("data/bucket/**/data/*/*")), "the second life has uploaded"
-    with tarfile.open(archive, "x:xz") as packed:
-        packed.add(directory / "data", "data", filter=_without_owner)
+    assert objects == set(directory.glob("data/bucket/**/data/*/*")), "the second run has uploaded"
+    with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz"), "x:xz") as packed:
+        for name in ("data", "source/data", "backups"):
+            if (directory / name).exists():
+                packed.add(directory / name, name, filter=_without_owner)
 
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as scratch:
-        make(Path(sys.argv[1]).resolve(strict=True), Path(sys.argv[2]), Path(scratch))
+        make(sys.argv[1], Path(scratch))

@@ -16,7 +16,8 @@ from automq_broker.contract.pod_volume import file_name
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.brokers import cluster_processes
 from fakes.processes.child_process import wait_until
-from fakes.system import needs_linux, skip_unless_on_github
+from fakes.processes.releases import sources_of
+from fakes.system import needs_linux
 from process.load import make_topic, produce, read_back
 from process.refusals import refusal
 
@@ -41,12 +42,7 @@ with contextlib.suppress(ImportError):  # the release has no such module
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
     """The directory from which the release is imported."""
-    checkout, directory = Path(__file__).parents[3], tmp_path_factory.mktemp("release")
-    archive = subprocess.run(["git", "archive", RELEASE, "broker"], cwd=checkout, capture_output=True, check=False)
-    if archive.returncode:
-        skip_unless_on_github(f"the history of this checkout lacks {RELEASE}")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory / "broker"
+    return sources_of(RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture

@@ -1,0 +1,19 @@
+"""The source of earlier releases, from the git history."""
+
+import subprocess
+from pathlib import Path
+
+from fakes.system import skip_unless_on_github
+
+LAST_RELEASE = "304ba549"
+"""The release from which a running cluster upgrades, and to which it can roll back."""
+
+
+def sources_of(commit: str, directory: Path) -> Path:
+    """Unpack a release's broker package below `directory`, and return the path from which it is imported."""
+    checkout = Path(__file__).parents[3]
+    archive = subprocess.run(["git", "archive", commit, "broker"], cwd=checkout, capture_output=True, check=False)
+    if archive.returncode:
+        skip_unless_on_github(f"the history of this checkout lacks {commit}")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory / "broker"
