@@ -23,7 +23,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Final, TypeVar
 
 from automq_broker.concurrency.gather import gather_or_cancel
-from automq_broker.engine.point_hold import FLUSH_S, HOLD_S, Step
+from automq_broker.engine.point_hold import FLUSH_S, HOLD_S_MAX, Step
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.commands import CATCH_UP
@@ -113,7 +113,7 @@ class ClusterCut:
         return held
 
     async def _call(self, node_id: NodeId, request: CutStepRequest) -> CutStepResponse:
-        limit_s = (FLUSH_S if request.step == Step.FLUSH else HOLD_S) + _CALL_MARGIN_S
+        limit_s = (FLUSH_S if request.step == Step.FLUSH else HOLD_S_MAX) + _CALL_MARGIN_S
         try:
             async with asyncio.timeout(limit_s):
                 response = await self._send(node_id, request)

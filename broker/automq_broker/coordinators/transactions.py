@@ -163,6 +163,11 @@ class TransactionCoordinators:
         """See `Coordinator.is_committing`."""
         return any(shard.machine.is_committing for shard in self._runtime.shards())
 
+    def is_release_due(self) -> bool:
+        """Whether a held commit is about to miss its transaction's timeout."""
+        due = (shard.machine.release_due_ms for shard in self._runtime.shards())
+        return any(each is not None and each <= self._clock.monotonic() * 1000 for each in due)
+
     def hold_commits(self) -> Callable[[], bool]:
         """Hold new commits on the loaded coordinators. Return a function that says whether these are still all of them."""
         shards = self._runtime.shards()

@@ -25,12 +25,19 @@ from automq_broker.ports import Metadata
 log = logging.getLogger("automq.points")
 
 HOLD_S: Final = 2.5
-"""A hold ends by itself after this time. That fails the point, so safety does not depend on the value."""
+"""The time that every hold may last. After it, the hold ends when a commit is about to miss its transaction's timeout."""
+
+HOLD_S_MAX: Final = 20.0
+"""The longest hold. It covers about 15 requests to the bucket in a row, and is shorter than clients' request timeouts.
+
+A hold that ends by itself fails the point, so safety depends on neither value.
+"""
 
 FLUSH_S: Final = 20.0
 """The longest wait for the backlog's upload. It is shorter than the timeout of calls between brokers."""
 
 _POLL_S: Final = 0.005
+_EXPIRY_CHECK_S: Final = 0.1
 _ENDED_IDS_MAX: Final = 100
 
 
@@ -58,6 +65,8 @@ class Commits(Protocol):
         """Hold new commits. Return a function that says whether the same coordinators still run and no others."""
 
     def release_commits(self) -> None: ...
+
+    def is_release_due(self) -> bool: ...
 
     @property
     def is_loaded(self) -> bool: ...
@@ -139,13 +148,14 @@ class PointHold:
         if self._hold is None:
             self._check_loaded()
             self._deleter.pause()
-            expiry = asyncio.get_running_loop().call_later(HOLD_S, self._expire, cut_id)
+            loop = asyncio.get_running_loop()
+            expiry = loop.call_later(HOLD_S, self._check_expiry, loop.time())
             self._hold = _Hold(cut_id, self._internal_partitions(), self._commits.hold_commits(), expiry)
         hold = self._hold
         while self._commits.is_committing:
             await asyncio.sleep(_POLL_S)
             if self._hold is not hold:
-                raise Refused(f"the markers of a committed transaction were not written within {HOLD_S:g} s")
+                raise Refused("its hold ended before the markers of a committed transaction were written")
 
     def _internal_partitions(self) -> list[Partition]:
         topics = filter(None, map(self._metadata.state.topic, INTERNAL_TOPICS))
@@ -162,7 +172,10 @@ class PointHold:
         """Return the cut's hold. Raises Refused if it has ended or was interrupted."""
         hold = self._hold
         if hold is None or hold.cut_id != cut_id:
-            raise Refused(f"its hold ended, which happens after {HOLD_S:g} s; the bucket or a broker may be slow")
+            raise Refused(
+                f"its hold ended, which happens after {HOLD_S_MAX:g} s or before a waiting commit's "
+                "transaction.timeout.ms; the bucket or a broker may be slow"
+            )
         if moved := next((each for each in hold.partitions if not each.is_open), None):
             raise Refused(f"the coordinator of {moved.topic}-{moved.index} moved")
         if not hold.has_same_coordinators():
@@ -194,9 +207,17 @@ class PointHold:
             yield 3
         return found
 
-    def _expire(self, cut_id: int) -> None:
-        log.warning("a restore point took too long, so transaction commits continue", extra={"held_s": HOLD_S})
-        self._end(cut_id)
+    def _check_expiry(self, began: float) -> None:
+        loop, hold = asyncio.get_running_loop(), self._hold
+        assert hold is not None  # the timer is cancelled with its hold
+        held_s = loop.time() - began
+        if held_s < HOLD_S_MAX and not self._commits.is_release_due():
+            hold.expiry = loop.call_later(_EXPIRY_CHECK_S, self._check_expiry, began)
+            return
+        log.warning(
+            "a restore point took too long, so transaction commits continue", extra={"held_s": round(held_s, 1)}
+        )
+        self._end(hold.cut_id)
 
     def _end(self, cut_id: int) -> None:
         self._ended_ids.append(cut_id)

@@ -41,6 +41,8 @@ _AGAIN_MS = 1000
 
 _RESPONSE_MARGIN_MS = 1000
 """The time that a response may need to reach its client."""
+_RELEASE_MARGIN_MS = 2000
+"""The time that a held commit may need to be written and answered."""
 
 
 class TimerKind(Enum):
@@ -95,6 +97,8 @@ class Coordinator:
         """The ids whose commit is being written, or is durable and not complete."""
         self._held: list[tuple[str, Effect]] | None = None
         """The ids and appends of the commits that wait for a restore point; None unless commits are held."""
+        self.release_due_ms: int | None = None
+        """The monotonic time from which a held commit would miss its transaction's timeout; None if none is held."""
 
     # --- requests ---
 
@@ -252,6 +256,8 @@ class Coordinator:
         if _is_committing(value):
             if self._held is not None:
                 self._held.append((entry.name, append))
+                due_ms = (self._timers.get((entry.name, TimerKind.TIMEOUT)) or 0) - _RELEASE_MARGIN_MS
+                self.release_due_ms = due_ms if self.release_due_ms is None else min(due_ms, self.release_due_ms)
                 return []
             self._committing.add(entry.name)
         return [append]
@@ -265,7 +271,7 @@ class Coordinator:
 
     def on_released(self, _now: Now) -> list[Effect]:
         """Write the held commits."""
-        held, self._held = self._held or [], None
+        held, self._held, self.release_due_ms = self._held or [], None, None
         self._committing.update(name for name, _ in held)
         return [append for _, append in held]
 

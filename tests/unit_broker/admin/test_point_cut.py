@@ -11,9 +11,10 @@ from automq_broker.admin.point_cut import CutFailed
 from automq_broker.assembly.point_cut import CutService
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
-from automq_broker.engine.point_hold import HOLD_S, Step
+from automq_broker.engine.point_hold import HOLD_S, HOLD_S_MAX, Step
 from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import NodeId, Offset
+from automq_broker.metadata import keyspaces
 from automq_broker.metadata.commands import CATCH_UP, FenceNode, NodeStopped
 from automq_broker.metadata.internal_topics import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from automq_broker.metadata.records import StreamClosed, StreamsAssigned
@@ -23,6 +24,7 @@ from automq_broker.transactions.transaction import TopicPartition
 from automq_broker.wire.apis.k20014_cut_step import CutStepRequest
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.moves_world import Cluster, Node, in_cluster, one_batch
+from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import LoopClock, run_virtual
 
 DATA = "data"
@@ -79,10 +81,10 @@ class Brokers:
     async def append(self, topic: str) -> None:
         await self.nodes[LEADERS[topic]].running.engine.partition(topic, 0).append(one_batch(b"x"))
 
-    async def commit(self) -> float:
+    async def commit(self, timeout_ms: int = 1000) -> float:
         """Commit a transaction, and return how long that took."""
         coordinators, began = self.transactions[2].coordinators, asyncio.get_running_loop().time()
-        who = (await coordinators.init(InitRequest("id", 1000, None), _same)).who
+        who = (await coordinators.init(InitRequest("id", timeout_ms, None), _same)).who
         await coordinators.add(AddRequest("id", who, frozenset({TopicPartition(DATA, 0)}), 0), _same)
         assert (await coordinators.end(EndRequest("id", who, True, 0), _same)).error is ErrorCode.NONE
         return asyncio.get_running_loop().time() - began
@@ -159,9 +161,42 @@ async def test_the_hold_ends_by_itself_when_the_taker_disappears(brokers: Broker
 
 
 @with_brokers
+async def test_a_long_hold_ends_before_a_waiting_commit_misses_its_timeout(brokers: Brokers) -> None:
+    async def commit_as_kafka_streams() -> None:
+        assert HOLD_S < await brokers.commit(timeout_ms=10_000) < 9
+
+    with pytest.raises(CutFailed, match="its hold ended"):
+        await brokers.take(commit_as_kafka_streams)
+
+
+@pytest.mark.parametrize(("has_disks", "timeout_ms"), [(True, 10_000), (False, 60_000)])
+def test_points_succeed_beside_transactions_if_each_request_takes_a_second(has_disks: bool, timeout_ms: int) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        brokers = Brokers(cluster)
+        await brokers.start()
+        for bucket in (cluster.bucket, *(node.bucket for node in brokers.nodes.values())):
+            bucket.faults = Faults(latency_s=(0.9, 1.1))
+
+        async def change_metadata() -> None:
+            await cluster.control.submit(keyspaces.ERASED_UNTIL.command({1: len(brokers.sent)}))
+
+        for delay_s in range(8):
+            await brokers.append(DATA)
+            taking = asyncio.ensure_future(brokers.take(change_metadata))
+            await asyncio.sleep(delay_s)
+            while not taking.done():
+                await brokers.append(OFFSETS_TOPIC)
+                assert await brokers.commit(timeout_ms) < timeout_ms / 1000
+                await asyncio.sleep(3)
+            await taking
+
+    run_virtual(in_cluster(scenario, has_disks=has_disks))
+
+
+@with_brokers
 async def test_an_expired_hold_fails_the_point_also_if_its_requests_are_repeated(brokers: Brokers) -> None:
     async def expire_and_repeat() -> None:
-        await asyncio.sleep(HOLD_S + 0.1)
+        await asyncio.sleep(HOLD_S_MAX + 0.2)
         for request in list(brokers.sent):
             await brokers.cuts[2].answer(request)
         assert await brokers.commit() < 1
