@@ -4,6 +4,7 @@ import pytest
 from automq_broker.concurrency import time_slicer
 
 from sim.command import run_many, run_one
+from sim.options import FIRST_SEED_WITH_CLOCK_STEPS
 from sim.report import failure_of
 
 SEEDS = range(1, 201)
@@ -38,6 +39,23 @@ def test_invariants_hold_when_brokers_evict_producers(seed: int, brokers: int, w
     (outcome,) = run_many([seed], MINUTES, jobs=1, brokers=brokers, workload=workload)
     assert outcome.violation is None, "\n".join(failure_of(outcome))
     assert outcome.counts["forgettings"] > 10
+
+
+@pytest.mark.slow
+@pytest.mark.thorough
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("seeds", "brokers"),
+    [
+        (range(1, 2), 1),
+        (range(3, 4), 3),
+        *(pytest.param(range(4, 50), n, marks=pytest.mark.skip_in_ci) for n in (1, 3)),
+    ],
+    ids=str,
+)
+def test_invariants_hold_when_clocks_step(seeds: range, brokers: int) -> None:
+    for outcome in run_many([FIRST_SEED_WITH_CLOCK_STEPS + each for each in seeds], MINUTES, jobs=1, brokers=brokers):
+        assert outcome.violation is None, "\n".join(failure_of(outcome))
 
 
 @pytest.mark.slow

@@ -228,6 +228,7 @@ class Life:
         self.slab_bytes = 64 << 10
         self.room_made: list[int] = []
         self.send_responses: Callable[[], None] = lambda: None
+        self.new_clock: Callable[[], Any] = LoopClock
         self.control: MetadataNode
         self.running: RunningEngine
 
@@ -238,7 +239,7 @@ class Life:
         volume = uuid.UUID(int=self.rng.getrandbits(128)) if superblock is None else superblock.volume_uuid
         self.control = MetadataNode(
             self.bucket,
-            LoopClock(),
+            self.new_clock(),
             ControlIdentity(
                 node_id=NodeId(1),
                 incarnation=incarnation,
@@ -257,7 +258,7 @@ class Life:
             outside=EngineDependencies(
                 bucket=self.bucket,
                 device=self.device,
-                clock=LoopClock(),
+                clock=self.new_clock(),
                 workers=Workers(self.rng),
                 rng=self.rng,
                 allocate=lambda size: memoryview(bytearray(max(size, self.slab_bytes))),

@@ -1,6 +1,7 @@
 """Many ids and groups that expire at once: no tick of their coordinator may hold the loop for long."""
 
 from automq_broker.groups.messages import CommitRequest, OffsetToCommit
+from automq_broker.kernel.state_machine import Now
 from automq_broker.transactions import records
 from automq_broker.transactions.messages import InitRequest, TransactionRecord
 from fakes.coordinators.group_log import Bench
@@ -61,4 +62,11 @@ def test_an_id_whose_new_producer_waits_for_the_log_does_not_expire() -> None:
     harness.carry_out(harness.coordinator.on_init(request, [], harness.now))
     harness.wait(WEEK_MS)
     harness.release()
+    assert harness.coordinator.names() == [NAME]
+
+
+def test_transactional_id_does_not_expire_by_a_clock_in_doubt() -> None:
+    harness = Harness()
+    harness.init()
+    harness.carry_out(harness.coordinator.on_tick(Now(WEEK_MS, harness.now.wall_ms + 2 * WEEK_MS, 2 * WEEK_MS)))
     assert harness.coordinator.names() == [NAME]
