@@ -87,6 +87,8 @@ def test_a_tool_may_write_back_every_config_that_it_reads_and_a_lost_guarantee_i
         assert (topic["configs"][TOPIC_CONFIG], EFFECTIVE_ENTRY in topic["configs"]) == ("regional", False)
 
     result(kafka.alter_configs([ConfigResource("topic", "payments", set_config={"retention.ms": "3600000"})]))
+    assert shell("topic", "describe", "payments", "--json").json[0]["configs"][TOPIC_CONFIG] == "regional"
+    assert shell("topic", "configs", "payments", "--delete", TOPIC_CONFIG).code == 0
     assert (disk.process.log() + bucket.process.log()).count(
         "topic payments no longer survives the loss of a zone"
     ) == 1

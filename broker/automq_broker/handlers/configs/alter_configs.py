@@ -2,10 +2,9 @@
 
 Checks: duplicate resources, null values, each value, and the combination of all values. `validate_only` is supported.
 
-A topic keeps its deletion protection unless the request sets it, because some tools omit the configs that they do not know.
+`automq.*` configs stay unless the request sets them, because some tools omit the configs that they do not know.
 """
 
-from automq_broker.contract.trash import PROTECTION_CONFIG
 from automq_broker.handlers.configs import config_changes
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -31,5 +30,5 @@ def _change(resource: AlterConfigsResource, context: RequestContext) -> config_c
         if config.value is None:
             raise ClientFault(ErrorCode.INVALID_REQUEST, f"Null value not supported for : {config.name}")
         upserts[config.name] = config.value
-    deletes = tuple(name for name in current if name not in upserts and name != PROTECTION_CONFIG)
+    deletes = tuple(name for name in current if name not in upserts and not name.startswith("automq."))
     return config_changes.Change(resource.resource_type, resource.resource_name, upserts, deletes)

@@ -174,7 +174,7 @@ def _without_read_only_entries(change: Change, context: RequestContext) -> Chang
 
 
 def _warn_if_now_zonal(topic: str, context: RequestContext) -> None:
-    """Log that a topic has lost its guarantee. Some tools remove the configs that they do not know at every edit."""
+    """Log that a topic has lost its guarantee."""
     if durability.Policy(context.services.metadata.state).wanted(topic) is Durability.ZONAL:
         log.warning(
             "topic %s no longer survives the loss of a zone: %s at %s removed its config %s=regional",

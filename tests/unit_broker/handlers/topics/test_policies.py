@@ -4,6 +4,7 @@ import pytest
 from automq_broker.contract.trash import PROTECTION_CONFIG
 from automq_broker.handlers.configs import alter_configs
 from automq_broker.handlers.topics import create_partitions, create_topics, delete_topics, metadata
+from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.keyspaces import TOPIC_POLICIES, TopicLimits
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.apis import k03_metadata as k03
@@ -38,11 +39,13 @@ async def create(life, partitions, configs=None, validate_only=False):
     return (await received(create_topics.handle, request, context_of(life, api_version=7))).topics[0]
 
 
-async def replace_configs(life, configs, validate_only=False):
+async def replace_configs(life, configs, validate_only=False, kind=ResourceType.TOPIC, resource_name="t"):
     entries = [k33.AlterableConfig(name=name, value=value) for name, value in configs.items()]
-    resource = k33.AlterConfigsResource(resource_type=ResourceType.TOPIC, resource_name="t", configs=entries)
+    resource = k33.AlterConfigsResource(resource_type=kind, resource_name=resource_name, configs=entries)
     request = k33.AlterConfigsRequest(resources=[resource], validate_only=validate_only)
-    return (await alter_configs.handle(request, context_of(life, api_version=2))).responses[0].error_code
+    context = context_of(life, api_version=2)
+    context.services.broker_configs.check = lambda cluster, broker: None
+    return (await alter_configs.handle(request, context)).responses[0].error_code
 
 
 async def delete(life, version):
@@ -77,6 +80,30 @@ def test_a_client_learns_that_a_policy_refuses_the_auto_creation(waits):
         context = context_of(life, api_version=12, waits_for_created_topics=waits)
         request = k03.MetadataRequest(topics=[k03.MetadataRequestTopic(name="t2")], allow_auto_topic_creation=True)
         assert (await received(metadata.handle, request, context)).topics[0].error_code == ErrorCode.POLICY_VIOLATION
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "kept", "removed"),
+    [
+        (
+            ResourceType.TOPIC,
+            "t",
+            {"automq.table.topic.enable": "true", "automq.schema.validation": "value"},
+            "segment.ms",
+        ),
+        (ResourceType.BROKER, "", {"automq.trash.retention.ms": "5"}, "log.roll.ms"),
+        (ResourceType.BROKER, "1", {"automq.log.level": "debug"}, "log.roll.ms"),
+    ],
+)
+def test_a_tool_that_replaces_all_configs_keeps_those_that_kafka_lacks(kind, name, kept, removed):
+    async def scenario(life):
+        await create(life, 1)
+        await life.control.submit(SetConfigs(resource_type=kind, resource_name=name, upserts=kept | {removed: "7"}))
+        given = {"retention.ms": "5"} if kind == ResourceType.TOPIC else {}
+        assert await replace_configs(life, given, kind=kind, resource_name=name) == ErrorCode.NONE
+        assert life.control.state.configs(kind, name) == kept | given
 
     run(scenario)
 
