@@ -1,7 +1,6 @@
 """Seeds with a producer state limit so low that brokers constantly evict producers: live, in replay and in takeovers.
 
-A batch may be duplicated only if its producer was evicted while a copy of the batch had no response. All other
-invariants hold.
+All invariants hold, so no retry is appended twice.
 """
 
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from automq_broker.log.producers import ProducerStates
 from sim.checks.history import History
 
 FIRST_SEED = 1000
-"""Lower seeds are used to find mutants, so a duplicate batch must always be a violation there."""
+"""Lower seeds are used to find mutants."""
 
 
 def forgets(seed: int) -> bool:
@@ -32,12 +31,11 @@ def with_producer_limit(engine: EngineConfig, seed: int) -> EngineConfig:
 
 @contextmanager
 def watching(history: History) -> Iterator[None]:
-    """Report every evicted producer to the history."""
+    """Count the evictions in the history."""
     count_evicted = ProducerBudget.count_evicted
 
     def record_eviction(budget: ProducerBudget, states: ProducerStates, gone: list[int]) -> None:
-        # If the checkpoint is not loaded yet, all of its producers are evicted too.
-        history.forgotten(gone if states.is_complete else None)
+        history.forgettings += 1
         count_evicted(budget, states, gone)
 
     with patch.object(ProducerBudget, "count_evicted", record_eviction):

@@ -13,6 +13,7 @@ unknown tag. The known tags are:
     0x8001  per producer that has or had a transaction: id i64, coordinator epoch i32, first offset of the open one i64
     0x8002  per transaction that was aborted in this range: producer id i64, its first offset i64, its marker's i64
     0x0001  the offset i64 below which the whole log is compacted by key
+    0x0002  the batches of evicted producers, as `evicted_batches` encodes them
 
 ORDER: a checkpoint is valid at the end of the range that it is committed with, and omits later batches, although
 the log has grown meanwhile. Those batches may still be lost in a crash, and a checkpoint that included them would
@@ -53,6 +54,7 @@ ABORTED: Final = 0x8002
 ABORTED_ROW: Final = Struct("<qqq")
 COMPACTED: Final = 0x0001
 COMPACTED_TO: Final = Struct("<q")
+EVICTED: Final = 0x0002
 HEADER: Final = Struct("<IHIq")
 CRC: Final = Struct("<I")
 EMPTY_BYTES: Final = HEADER.size + CRC.size
@@ -74,7 +76,9 @@ class _Read(NamedTuple):
     fields: dict[int, Buffer]
 
 
-def encode(offset: Offset, producers: Mapping[int, Producer], aborted: Sequence[Aborted] = ()) -> bytes:
+def encode(
+    offset: Offset, producers: Mapping[int, Producer], aborted: Sequence[Aborted] = (), evicted: bytes = b""
+) -> bytes:
     """Encode a checkpoint that is valid at `offset`. Equal input gives equal bytes, whatever the mapping's order.
 
     Batches at or above `offset` are omitted, and so are producers that have no others. The checkpoint plus a replay
@@ -93,7 +97,7 @@ def encode(offset: Offset, producers: Mapping[int, Producer], aborted: Sequence[
             rows.append(WITH_BATCHES[batches].pack(producer_id, entry.epoch, entry.active_ms, batches, *window))
         if is_transactional:
             transactions.append(TRANSACTION.pack(producer_id, entry.coordinator_epoch, start))
-    fields = {TRANSACTIONS: b"".join(transactions), ABORTED: _rows(aborted)}
+    fields = {TRANSACTIONS: b"".join(transactions), ABORTED: _rows(aborted), EVICTED: evicted}
     return _sealed(offset, len(rows), b"".join(rows), fields)
 
 
@@ -122,10 +126,14 @@ def decode(data: Buffer) -> tuple[Offset, dict[int, Producer]]:
 
     Raises Corrupt for invalid bytes, and Refused for a checkpoint that only a newer version can read.
     """
+    return decode_with_evicted(data)[:2]
+
+
+def decode_with_evicted(data: Buffer) -> tuple[Offset, dict[int, Producer], Buffer]:
+    """As `decode`, and the encoded batches of evicted producers."""
     read = _read(data)
-    return read.offset, {
-        producer_id: entry for producer_id, entry in read.producers.items() if entry.window or entry.is_transactional
-    }
+    producers = {key: entry for key, entry in read.producers.items() if entry.window or entry.is_transactional}
+    return read.offset, producers, read.fields.get(EVICTED, b"")
 
 
 def decode_aborted(data: Buffer) -> tuple[Offset, list[Aborted]]:

@@ -4,6 +4,9 @@ The limit holds at every step, also during a replay or a checkpoint restore, so 
 previous process had. Producers with an open transaction are neither counted nor evicted, because their markers are
 still to come.
 
+The batches that are kept of evicted producers have their own limit. Above it, the partitions with the most lose their
+oldest rows (see `evicted_batches`).
+
 COST: a global LRU order would have to be updated by every batch. Instead, an eviction round estimates from a sample the
 cutoff time of the oldest sixteenth, and visits partitions only as space is needed.
 """
@@ -14,10 +17,13 @@ from typing import Final, Protocol
 
 from crc32c import crc32c
 
+from automq_broker.log.evicted_batches import ROWS_MAX, EvictedBatches
 from automq_broker.log.producer import EVICTED_SHARE, Producer
 
 PRODUCER_BYTES: Final = 450
 """The memory of one producer in one partition, including its table entry."""
+_ROWS_PER_PRODUCER: Final = 4
+"""The limit on the batches of evicted producers, as a multiple of that on producers. They add a quarter to the memory."""
 _SAMPLES: Final = 1024
 
 
@@ -27,6 +33,10 @@ class Table(Protocol):
     @property
     def idle_count(self) -> int:
         """The number of producers without an open transaction."""
+
+    @property
+    def evicted_batches(self) -> EvictedBatches:
+        """The batches of the partition's evicted producers."""
 
     def all(self) -> Iterable[Producer]:
         """Return all producers, in no particular order."""
@@ -51,6 +61,11 @@ class ProducerBudget:
         """Producers without an open transaction, once for each partition that knows them."""
         self.forgotten_total = 0
         """The number of producers evicted by this limit or by a partition's own limit."""
+        self._rows_max = max(_ROWS_PER_PRODUCER * producers_max, ROWS_MAX)
+        self._rows: dict[Table, int] = {}
+        self._largest: list[Table] = []
+        self.row_count = 0
+        """The batches that all partitions keep of evicted producers."""
 
     def join(self, table: Table) -> None:
         """Add a newly opened partition, which has no producers yet."""
@@ -59,6 +74,7 @@ class ProducerBudget:
     def leave(self, table: Table) -> None:
         """Remove a partition. Its later changes are not counted."""
         self.count -= self._counted.pop(table)
+        self.row_count -= self._rows.pop(table, 0)
         self._round.pop(table, None)
 
     def recount(self, table: Table) -> None:
@@ -66,6 +82,10 @@ class ProducerBudget:
         if (before := self._counted.get(table)) is not None:
             now = self._counted[table] = table.idle_count
             self.count += now - before
+            self.row_count -= self._rows.pop(table, 0)
+            if rows := table.evicted_batches.row_count:
+                self._rows[table] = rows
+                self.row_count += rows
 
     def count_evicted(self, table: Table, producer_ids: Collection[int]) -> None:
         """Update the counts after a partition has evicted these producers."""
@@ -77,6 +97,12 @@ class ProducerBudget:
         while self.count > self.producers_max and (self._round or self._begin_round()):
             table, _ = self._round.popitem()
             table.push_out(self._until_ms)
+        while self.row_count > self._rows_max:
+            if not self._largest:
+                self._largest = [each for each, rows in self._rows.items() if rows * len(self._rows) >= self.row_count]
+            if (table := self._largest.pop()) in self._rows:
+                table.evicted_batches.drop_oldest_rows()
+                self.recount(table)
 
     def _begin_round(self) -> bool:
         """Start a round, or return False if no producer is idle.

@@ -1,6 +1,6 @@
 """The clients' history of each partition: batches sent, acknowledged and read. A contradiction ends the run."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from uuid import UUID
 
@@ -27,9 +27,6 @@ class Sent:
     base_offset: int | None = None
     """The offset in the acknowledgement."""
     producer_id: int = -1
-    answered: int = 0
-    is_forgotten: bool = False
-    """Whether a broker evicted the producer's state while the batch could still be retried."""
 
 
 @dataclass(slots=True)
@@ -73,8 +70,6 @@ class History:
         self.read_batches = 0
         self.unknown_outcomes = 0
         self.forgettings = 0
-        self._unsettled: dict[Sent, None] = {}
-        """Idempotent batches that are unacknowledged or may have a copy in flight."""
         self.with_losses: set[Key] = set()
         """Partitions that lost an object and its producer state, so that a retry may be appended as a new batch."""
 
@@ -86,21 +81,10 @@ class History:
         """Record that the batch is about to be sent to a broker."""
         sent.sent += 1
         self.of(sent.key).sent[sent.crc] = sent
-        if sent.producer_id >= 0:
-            self._unsettled[sent] = None
-
-    def forgotten(self, producer_ids: Collection[int] | None) -> None:
-        """Record that a broker evicted these producers. None means that the evicted producers are unknown."""
-        self.forgettings += 1
-        for sent in list(self._unsettled):
-            if sent.base_offset is not None and sent.answered == sent.sent:
-                del self._unsettled[sent]
-            elif producer_ids is None or sent.producer_id in producer_ids:
-                sent.is_forgotten = True
 
     def may_pass_for_new(self, sent: Sent) -> bool:
         """Whether a broker may append a retry of this batch as a new batch."""
-        return sent.is_forgotten or sent.key in self.with_losses
+        return sent.key in self.with_losses
 
     def acked(self, sent: Sent, base_offset: int) -> None:
         """Record that the broker acknowledged the batch at this offset."""

@@ -98,7 +98,6 @@ class Producer(Client):
         if process.is_dead:
             return
         outcomes[sent.crc] = outcome
-        sent.answered += 1
         if isinstance(outcome, Appended):
             self.note(f"acked {sent.key[0].int}-{sent.key[1]}@{outcome.base_offset} +{sent.count}")
             try:

@@ -256,7 +256,10 @@ def test_producer_evicted_during_replay_is_not_restored_with_stale_state() -> No
 def test_known_producers_continue_after_a_restart_despite_earlier_evictions(
     sent: list[tuple[int, str, int]], taken: int
 ) -> None:
-    """Producers continue ("n"), restart at any sequence ("a"), or go one epoch back ("b") after an eviction."""
+    """Producers continue ("n"), restart at any sequence ("a"), or go one epoch back ("b") after an eviction.
+
+    Earlier releases keep nothing of evicted producers and accept all of that, so a WAL can contain it.
+    """
     live, now = Sender(producers_max=4, expiration_ms=100), NOW
     data, taken_end, after = live.states.snapshot(0), 0, []
     epochs: dict[int, int] = {}
@@ -272,6 +275,7 @@ def test_known_producers_continue_after_a_restart_despite_earlier_evictions(
             epochs[producer] = max(0, epochs.get(producer, 3) - (what == "b"))
             header = idempotent(producer, 50 if what == "a" else 0, epoch=epochs[producer])
         after.append((header, live.end))
+        live.states.evicted_batches.expire(now)
         assert live.send(header, now) == "ok"
     back = ProducerStates(expiration_ms=100, producers_max=4, is_complete=False)
     for header, offset in after:

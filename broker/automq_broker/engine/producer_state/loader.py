@@ -44,8 +44,6 @@ Each wait occupies one of librdkafka's five requests.
 """
 _PARTITIONS_PER_SLICE = 100
 """Partitions checked per loop iteration. The cost of each grows with its number of producers."""
-_RETRIED_S = 300
-"""Time for which clients retry a batch by default: librdkafka's message.timeout.ms. Java clients stop after two minutes."""
 
 
 @dataclass(slots=True, eq=False)
@@ -276,10 +274,7 @@ async def expire_producers(open_partitions: OpenPartitions, interval_s: float, c
 
 
 def log_producer_eviction(clock: Clock, until_ms: int) -> None:
-    """Log that producers idle since `until_ms` were evicted to save memory; as a warning if they may still retry."""
+    """Log that producers idle since `until_ms` were evicted to save memory."""
     silent_s = max(0, clock.now_ms() - until_ms) // 1000
     found = {"silent_s": silent_s, "setting": "automq.producer.state.memory.size"}
-    if silent_s < _RETRIED_S:
-        _log.warning("producers are forgotten early: their batches, if retried, are appended twice", extra=found)
-    else:
-        _log.info("silent producers are forgotten to make room", extra=found)
+    _log.info("silent producers are forgotten to make room", extra=found)

@@ -268,8 +268,7 @@ class CacheSettings(Group):
         meaning=(
             "Memory for the sequence numbers of idempotent producers: -1, or at least 8 MiB. Each producer takes "
             "about 450 bytes in every partition that it wrote to. At the limit, the longest-idle producers are "
-            "evicted before producer.id.expiration.ms, and a batch that such a producer still retries is "
-            "appended twice."
+            "evicted. What recognizes their retries takes up to a quarter more."
         ),
         why=(
             "-1 means the larger of automq.upload.memory.size and s3.block.cache.size, which by default holds "

@@ -136,17 +136,14 @@ def test_partitions_that_leave_give_their_share_back() -> None:
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize(("pause_s", "level"), [(1.0, logging.WARNING), (30.0, logging.INFO)])
-def test_eviction_warns_only_if_the_evicted_producers_may_still_retry(
-    pause_s: float, level: int, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_eviction_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with World().life(config=SMALL) as life:
-            await come_and_go(await partitions(life, 10), range(100, 130), pause_s)
+            await come_and_go(await partitions(life, 10), range(100, 130), 1.0)
 
     with caplog.at_level(logging.INFO, "automq.producers"):
         run_virtual(scenario())
-    assert {each.levelno for each in caplog.records if "forgotten" in each.message} == {level}
+    assert {each.levelno for each in caplog.records if "forgotten" in each.message} == {logging.INFO}
 
 
 def tables(budget: ProducerBudget, count: int, each_max: int = 20_000) -> list[ProducerStates]:
