@@ -239,6 +239,9 @@ LINK_LEFT_OUT_TOPICS: Final = PerOwner(_declare("link-left-out", key=TEXT, value
 LINK_DROPPED_CONFIGS: Final = PerOwner(_declare("link-dropped-configs", key=TEXT, value=WORDS))
 """The source's configs that the link does not copy, by topic name."""
 
+LINK_GUARANTEES: Final = PerOwner(_declare("link-guarantees", key=TEXT, value=WORDS))
+"""The source's configs that a copy gets at its promotion, as NAME=VALUE, by topic name."""
+
 LINK_ADOPTIONS: Final = PerOwner(_declare("link-adopted", key=_UUID, value=INTEGER))
 """The time in ms at which the link adopted a local topic, by topic id. Releases before 0.3.0 do not store it."""
 
@@ -253,6 +256,9 @@ LINK_GROUPS_IN_GAPS: Final = PerOwner(_declare("link-groups-in-gaps", key=TEXT, 
 
 LINK_LATE_COMMITS: Final = PerOwner(_declare("link-late-commits", key=TEXT, value=TEXT))
 """A message about each moved group that has committed at the source since its move."""
+
+LINK_GROUPS_LEFT_OUT: Final = PerOwner(_declare("link-groups-left-out", key=TEXT, value=TEXT))
+"""A message about each group that has offsets in the link's topics, and that the link neither selects nor excludes."""
 
 LINK_GROUPS_DESELECTED: Final = PerOwner(_declare("link-groups-deselected", key=TEXT, value=TEXT))
 """A message about each group that the link followed until a change of its patterns. Its copied offsets are stale."""

@@ -54,6 +54,10 @@ class Link:
         """Whether the patterns select this consumer group."""
         return _matches(self.groups, group_id) and not _matches(self.excluded_groups, group_id)
 
+    def names_group(self, group_id: str) -> bool:
+        """Whether the patterns select or exclude this consumer group."""
+        return _matches(self.groups + self.excluded_groups, group_id)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:

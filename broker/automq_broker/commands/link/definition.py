@@ -182,6 +182,7 @@ def create(client: LinkClient, wanted: api.WantedLink, replace: bool, as_json: b
             "Warning: no topic is linked yet. A pattern is a regular expression for a whole name, such as 'orders.*'."
         )
     show_problems("Not copied:", status.link.problems)
+    show_problems("No progress:", status.link.stalled)
     show_problems("Warnings:", status.link.warnings)
 
 
@@ -222,15 +223,17 @@ Examples:
 """,
 )
 @link_name
+@click.option("--force", is_flag=True, help="Delete it even if groups lack their final offsets.")
 @link_options
-def delete(client: LinkClient, name: str, as_json: bool) -> None:
+def delete(client: LinkClient, name: str, force: bool, as_json: bool) -> None:
     """Delete a link whose topics are all promoted or dropped.
 
     The topics stay, and so do the ACLs that fence the source. Groups that have not moved get their last offsets. The
     source is no longer watched for late writes.
     """
     client.status(name)
-    client.apply(api.LinksRequest(delete=(name,)))
+    # Brokers of earlier releases refuse a request that has the field `force`.
+    client.apply(api.LinksRequest(delete=(name,), force=True) if force else api.LinksRequest(delete=(name,)))
     if as_json:
         print_json({"deleted": name})
     else:

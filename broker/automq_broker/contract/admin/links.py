@@ -101,6 +101,7 @@ class LinksRequest(Question):
     delete: tuple[LinkName, ...] = Field(
         default=(), max_length=LINKS_MAX, description="Links to delete. Refused unless all their topics are promoted."
     )
+    force: bool = Field(default=False, description="Delete links even if groups lack their final offsets.")
 
 
 class LinkProblem(Answer):

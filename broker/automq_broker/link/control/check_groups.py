@@ -14,7 +14,8 @@ from automq_broker.metadata.links import Link
 _GROUP_COST: Final = 10
 _WARNINGS: Final = {
     "GroupUnknown": "a cut-over is refused while the login cannot describe these groups",
-    "GroupsLeftOut": "these groups read the link's topics, but --groups does not select them, so they lose their offsets",
+    "GroupsLeftOut": "a cut-over is refused until --groups or --exclude-groups names these groups, which have offsets "
+    "in the link's topics",
     "GroupReadsOtherTopics": "these groups also have offsets in topics that the link does not select. Link those "
     "topics before the groups move, or before the source expires the offsets",
     Concern.IN_GAP: "the start time leaves out records that these groups have not read",
@@ -50,9 +51,9 @@ async def check_groups(
         own = {key: value.offset for key, value in found.offsets.items() if key in ranges}
         if error := group.error or found.error:
             (refused[error] if is_covered else named["GroupUnknown"]).append(name)
-        elif own and not is_covered:
+        elif own and not link.names_group(name):
             named["GroupsLeftOut"].append(name)
-        elif own:
+        elif own and is_covered:
             topics = {key.topic for key in found.offsets}
             if others := sorted(each for each in topics if each in metadata.topics and not link.covers_topic(each)):
                 named["GroupReadsOtherTopics"].append(f"{name} ({listed(others, 3)})")

@@ -3,9 +3,17 @@
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from automq_broker.contract import durability, trash
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.link.source import ConfigValue
-from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, is_local_config, parse, plain, validate
+from automq_broker.metadata.configs.topic import (
+    SCHEMA_VALIDATION,
+    TOPIC_CONFIGS,
+    is_local_config,
+    parse,
+    plain,
+    validate,
+)
 
 COPY_COST: Final = 150
 """The cost of `copied_configs`; see `kernel.steps`."""
@@ -16,6 +24,13 @@ _ALWAYS_SET: Final = frozenset({"cleanup.policy", "retention.bytes", "retention.
 _ABOUT_THE_SOURCE: Final = frozenset(
     {"follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "remote.storage.enable"}
 )
+_GUARANTEES: Final = {
+    durability.TOPIC_CONFIG: (durability.Durability.REGIONAL.value,),
+    trash.PROTECTION_CONFIG: ("true",),
+    trash.HOLD_CONFIG: ("true",),
+    SCHEMA_VALIDATION.name: ("key", "value", "both"),
+}
+"""The values that promise something, by config. `guarantees` sets them at the promotion."""
 _TIMESTAMP_LIMITS: Final = ("message.timestamp.after.max.ms", "message.timestamp.before.max.ms")
 _OLD_TIMESTAMP_LIMIT: Final = "message.timestamp.difference.max.ms"
 """The config that Kafka had for both limits before 3.6."""
@@ -26,6 +41,8 @@ class CopiedConfigs(NamedTuple):
 
     values: dict[str, str]
     dropped: tuple[str, ...]
+    guarantees: tuple[str, ...]
+    """The configs to set at the promotion, as NAME=VALUE."""
 
 
 def copied_configs(source: Mapping[str, ConfigValue], default_config: Callable[[str], str]) -> CopiedConfigs:
@@ -33,9 +50,12 @@ def copied_configs(source: Mapping[str, ConfigValue], default_config: Callable[[
     if _OLD_TIMESTAMP_LIMIT in source and _TIMESTAMP_LIMITS[0] not in source:
         others = {name: config for name, config in source.items() if name != _OLD_TIMESTAMP_LIMIT}
         source = others | dict.fromkeys(_TIMESTAMP_LIMITS, source[_OLD_TIMESTAMP_LIMIT])
-    values, dropped = {}, []
+    values, dropped, guarantees = {}, [], []
     for name, (value, is_set_on_topic) in source.items():
-        if value is None or name not in TOPIC_CONFIGS or name in _ABOUT_THE_SOURCE or is_local_config(name):
+        if name in _GUARANTEES:
+            if (word := (value or "").strip().lower()) in _GUARANTEES[name]:
+                guarantees.append(f"{name}={word}")
+        elif value is None or name not in TOPIC_CONFIGS or name in _ABOUT_THE_SOURCE or is_local_config(name):
             if is_set_on_topic:
                 dropped.append(name)
         elif is_set_on_topic or name in _ALWAYS_SET or plain(name, value) != default_config(name):
@@ -49,4 +69,4 @@ def copied_configs(source: Mapping[str, ConfigValue], default_config: Callable[[
     except ClientFault:  # min.compaction.lag.ms exceeds the maximum. The minimum stays, because it keeps records.
         values.pop("max.compaction.lag.ms", None)
         dropped.append("max.compaction.lag.ms")
-    return CopiedConfigs(values, tuple(sorted(dropped)))
+    return CopiedConfigs(values, tuple(sorted(dropped)), tuple(sorted(guarantees)))

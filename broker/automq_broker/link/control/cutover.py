@@ -5,7 +5,7 @@ A cut-over begins when `promotion` commits its topics as DRAINING, which stops f
 1. Fence the source, unless the producers have stopped, and commit `may_seal`.
 2. Wait until the leaders have copied everything and sealed.
 3. After a quiet time, compare the source's topics and end offsets with the seals.
-4. Commit PROMOTED for all topics together.
+4. Set the source's guarantees (`guarantees`), and commit PROMOTED for all topics together.
 
 A difference, a failed topic or the deadline returns all topics to FOLLOWING, and the fence is lifted. Every commit
 names the attempt that it expects, so of an abort and a promotion exactly one succeeds.
@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from automq_broker.link.control import fence
+from automq_broker.link.control import fence, guarantees
 from automq_broker.link.control.context import Context, Linked, error_name, listed, partitions_of
 from automq_broker.link.control.discovery import mismatch
 from automq_broker.link.source import Position, SourceError, SourceUnavailable
@@ -61,6 +61,7 @@ class Cutovers:
         for batch in batches.values():
             await self._advance(link, batch)
         await self._leave_out_promoted(link, topics)
+        await guarantees.give_late(self._context, link, topics)
         # ORDER: fences are created and lifted by this one task, so a lift never overtakes the next cut-over's fence.
         if fenced := [each for each in topics if each.row.has_fenced_source and each.row.state in _UNFENCED]:
             await self._lift(link, fenced)
@@ -70,12 +71,12 @@ class Cutovers:
         """Promote the sealed topics of a failover, and let sealed demoted topics follow unless the link is paused."""
         following = {} if link.is_paused else {TopicState.DEMOTING: TopicState.FOLLOWING}
         after = {TopicState.FAILING_OVER: TopicState.PROMOTED, **following}
+        sealed = [each for each in topics if each.row.state in after and each.is_sealed]
+        failed_over = [each for each in sealed if each.row.state is TopicState.FAILING_OVER]
+        if refusals := await guarantees.give(self._context, link, failed_over, is_failover=True):
+            log.warning("failover without a guarantee", extra={"link": link.name, "detail": listed(refusals)})
         now_ms = self._context.clock.now_ms()
-        await self._context.change(
-            each.changed(state=after[each.row.state], since_ms=now_ms)
-            for each in topics
-            if each.row.state in after and each.is_sealed
-        )
+        await self._context.change(each.changed(state=after[each.row.state], since_ms=now_ms) for each in sealed)
 
     async def _leave_out_promoted(self, link: Link, topics: Sequence[Linked]) -> None:
         """Record the promoted names, so that a topic which a user deletes here is not copied again."""
@@ -127,6 +128,8 @@ class Cutovers:
         self._watched_at[row.since_ms] = context.clock.monotonic()
         if (difference := await self._difference(link, batch)) is not None:
             await self._give_up(link, batch, *difference)
+        elif is_sealed and (refusals := await guarantees.give(context, link, batch, is_failover=False)):
+            await self._give_up(link, batch, guarantees.MISSING, f"{listed(refusals, 3)}.")
         elif is_sealed:
             now_ms = context.clock.now_ms()
             await context.change(each.changed(state=TopicState.PROMOTED, since_ms=now_ms) for each in batch)

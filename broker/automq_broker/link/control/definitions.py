@@ -10,6 +10,7 @@ from typing import Final
 from automq_broker.contract.admin import links as api
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.regex import compiled
+from automq_broker.link.control import left_out_groups
 from automq_broker.link.control.context import Context, all_groups, listed, problem, source_problem
 from automq_broker.link.rules.notes import Notes
 from automq_broker.link.source import Source, SourceError, SourceMetadata
@@ -37,7 +38,7 @@ async def apply(context: Context, request: api.LinksRequest) -> api.LinksChanged
     refused: dict[str, api.LinkProblem] = {}
     for name in request.delete:
         try:
-            await _delete(context, name)
+            await _delete(context, name, force=request.force)
         except LinkRefused as error:
             refused[name] = error.problem
     for wanted in request.apply:
@@ -160,15 +161,16 @@ async def _enable(context: Context) -> None:
         ) from refusal
 
 
-async def _delete(context: Context, name: str) -> None:
+async def _delete(context: Context, name: str, *, force: bool) -> None:
     if (link := links.link_named(context.metadata.state, name)) is None:
         return
     if waiting := [each.name for each in context.topics(name) if each.row.state is not TopicState.PROMOTED]:
         raise LinkRefused(
             "TopicsNotPromoted", f"link {name} still has {listed(waiting)}: promote, fail over or drop them first"
         )
-    if context.topics(name):
-        await _move_idle_groups(context, link)
+    problems = left_out_groups.noted(context, link, context.topics(name)) + await _move_groups(context, link)
+    if problems and not force:
+        raise LinkRefused(problems[0].reason, f"{problems[0].message}. --force deletes link {name} regardless")
     await context.metadata.submit(DeleteLink(name=name))
     for notes in Notes:
         if keys := notes.of(context.metadata.state, name):
@@ -176,14 +178,23 @@ async def _delete(context: Context, name: str) -> None:
     audit.info("link deleted", extra={"link": name, "by": "(admin token)"})
 
 
-async def _move_idle_groups(context: Context, link: Link) -> None:
-    """Copy the final offsets that groups have not got yet, if the source still answers."""
-    report = await context.groups.report(link.name)
+async def _move_groups(context: Context, link: Link) -> list[api.LinkProblem]:
+    """Copy the final offsets that groups have not got yet, and return a problem if some are still missing."""
+    topics = left_out_groups.with_source_offsets(context.topics(link.name))
+    if not topics or not link.groups:
+        return []
+    source = context.leaders.source_of(link)
     late = Notes.LATE_COMMITS.of(context.metadata.state, link.name)  # only `move-group` takes late commits
-    groups = {each.name for each in report.groups}
-    with contextlib.suppress(TimeoutError):
+    groups = {each.name for each in (await context.groups.report(link.name)).groups}
+    try:
         async with asyncio.timeout(SOURCE_TIMEOUT_S):
-            if link.groups:  # the report lacks the groups that the last round of copying did not find
-                with contextlib.suppress(SourceError):
-                    groups.update(filter(link.covers_group, await all_groups(context.leaders.source_of(link))))
-            await context.groups.move(link.name, sorted(groups - late.keys()))
+            groups.update(filter(link.covers_group, await all_groups(source)))  # the report lacks the newest groups
+            obstacles = await context.groups.move(link.name, sorted(groups - late.keys()))
+            behind = [
+                f"{each} ({obstacles[each]})" for each in await left_out_groups.readers(source, obstacles, topics)
+            ]
+    except (SourceError, TimeoutError) as error:
+        found = source_problem(error)
+        return [problem("", found.reason, f"the groups' final offsets cannot be copied: {found.message}")]
+    message = f"the final offsets of these groups cannot be copied: {listed(sorted(behind))}"
+    return [problem("", "GroupNotReady", message)] if behind else []

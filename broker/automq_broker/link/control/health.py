@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from automq_broker.contract.admin.links import LinkProblem
+from automq_broker.link.control import guarantees, left_out_groups
 from automq_broker.link.control.acl_sync import NOT_ENFORCED
 from automq_broker.link.control.context import Context, Linked, listed, problem
 from automq_broker.link.control.monitor import Measurement
@@ -40,7 +41,7 @@ _DESELECTED: Final = (
 
 def stalls(context: Context, link: Link, topics: Sequence[Linked], measured: Measurement | None) -> list[LinkProblem]:
     """Return the parts that make no progress. Those that need the source are left out while it has a problem."""
-    found, now_ms = [], context.clock.now_ms()
+    found, now_ms = left_out_groups.noted(context, link, topics), context.clock.now_ms()
     for each in topics:
         is_sealing = each.row.state in (TopicState.FAILING_OVER, TopicState.DEMOTING) and not each.is_sealed
         if is_sealing and now_ms - each.row.since_ms > _SEALING_MS:
@@ -66,6 +67,7 @@ def warnings(context: Context, link: Link, topics: Sequence[Linked], measured: M
     found = [] if measured is None else list(_about_groups(measured, _GROUP_WARNINGS))
     if link.copies_acls and not context.access.is_enforced:
         found.append(problem("", "NoAuthorizer", f"the copied ACLs have no effect: {NOT_ENFORCED}"))
+    found += guarantees.missing(context, link, topics, is_failover=True)
     return found + stale_offset_warnings(context, link) + gap_warnings(context, link, topics)
 
 

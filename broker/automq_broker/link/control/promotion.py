@@ -8,7 +8,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.contract.admin import links as api
-from automq_broker.link.control import definitions, fence, health
+from automq_broker.link.control import definitions, fence, guarantees, health, left_out_groups
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
 from automq_broker.link.control.discovery import mismatch
 from automq_broker.link.control.monitor import Measurement, Monitor
@@ -108,6 +108,7 @@ async def _check(
     if not request.dry_run and not plan.problems:
         refused = (await sync_configs(context, link, [each.name for each in batch])).refused
         plan.problems += (problem(name, "PolicyViolation", why) for name, why in refused.items())
+    plan.problems += guarantees.missing(context, link, batch, is_failover=False)
 
 
 def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | None:
@@ -159,6 +160,8 @@ async def _check_compacted_starts(context: Context, source: Source, batch: Seque
 async def _check_groups(context: Context, link: Link, measured: Measurement, topics: set[str], plan: _Plan) -> None:
     """Refuse while a group, linked or not, consumes one of the topics at the source. It would miss all later records.
 
+    Also refuse while the link leaves out a group that has offsets in them.
+
     Consumers that assign their own partitions cannot be seen, so their groups only get a warning. So does a Kafka
     Connect cluster, whose workers read their internal topics without a group.
     """
@@ -193,6 +196,8 @@ async def _check_groups(context: Context, link: Link, measured: Measurement, top
                 f"they get no more records at the source: {advice}"
             )
             plan.warnings.append(problem(name, Concern.NEEDS_MOVE.value, message))
+    described = (name for name, group in groups.items() if not group.error)
+    plan.problems += left_out_groups.problems(await left_out_groups.find(source, link, described, topics))
 
 
 async def _check_rights(source: Source, batch: Sequence[Linked], plan: _Plan) -> Rights:
@@ -284,6 +289,7 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
     names = tuple(each.name for each in selected)
     others = {t.name for t in context.topics(link.name) if links.unpromoted(t.topic.configs)}.difference(names)
     warnings = [loss for each in batch for loss in _losses(each, measured)]
+    warnings += guarantees.missing(context, link, batch, is_failover=True) + left_out_groups.noted(context, link, batch)
     if batch and measured.source_problem is None:
         message = "the source answers, and its producers can still write: `automq link promote` loses nothing"
         warnings.append(problem("", "SourceReachable", message))

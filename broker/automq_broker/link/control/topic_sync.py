@@ -7,6 +7,7 @@ from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.link.control import guarantees
 from automq_broker.link.control.configs import COPY_COST, CopiedConfigs, copied_configs
 from automq_broker.link.control.context import Context, Linked, listed
 from automq_broker.link.control.discovery import discover, mismatch
@@ -140,6 +141,7 @@ class TopicSync:
                 except ClientFault as fault:
                     log.warning("topic not linked", extra={"link": link.name, "topic": each.name, "error": str(fault)})
                     refusals.append(f"{each.name} cannot be created ({fault})")
+        await _record_guarantees(context, link, configs)
         return refusals
 
 
@@ -166,7 +168,8 @@ async def sync_configs(context: Context, link: Link, names: Sequence[str]) -> Un
         configs = await _read_configs(context, link, names[start : start + TOPICS_PER_STEP])
         unread -= configs.keys()
         await _record_dropped(context, link, configs)
-        for name, (wanted, _) in configs.items():
+        await _record_guarantees(context, link, configs)
+        for name, (wanted, *_) in configs.items():
             present = context.metadata.state.configs(ResourceType.TOPIC, name)
             row = links.linked(present)
             if row is None or row.state not in _SYNCED:
@@ -212,6 +215,15 @@ async def _record_dropped(context: Context, link: Link, configs: Mapping[str, Co
         upserts = {name: dropped for name, dropped in changed.items() if dropped}
         deletes = [name for name, dropped in changed.items() if not dropped]
         await context.metadata.submit(keyspaces.LINK_DROPPED_CONFIGS.of(link.name).command(upserts, deletes))
+
+
+async def _record_guarantees(context: Context, link: Link, configs: Mapping[str, CopiedConfigs]) -> None:
+    found = {}
+    for name, each in configs.items():
+        row = links.unpromoted(context.metadata.state.configs(ResourceType.TOPIC, name))
+        if row is not None and row.link == link.name:
+            found[name] = each.guarantees
+    await guarantees.record(context, link, found)
 
 
 def _chunks(topics: Sequence[SourceTopic]) -> Iterator[list[SourceTopic]]:

@@ -40,6 +40,7 @@ _DELETED_WITH_LINK: Final = (
     keyspaces.LINK_ACLS,
     keyspaces.LINK_LEFT_OUT_TOPICS,
     keyspaces.LINK_DROPPED_CONFIGS,
+    keyspaces.LINK_GUARANTEES,
     keyspaces.LINK_ADOPTIONS,
     keyspaces.LINK_GAPS,
 )

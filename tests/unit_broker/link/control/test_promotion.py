@@ -268,6 +268,7 @@ def test_a_cut_over_that_cannot_be_safe_does_not_start():
         assert await problems(producers_stopped=True) == [("billing", "GroupActive")]
         group.topics = set()  # it rebalances
         group.commit("t", 0, 0)
+        await world.apply(exclude_groups=("billing",))
         assert await problems(producers_stopped=True) == [("billing", "GroupActive")]
         group.members = 0
         world.log.elect(-1)

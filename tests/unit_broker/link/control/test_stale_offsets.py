@@ -6,6 +6,8 @@ from types import SimpleNamespace
 import pytest
 from automq_broker.commands.link import client, command
 from automq_broker.contract.admin import links as api
+from automq_broker.link.source import SourceUnavailable
+from automq_broker.metadata import links
 from click.testing import CliRunner
 from fakes.engine.link_control_world import ControlWorld, reasons, run, wanted
 from fakes.engine.link_group_world import GroupWorld
@@ -29,6 +31,16 @@ class World(ControlWorld, GroupWorld):
 
     async def move_group(self, **selection):
         return await self.other.act(api.ChangeLinkRequest(link="old", action="move-group", **selection))
+
+    async def promote(self):
+        assert (await self.start_promotion(producers_stopped=True)).is_done
+        await self.reaches(t="promoted")
+
+    async def delete(self, **options):
+        """Delete the link, and return the reason of a refusal or None."""
+        refused = (await self.other.act(api.LinksRequest(delete=("old",), **options))).refused
+        assert links.has_links(self.state) == bool(refused)
+        return next((each.reason for each in refused.values()), None)
 
 
 def run_with_group(work):
@@ -142,3 +154,74 @@ def test_deleting_a_link_copies_the_offsets_of_a_group_that_no_sync_has_found():
         assert [world.stored(name) for name in ("g", "g-new", "uncovered")] == [{0: 3}, {0: 7}, {}]
 
     run_with_group(work)
+
+
+@pytest.mark.parametrize(("named", "stored"), [({"groups": ("g",)}, {0: 3}), ({"exclude_groups": ("g",)}, {})])
+def test_a_stopped_group_with_offsets_prevents_the_promotion_until_the_link_names_it(named, stored):
+    async def scenario(world):
+        world.log.write([b"x"] * 10)
+        world.source.groups["g"].commit("t", 0, 3)
+        world.source.groups["elsewhere"].commit("other", 0, 3)
+        await world.create()
+        (refusal,) = (await world.start_promotion(producers_stopped=True)).problems
+        assert (refusal.reason, refusal.message.rpartition(": ")[2]) == ("GroupsLeftOut", "g")
+        assert (await world.status()).link.stalled == (refusal,)
+        await world.apply(**named)
+        assert (await world.status()).link.stalled == ()
+        await world.promote()
+        assert (await world.delete(), world.stored()) == (None, stored)
+
+    run(scenario, World)
+
+
+def test_a_failover_names_the_groups_that_are_left_out_without_the_source_and_goes_on():
+    async def scenario(world):
+        await world.create()
+        world.source.groups["g"].commit("t", 0, 0)
+        await asyncio.sleep(61)
+        world.source.error = SourceUnavailable("down")
+        await asyncio.sleep(61)
+        acted = await world.other.act(api.FailoverRequest(link="old", topics=("t",), accept_loss=True))
+        assert ("", "GroupsLeftOut") in reasons(acted.warnings)
+        await world.reaches(t="promoted")
+        assert await world.delete() is None
+
+    run(scenario, World)
+
+
+def test_a_link_is_deleted_without_the_final_offsets_of_its_groups_only_by_force():
+    async def work(world):
+        await world.promote()
+        elsewhere = world.source.groups["g-elsewhere"]
+        elsewhere.members, elsewhere.topics = 1, {"other"}
+        world.group.members = 1
+        assert await world.delete() == "GroupNotReady"
+        world.group.members, world.source.error = 0, SourceUnavailable("down")
+        assert await world.delete() == "SourceUnreachable"
+        world.source.error = None
+        world.group.commit("t", 0, 7)
+        assert (await world.delete(), world.stored()) == (None, {0: 7})
+
+    async def forced(world):
+        await world.promote()
+        world.source.error = SourceUnavailable("down")
+        assert (await world.delete(force=True), world.stored()) == (None, {0: 3})
+
+    run_with_group(work)
+    run_with_group(forced)
+
+
+def test_a_link_that_was_promoted_without_a_group_is_not_deleted_until_it_names_the_group():
+    async def scenario(world):
+        world.log.write([b"x"] * 10)
+        await world.create()
+        await world.promote()
+        world.source.groups["g"].commit("t", 0, 3)
+        await world.elect()
+        await asyncio.sleep(1)
+        assert await world.delete() == "GroupsLeftOut"
+        await world.apply(groups=("g",))
+        await asyncio.sleep(1)
+        assert (await world.delete(), world.stored()) == (None, {0: 3})
+
+    run(scenario, World)

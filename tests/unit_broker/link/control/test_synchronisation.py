@@ -85,7 +85,7 @@ def test_table_configs_are_neither_copied_nor_removed():
 def test_the_single_timestamp_limit_of_an_old_kafka_becomes_both_limits():
     source = {"message.timestamp.difference.max.ms": ConfigValue("9223372036854775807", False)}
     copied = copied_configs(source, lambda name: TOPIC_CONFIGS[name].default)
-    assert copied == ({"message.timestamp.after.max.ms": "9223372036854775807"}, ())
+    assert copied == ({"message.timestamp.after.max.ms": "9223372036854775807"}, (), ())
 
 
 def test_a_local_topic_is_left_alone_unless_the_link_adopts():
