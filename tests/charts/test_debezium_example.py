@@ -24,3 +24,9 @@ def test_the_pod_mounts_the_users_secret_and_the_folders_that_the_files_name():
     assert set(re.findall(r"/etc/\w+|/tmp", text)) == set(mounted)
     (user,) = resources(ROOT / "docs" / "develop" / "connect.md")
     assert mounted["/etc/kafka"]["secret"]["secretName"] == user["metadata"]["name"]
+
+
+def test_the_converters_keep_nulls():
+    lines = (EXAMPLE / "worker.properties").read_text().splitlines()
+    assert {f"{part}.converter.replace.null.with.default=false" for part in ("key", "value")} <= set(lines)
+    assert "converter" not in (EXAMPLE / "shop.json").read_text()  # Connect would then ignore the worker's settings

@@ -30,7 +30,9 @@ def test_debezium_copies_a_table_into_a_secured_cluster(tmp_path: Path) -> None:
         if TOPIC not in admin.list_topics(timeout=30).topics:
             return []
         records = [each for number in range(3) for each in read_partition(broker.server.bootstrap, TOPIC, number)]
-        return sorted(json.loads(each.value())["payload"]["after"]["item"] for each in records)
+        rows = [json.loads(each.value())["payload"]["after"] for each in records]
+        assert all(row["discount"] is None for row in rows), "the column's default has replaced a NULL"
+        return sorted(row["item"] for row in rows)
 
     require_kafka_jars()
     (port,) = free_ports(1)
@@ -38,7 +40,8 @@ def test_debezium_copies_a_table_into_a_secured_cluster(tmp_path: Path) -> None:
         broker = running.enter_context(secured(BrokerProcess(tmp_path / "broker")))
         admin = AdminClient({"bootstrap.servers": broker.server.bootstrap})
         database = running.enter_context(postgres(tmp_path / "postgres.log"))
-        database.execute("CREATE TABLE orders (id int PRIMARY KEY, item text); INSERT INTO orders VALUES (1, 'coffee')")
+        database.execute("CREATE TABLE orders (id int PRIMARY KEY, item text, discount int DEFAULT 10)")
+        database.execute("INSERT INTO orders VALUES (1, 'coffee', NULL)")
         apply_user(broker, blocks(PAGE, "yaml")[0], tmp_path / "kafka")
         worker = ChildProcess(_worker_command(tmp_path, port), log_path=tmp_path / "connect.log")
         running.callback(worker.kill)
@@ -47,7 +50,7 @@ def test_debezium_copies_a_table_into_a_secured_cluster(tmp_path: Path) -> None:
         connector |= {f"database.{name}": value for name, value in place.items()}
         worker.wait_ready(lambda: _put(port, connector), 180)
         wait_until(lambda: items() == ["coffee"], 120, "the snapshot arrives", every_s=1)
-        database.execute("INSERT INTO orders VALUES (2, 'tea')")
+        database.execute("INSERT INTO orders VALUES (2, 'tea', NULL)")
         wait_until(lambda: items() == ["coffee", "tea"], 60, "the change arrives", every_s=1)
         assert "AuthorizationException" not in worker.log()
 
