@@ -32,6 +32,13 @@ ERRORS_TOLERANCE: Final = "automq.table.topic.errors.tolerance"
 
 HOLD: Final = "automq.table.topic.hold"
 """A read-only config, which brokers describe for each topic with a table while a restored cluster's tables are on hold."""
+ERASURE_DEADLINE_MS: Final = "automq.table.topic.erasure.deadline.ms"
+ERASURE_REQUESTED_MS: Final = "automq.table.topic.erasure.requested.ms"
+"""Read-only configs of each topic with an upsert table: the cluster's erasure deadline, and the time of its last erasure.
+
+The worker may not describe the brokers' configs.
+"""
+READ_ONLY_ENTRIES: Final = (HOLD, ERASURE_DEADLINE_MS, ERASURE_REQUESTED_MS)
 
 DEFAULTS: Final[Mapping[str, str]] = {
     ENABLE: "false",
@@ -111,6 +118,11 @@ def is_enabled(configs: Mapping[str, str | None]) -> bool:
     return (configs.get(ENABLE) or "").strip().lower() == "true"
 
 
+def is_upsert(configs: Mapping[str, str | None]) -> bool:
+    """Whether a topic with these configs asks for an upsert table."""
+    return (configs.get(UPSERT) or "").strip().lower() == "true"
+
+
 @dataclass(frozen=True, slots=True)
 class TableConfig:
     """The table configs of one topic, parsed and with defaults applied. `namespace` is empty if the topic names none."""
@@ -160,7 +172,7 @@ class TableConfig:
             json_schema=given[JSON_SCHEMA].removeprefix("\ufeff"),
             subject=given[SUBJECT],
             message_name=given[MESSAGE_NAME].removeprefix("."),
-            is_upsert=given[UPSERT].lower() == "true",
+            is_upsert=is_upsert(given),
             unwraps_debezium=given[TRANSFORM].lower() == "flatten_debezium",
         )
         config._check_combination()

@@ -179,6 +179,9 @@ stores its own."""
 ERASED_UNTIL: Final = _declare("erased-until", key=INTEGER, value=INTEGER)
 """By node id, a time in ms: the live objects that the broker wrote hold no record that was deleted earlier."""
 
+LAST_ERASURE: Final = _declare("last-erasure", key=TEXT, value=INTEGER)
+"""Under `requested.ms`, the time of the last `automq cluster erase`, which the table worker follows."""
+
 POINTS: Final = _declare("points", key=INTEGER, value=json_of(Point, cached=256))
 """The restore points by number. See `points`."""
 

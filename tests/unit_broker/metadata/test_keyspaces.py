@@ -77,6 +77,7 @@ STORED = {
         },
     ),
     "erased-until": (keyspaces.ERASED_UNTIL, {3: 1_700_000_000_000}, {"3": "1700000000000"}),
+    "last-erasure": (keyspaces.LAST_ERASURE, {"requested.ms": 5}, {"requested.ms": "5"}),
     "restore-origin": (
         keyspaces.RESTORE_ORIGIN,
         {

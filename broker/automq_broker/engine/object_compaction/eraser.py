@@ -22,7 +22,7 @@ from automq_broker.kernel.errors import NotMine, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import CATCH_UP
-from automq_broker.metadata.keyspaces import ERASED_UNTIL
+from automq_broker.metadata.keyspaces import ERASED_UNTIL, LAST_ERASURE
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, StreamRow
 from automq_broker.object_plans.compaction_erasure import Unerased, due_now, plan_erasure
 from automq_broker.object_plans.object_compaction import plan_apart
@@ -44,6 +44,7 @@ _STORES_PER_DEADLINE: Final = 16
 _DELETE_ROUNDS: Final = 3
 """The garbage collector may need one round to notice an object and one to delete it, and its intervals have jitter."""
 
+_REQUESTED: Final = "requested.ms"
 _TRIES: Final = 5
 """The limit for rewrites of one object on request. Each can lose against a merge or the log cleaner."""
 
@@ -100,6 +101,11 @@ class ObjectEraser:
         """How long an object with deleted records waits for its rewrite."""
         return self.deadline_ms - self.delete_delay_ms - self.deadline_ms // _RESERVE_SHARE
 
+    @property
+    def requested_ms(self) -> int:
+        """The time of the last erasure of the whole cluster, or 0."""
+        return LAST_ERASURE.read(self._metadata.state).get(_REQUESTED, 0)
+
     def oldest_age_ms(self) -> int:
         """Return an upper bound for the age of the oldest deletion that the last scan found and that is not erased, or 0."""
         state = self._metadata.state
@@ -149,6 +155,8 @@ class ObjectEraser:
         Returns the live objects that still hold such records, each with the reason. The replaced objects still wait for
         the garbage collector. Without `of_all_brokers`, only this broker's share of the objects is covered.
         """
+        if of_all_brokers:
+            await self._metadata.submit(LAST_ERASURE.command({_REQUESTED: self._clock.now_ms()}))
         scan = await self._finder.scan(lambda writer: of_all_brokers or self._is_responsible_for(writer))
         left = scan.with_dead_ranges
         for tries in range(_TRIES + 1):

@@ -16,6 +16,7 @@ from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.common.schema_validation import check_registry_is_on
+from automq_broker.handlers.common.table_export import check_may_export
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, check_broker_name, check_rights
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault, Refused
@@ -126,6 +127,7 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
     deletes = tuple(key for key in change.deletes if key in current)
     after = {key: value for key, value in {**current, **change.upserts}.items() if key not in deletes}
     if change.resource_type == ResourceType.TOPIC:
+        check_may_export(change.resource_name, current, after, context)
         if not all(map(is_local_config, (*change.upserts, *deletes))):
             refuse_if_linked(change.resource_name, context)
         topic_configs.validate(after, only=change.upserts.keys())
@@ -169,7 +171,7 @@ def _without_read_only_entries(change: Change, context: RequestContext) -> Chang
     if wants_hold != is_held:
         message = f"{HOLD_CONFIG} is read-only: a restore sets it, and `automq topic release` removes it."
         raise ClientFault(ErrorCode.INVALID_CONFIG, message)
-    ignored = {*READ_ONLY_ENTRIES, HOLD_CONFIG, tables.HOLD}
+    ignored = {*READ_ONLY_ENTRIES, HOLD_CONFIG, *tables.READ_ONLY_ENTRIES}
     return replace(change, upserts={key: new for key, new in change.upserts.items() if key not in ignored})
 
 

@@ -129,12 +129,26 @@ class _Describer:
             is_table_held = restored.is_held(self._context.services.metadata.state, Hold.TABLES)
             if is_table_held and tables.is_enabled(configs) and (not wanted or tables.HOLD in wanted):
                 rows.append(self._encode(_TABLE_HOLD_ROW))
+            if tables.is_enabled(configs) and tables.is_upsert(configs):
+                rows += (self._encode(row) for row in _erasure_rows(self._context) if not wanted or row.name in wanted)
             self._topics[key] = EncodedRows([*rows, *(self._entries[each] for each in entries)])
             yield _ENTRY_COST
         return self._topics[key]
 
     def _encode(self, row: ConfigRow) -> bytes:
         return codec.encode(_result(row, self._request), self._context.api_version)
+
+
+def _erasure_rows(context: RequestContext) -> list[ConfigRow]:
+    eraser, row = context.services.engine.object_eraser, trash_resource.read_only_row
+    return [
+        row(
+            tables.ERASURE_DEADLINE_MS,
+            str(eraser.deadline_ms),
+            "Deleted rows leave the table's files within this time.",
+        ),
+        row(tables.ERASURE_REQUESTED_MS, str(eraser.requested_ms), "Time of the last `automq cluster erase`."),
+    ]
 
 
 def _own_configs(name: str, context: RequestContext) -> Mapping[str, str]:

@@ -38,6 +38,7 @@ from automq_broker.handlers.common.linked_topics import refuse_if_covered
 from automq_broker.handlers.common.metadata_view import first_live
 from automq_broker.handlers.common.new_topics import wait_served
 from automq_broker.handlers.common.schema_validation import check_registry_is_on
+from automq_broker.handlers.common.table_export import check_new_topic_may_export
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.timeouts import deadline_of
 from automq_broker.kernel.errors import ClientFault
@@ -65,7 +66,7 @@ from automq_broker.wire.schema import ZERO_UUID
 log = logging.getLogger(__name__)
 
 _DEFAULT = -1
-_IGNORED_CONFIGS = READ_ONLY_ENTRIES | {HOLD_CONFIG, tables.HOLD}
+_IGNORED_CONFIGS = READ_ONLY_ENTRIES | {HOLD_CONFIG, *tables.READ_ONLY_ENTRIES}
 """The read-only entries of DescribeConfigs, which a tool that clones a topic sends back."""
 
 _REPLICAS_MAX = 32
@@ -187,6 +188,7 @@ def command_for(topic: CreatableTopic, context: RequestContext) -> CreateTopic:
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {','.join(nulls)}")
     refuse_if_covered(topic.name, context)
     configs = {config.name: str(config.value) for config in topic.configs if config.name not in _IGNORED_CONFIGS}
+    check_new_topic_may_export(topic.name, configs, context)
     return CreateTopic(
         name=topic.name,
         topic_id=context.services.make_uuid(),

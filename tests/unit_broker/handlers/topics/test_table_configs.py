@@ -60,6 +60,26 @@ def test_a_table_config_is_described_only_while_it_is_set():
     run_virtual(scenario())
 
 
+def test_an_upsert_table_is_told_the_erasure_deadline_and_the_last_erasure():
+    async def scenario():
+        async with World().life() as life:
+            await life.start()
+            context, eraser = context_of(life), life.running.engine.object_eraser
+            configs = [
+                k19.CreatableTopicConfig(name=PREFIX + each, value="true") for each in ("enable", "upsert.enable")
+            ]
+            topic = k19.CreatableTopic(name="t", num_partitions=1, replication_factor=1, configs=configs)
+            await response_of(create_topics.handle(k19.CreateTopicsRequest(topics=[topic], timeout_ms=5000), context))
+            assert described(context)["erasure.requested.ms"] == "0"
+            eraser.configure(86_400_000)
+            await eraser.erase_now(of_all_brokers=True)
+            assert await altered(context, "erasure.deadline.ms", "1") == 0  # a tool writes back what it has read
+            assert described(context)["erasure.deadline.ms"] == "86400000"
+            assert int(described(context)["erasure.requested.ms"]) > 0
+
+    run_virtual(scenario())
+
+
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [
