@@ -175,7 +175,7 @@ def console(namespace: str, port: int, all_interfaces: bool) -> None:
     from automq_operator.platforms.kubernetes.api.client import connect  # noqa: PLC0415
 
     logging.basicConfig(level=logging.INFO, format=_LOG_FORMAT)
-    app = application(Directory(connect(), namespace))
+    app = application(Directory(connect(), namespace), is_on_loopback=not all_interfaces)
     try:
         web.run_app(app, host=None if all_interfaces else "127.0.0.1", port=port, access_log=None, shutdown_timeout=5)
     except OSError as error:

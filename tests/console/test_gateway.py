@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
 from automq_broker.admin.http import AdminServer, Response
 from automq_broker.console.assets import ROOT
@@ -60,6 +61,14 @@ def test_only_the_consoles_of_the_namespace_are_passed_on(secured: SecuredBroker
     with gateway(secured) as visit:
         assert {path: visit.request("GET", path)[0].status for path in expected} == expected
         assert "script-src 'self'" in visit.request("GET", "/orders/console/")[0].headers["Content-Security-Policy"]
+
+
+def test_on_loopback_the_host_name_of_a_web_page_is_refused() -> None:
+    async def run() -> list[int]:
+        async with Client(Server(application(Directory(FakeKubeApi(), "shop"), is_on_loopback=True))) as browser:
+            return [(await browser.get("/", headers={"Host": host})).status for host in ("page.example", "localhost")]
+
+    assert asyncio.run(run()) == [403, 200]
 
 
 def test_every_static_file_is_passed_on(secured: SecuredBroker) -> None:

@@ -21,6 +21,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from pydantic import ValidationError
 
 from automq_broker.contract import admin
+from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host, is_loopback
 from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.kernel.steps import Steps
 
@@ -131,11 +132,22 @@ class AdminServer:
 
     `console` gets every request below CONSOLE_PATH and checks origins itself. Browsers that request / are redirected
     there.
+
+    On loopback without TLS, the routes refuse a foreign Host, unless `admits` accepts the Authorization header.
     """
 
     def __init__(
-        self, routes: Routes, *, host: str, port: int, tls: ssl.SSLContext | None = None, console: Handler | None = None
+        self,
+        routes: Routes,
+        *,
+        host: str,
+        port: int,
+        tls: ssl.SSLContext | None = None,
+        console: Handler | None = None,
+        admits: Callable[[str], bool] | None = None,
     ) -> None:
+        self._admits = admits
+        self._checks_host = False
         self._routes = routes
         self._console = console
         self._tls = tls
@@ -166,6 +178,9 @@ class AdminServer:
                 else error.strerror or str(error)
             )
             raise Refused(f"admin.listener: cannot listen on {self._host or '*'}:{self._port}: {reason}") from error
+        self._checks_host = self._tls is None and all(
+            is_loopback(each.getsockname()[0]) for each in self._server.sockets
+        )
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
@@ -263,6 +278,8 @@ class AdminServer:
         return None
 
     def _handler(self, request: Request) -> Handler:
+        if self._is_from_foreign_site(request):
+            raise _Fault(_refusal(request.path, HTTPStatus.FORBIDDEN, FOREIGN_HOST))
         handler = self._routes.get((request.method, request.path))
         if handler is None:
             raise _Fault(self._no_handler(request))
@@ -270,6 +287,11 @@ class AdminServer:
             # A web page must not be able to change anything here through its visitor's loopback interface.
             raise _Fault(_refusal(request.path, HTTPStatus.FORBIDDEN, "requests from web pages are refused"))
         return handler
+
+    def _is_from_foreign_site(self, request: Request) -> bool:
+        if not self._checks_host or not is_foreign_host(request.headers.get("host", ""), [self._host]):
+            return False
+        return self._admits is None or not self._admits(request.headers.get("authorization", ""))
 
     def _no_handler(self, request: Request) -> Response:
         allowed = [method for method, path in self._routes if path == request.path]

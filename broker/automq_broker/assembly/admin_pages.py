@@ -91,7 +91,12 @@ class AdminPages:
             return
         console = None if self._settings.node.console_mode == "off" else self._console_page
         server = AdminServer(
-            self.routes(), host=address[0], port=address[1], tls=admin_tls(self._settings), console=console
+            self.routes(),
+            host=address[0],
+            port=address[1],
+            tls=admin_tls(self._settings),
+            console=console,
+            admits=self._token.admits if self._token else None,
         )
         await server.start()
         stack.push_async_callback(server.stop)

@@ -161,7 +161,7 @@ class Broker:
         freeze_gc()
         await self.server.start()
         if self._schema_registry is not None:
-            self._schema_registry.serve()
+            self._schema_registry.serve(self.endpoints)
         self._join_relays()
         log.info(
             "serving",

@@ -50,8 +50,10 @@ class SchemaRegistry:
 
     def url(self, advertised: Iterable[Endpoint]) -> str:
         """Return the registry's URL, with the host that its listener advertises."""
-        host = next((each.host for each in advertised if each.listener == self._listener.name), "localhost")
-        return f"{'https' if self._listener.tls else 'http'}://{host_and_port(host, self.port)}"
+        return f"{'https' if self._listener.tls else 'http'}://{host_and_port(self._host(advertised), self.port)}"
+
+    def _host(self, advertised: Iterable[Endpoint]) -> str:
+        return next((each.host for each in advertised if each.listener == self._listener.name), "localhost")
 
     def open(self, services: Services, others: InterBroker | None, scheduler: LoginScheduler) -> None:
         """Create the store and the server, and answer other brokers. Call it before partitions are announced."""
@@ -73,10 +75,10 @@ class SchemaRegistry:
         logins = HttpLogins(services.logins, listener.name, clock.local) if listener.must_log_in else None
         self._server = HttpServer(listener, self._limits, scheduler, logins, self.service.request)
 
-    def serve(self) -> None:
+    def serve(self, advertised: Iterable[Endpoint]) -> None:
         """Accept clients."""
         assert self._server is not None
-        self._server.start(self._socket)
+        self._server.start(self._socket, (self._listener.host, self._host(advertised)))
         listener = self._listener
         log.info("serving the schema registry", extra={"port": self.port, "listener": listener.name})
         if listener.must_log_in and listener.tls is None:

@@ -5,9 +5,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from automq_broker.admin.token import Token
-from automq_broker.console.guard import is_loopback
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.sessions import AccessPolicy
+from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.handlers.context import Authorizer
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import MECHANISMS

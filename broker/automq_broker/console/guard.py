@@ -1,21 +1,13 @@
 """Protects the web console against cross-site requests and DNS rebinding, also from a browser on the broker's host."""
 
-import ipaddress
 import re
 from typing import Final
 
 from automq_broker.admin.http import Request
+from automq_broker.contract.http_hosts import is_loopback
 
 _HOST: Final = re.compile(r"(?:\[([0-9a-f:]+)\]|([a-z0-9.]+))(?::[0-9]+)?")
 _PROXY_HEADERS: Final = ("forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "via")
-
-
-def is_loopback(host: str) -> bool:
-    """Whether a name or address always means this machine. Names are not resolved, because an attacker may control DNS."""
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def is_direct(request: Request) -> bool:

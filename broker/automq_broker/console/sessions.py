@@ -16,9 +16,9 @@ from typing import Final
 
 from pydantic import Field
 
-from automq_broker.console.guard import is_loopback
 from automq_broker.console.kafka.client import Client
 from automq_broker.contract.admin import Question
+from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import Login, unverified_claims
 from automq_broker.kernel.errors import ClientFault, Refused

@@ -13,6 +13,7 @@ import aiohttp
 from aiohttp import web
 from aiohttp.typedefs import Handler
 from automq_broker.contract import admin
+from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host
 
 from automq_operator import names
 from automq_operator.gateway import index
@@ -33,10 +34,14 @@ _BROKERS_TRIED: Final = 3
 _NO_PODS: Final = "the gateway cannot list the pods of its namespace; see the gateway's log"
 
 
-def application(directory: Directory, admin_port: int = names.ADMIN_PORT) -> web.Application:
+def application(
+    directory: Directory, admin_port: int = names.ADMIN_PORT, *, is_on_loopback: bool = False
+) -> web.Application:
     """Build the gateway's web application."""
     gateway = _Gateway(directory, admin_port)
     app = web.Application(client_max_size=admin.BODY_BYTES_MAX, middlewares=[_with_browser_timeout])
+    if is_on_loopback:
+        app.middlewares.append(_refusing_foreign_hosts)
     app.cleanup_ctx.append(gateway.connections)
     app.router.add_get("/", gateway.index)
     app.router.add_get("/healthz", _health)
@@ -59,6 +64,13 @@ async def _with_browser_timeout(request: web.Request, handler: Handler) -> web.S
             await response.prepare(request)
             await response.write_eof()
     return response
+
+
+@web.middleware
+async def _refusing_foreign_hosts(request: web.Request, handler: Handler) -> web.StreamResponse:
+    if is_foreign_host(request.headers.get("Host", "")):
+        return _problem(HTTPStatus.FORBIDDEN, FOREIGN_HOST)
+    return await handler(request)
 
 
 @contextlib.asynccontextmanager

@@ -56,6 +56,13 @@ def test_a_registered_schema_is_found_by_subject_id_guid_and_text(rest):
     assert rest.get("/schemas?subjectPrefix=orders&latestOnly=true") == [latest]
 
 
+def test_a_web_page_whose_name_resolves_to_loopback_is_refused(rest):
+    page = {"Host": f"page.example:{rest.port}"}
+    assert rest.send("GET", "/subjects", headers=page).status == 403
+    assert rest.send("DELETE", "/subjects/known", headers=page | {"Origin": f"http://{page['Host']}"}).status == 403
+    assert "known" in rest.send("GET", "/subjects", headers={"Host": "host.docker.internal:8081"}).body
+
+
 def test_lists_have_a_prefix_an_offset_and_a_limit(rest):
     for name in "cab":
         rest.register(f"page-{name}", {"schema": '"string"'})

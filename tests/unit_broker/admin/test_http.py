@@ -10,6 +10,7 @@ import pytest
 from automq_broker.admin.http import AdminServer, Request, Response, json_response, text
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.steps import finish
+from fakes.processes.child_process import free_ports
 from fakes.processes.stalled_browser import ANSWER_BYTES, stall_until_cut_off
 
 
@@ -218,3 +219,34 @@ def test_random_bytes_do_no_harm() -> None:
 def test_values_of_any_shape_become_json() -> None:
     answer: Any = json.loads(finish(json_response({"a": [1, None], "b": {"c": 1.5}})).body)
     assert answer == {"a": [1, None], "b": {"c": 1.5}}
+
+
+@pytest.mark.parametrize(
+    ("bound_to", "headers", "status"),
+    [
+        ("127.0.0.1", "Host: page.example:9644", 403),
+        ("localhost", "Host: page.example.", 403),
+        ("127.0.0.1", "Host: 127.0.0.1.page.example", 403),
+        ("127.0.0.1", "Host: localhost.page.example", 403),
+        ("127.0.0.1", "Host: [", 403),
+        ("127.0.0.1", "Host: page.example\r\nAuthorization: Bearer guessed", 403),
+        ("127.0.0.1", "Host: proxy.example\r\nAuthorization: Bearer token", 200),
+        ("127.0.0.1", "Host: LOCALHOST:19644", 200),  # a forwarded port
+        ("127.0.0.1", "Host: 127.0.0.1:9644", 200),
+        ("127.0.0.1", "Host: [::1]:9644", 200),
+        ("127.0.0.1", "Host: host.docker.internal:9644", 200),
+        ("127.0.0.1", "Host: broker:9644", 200),
+        ("0.0.0.0", "Host: orders-0.orders-brokers.kafka.svc:9644", 200),
+    ],
+)
+def test_a_loopback_port_refuses_the_host_name_of_a_web_page(bound_to: str, headers: str, status: int) -> None:
+    async def run() -> None:
+        (port,) = free_ports(1)
+        server = AdminServer(ROUTES, host=bound_to, port=port, admits="Bearer token".__eq__)
+        await server.start()
+        try:
+            assert _status(await _ask(port, f"GET /ok HTTP/1.0\r\n{headers}\r\n\r\n".encode())) == status
+        finally:
+            await server.stop()
+
+    asyncio.run(run())

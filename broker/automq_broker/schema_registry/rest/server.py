@@ -3,13 +3,14 @@
 import asyncio
 import logging
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from http import HTTPStatus
 from typing import Final
 
 from aiohttp import hdrs, web
 from aiohttp.http import HttpProcessingError
 
+from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host, is_loopback
 from automq_broker.network.config import Limits, Listener
 from automq_broker.network.limits.login_scheduler import LoginScheduler
 from automq_broker.schema_registry.rest.connections import Connection, Connections
@@ -81,6 +82,9 @@ class HttpServer:
     ) -> None:
         self.held_bytes = 0
         self._logins = logins
+        self._checks_host = logins is None and listener.tls is None
+        self._is_on_loopback = False
+        self._own_names: Collection[str] = ()
         self._answer = answer
         self._http = web.Server(
             self._handle,
@@ -95,8 +99,9 @@ class HttpServer:
         self._connections = Connections(listener, limits, scheduler, self._http)
         self._accepting: asyncio.Task[None] | None = None
 
-    def start(self, sock: socket.socket) -> None:
-        """Accept connections on a listening socket."""
+    def start(self, sock: socket.socket, own_names: Collection[str]) -> None:
+        """Accept connections on a listening socket. `own_names` are the configured host names of the registry."""
+        self._is_on_loopback, self._own_names = is_loopback(sock.getsockname()[0]), own_names
         self._accepting = asyncio.create_task(self._connections.accept(sock), name="schema registry")
 
     async def stop(self, grace_s: float) -> None:
@@ -128,6 +133,8 @@ class HttpServer:
     async def _respond(
         self, request: web.BaseRequest, connection: Connection, memory: _Memory, *, is_acceptable: bool
     ) -> Response:
+        if self._is_from_foreign_site(request):
+            raise HttpError(HTTPStatus.FORBIDDEN, f"Forbidden: {FOREIGN_HOST}")
         principal = connection.principal
         if self._logins is not None:
             principal = await self._logins.principal(request.headers.get(hdrs.AUTHORIZATION, ""), connection.host)
@@ -144,6 +151,15 @@ class HttpServer:
         response = await self._answer(Request(method=method, target=target, caller=caller, body=body))
         memory.reserve(max(0, len(response.body) - _REQUEST_BYTES - len(body)))
         return response
+
+    def _is_from_foreign_site(self, request: web.BaseRequest) -> bool:
+        """Whether the request may come from a web page whose name resolves to a registry without a login.
+
+        On other addresses than loopback, clients use names that the broker does not know. A container's port mapping
+        can still put such a port on loopback, so requests with Origin, which browsers add to every change, are checked.
+        """
+        is_checked = self._checks_host and (self._is_on_loopback or hdrs.ORIGIN in request.headers)
+        return is_checked and is_foreign_host(request.headers.get(hdrs.HOST, ""), self._own_names)
 
 
 def _accepted_type(accept: str) -> str | None:
