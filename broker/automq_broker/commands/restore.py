@@ -10,6 +10,7 @@ from automq_broker.commands.common.bucket_access import bucket_at, run_offline
 from automq_broker.commands.common.copy_options import check_directory, check_point, place
 from automq_broker.commands.common.output import Bar, copy_progress, print_json, size_text, time_text
 from automq_broker.contract.local import CLUSTER_FILE
+from automq_broker.contract.private_files import make_private_directory
 from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.kernel.errors import Refused
 
@@ -87,7 +88,7 @@ async def _restore(
     check_directory("--from", source)
     async with bucket_at(source) as old:
         if isinstance(location, DirectoryLocation) and not location.path.exists():
-            location.path.mkdir(parents=True)
+            make_private_directory(location.path)
         async with bucket_at(target) as new:
             now_ms = int(time.time() * 1000)
             return await restore(old, new, request, rng=Random(), now_ms=now_ms, total=bar.total, advance=bar.advance)

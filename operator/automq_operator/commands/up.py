@@ -5,7 +5,6 @@ import contextlib
 import fcntl
 import os
 import re
-import shlex
 import signal
 import subprocess
 import sys
@@ -18,6 +17,8 @@ from automq_broker.contract import durability, relay, schema_registry, stop_sign
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import UP_LOCK_FILE
 from automq_broker.contract.mounts import storage_warning
+from automq_broker.contract.private_files import make_private_directory
+from automq_broker.contract.terminal import shell_word
 from automq_broker.contract.zones import ZONE_HINT_KEY
 from click.core import ParameterSource
 
@@ -178,7 +179,6 @@ def command(
     requested = Layout(data=data, bucket="", ports={}, settings=(*kind, *settings), named=named)
     _refuse_shared(requested, brokers)
     _refuse_other_ids(requested, brokers)
-    data.mkdir(parents=True, exist_ok=True)
     with _lock_data_directory(data):
         try:
             layout = lay_out(
@@ -356,7 +356,7 @@ def _blamed_on_set(line: str) -> str:
 @contextlib.contextmanager
 def _lock_data_directory(data: Path) -> Iterator[None]:
     """Lock the data directory. A second operator would work against the first."""
-    (data / "up").mkdir(exist_ok=True)
+    make_private_directory(data / "up")
     with (data / UP_LOCK_FILE).open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -440,6 +440,6 @@ def _warn_of_unflushed(node_ids: list[int], data: Path) -> None:
             f"automq: the WAL of broker {node_id} is not flushed and may hold records that exist nowhere "
             f"else. Keep it. To recover it, run `automq up` on {data} again with the --bucket, --wal and "
             "--set options with which the broker last ran. If the broker refuses its WAL as a copy, first run "
-            f"`automq wal accept-copy --data {shlex.quote(str(data))} --node {node_id}`.",
+            f"`automq wal accept-copy --data {shell_word(str(data))} --node {node_id}`.",
             sys.stderr,
         )

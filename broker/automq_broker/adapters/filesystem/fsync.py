@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from automq_broker.adapters.filesystem.files import opened_directory, sync_file
+from automq_broker.contract.private_files import private_directory_mode
 
 
 class DurableNames:
@@ -68,5 +69,5 @@ class DurableNames:
             if directory in self.in_doubt:
                 with suppress(OSError):  # a non-empty directory was synced by the process that uses it
                     directory.rmdir()
-            directory.mkdir(exist_ok=True)
+            directory.mkdir(private_directory_mode(directory.parent), exist_ok=True)
             sync()

@@ -17,6 +17,7 @@ from automq_broker.adapters.wal.preallocation import AHEAD_BYTES, ZeroFiller
 from automq_broker.adapters.wal.rate_limiter import WalRateLimiter
 from automq_broker.adapters.wal.volume_id import earlier_names, released_names, volume_name
 from automq_broker.contract.mounts import mount_of
+from automq_broker.contract.private_files import make_private_directory
 from automq_broker.kernel.errors import Refused
 from automq_broker.wal.format import BLOCK_ALIGNMENT, RING_POSITION
 from automq_broker.wal.superblock import ring_capacity
@@ -268,5 +269,5 @@ def _make_directory(directory: Path) -> None:
     """Create a directory and its parents durably."""
     if not directory.is_dir():
         _make_directory(directory.parent)
-        directory.mkdir(exist_ok=True)
+        make_private_directory(directory)
         sync_directory(directory.parent)

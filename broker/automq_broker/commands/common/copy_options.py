@@ -2,6 +2,7 @@
 
 import click
 
+from automq_broker.contract.private_files import make_private_directory
 from automq_broker.kernel.errors import Refused
 
 
@@ -29,4 +30,4 @@ def check_directory(option: str, uri: str, *, is_created: bool = False) -> None:
     if isinstance(location := parse_bucket_uri(uri), DirectoryLocation) and not location.path.is_dir():
         if not is_created or not location.path.parent.is_dir() or location.path.is_file():
             raise Refused(f"{option}: there is no directory {location.path}")
-        location.path.mkdir(exist_ok=True)
+        make_private_directory(location.path)

@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from automq_broker.adapters.filesystem.files import sync_directory
+from automq_broker.contract.private_files import private_directory_mode
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.properties import parse_properties, text_of
 
@@ -106,11 +107,11 @@ def is_secret(name: str) -> bool:
     return _SECRET_NAME.search(name) is not None
 
 
-def make_directories(path: Path) -> None:
+def make_directories(path: Path, *, is_private: bool = False) -> None:
     """Create a directory and its missing parents so that they survive a power failure."""
     missing = [each for each in (path, *path.parents) if not each.is_dir()]
     for directory in reversed(missing):
-        directory.mkdir(exist_ok=True)
+        directory.mkdir(private_directory_mode(directory.parent) if is_private else 0o777, exist_ok=True)
         sync_directory(directory.parent)
 
 
@@ -134,7 +135,7 @@ def _prepare_directory(directory: Path) -> None:
     if re.search(r"[?#]", str(directory)):
         raise ValueError(f"the path {directory} contains ? or #, which Iceberg locations cannot hold")
     try:
-        make_directories(directory)
+        make_directories(directory, is_private=True)
     except OSError as error:
         raise ValueError(f"cannot create the directory {directory}: {error.strerror}. {_RELATIVE_PATH_HINT}") from None
     if not os.access(directory, os.W_OK):

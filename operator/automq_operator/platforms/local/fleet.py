@@ -4,6 +4,8 @@ import asyncio
 import re
 from dataclasses import dataclass, replace
 
+from automq_broker.contract.private_files import make_private_directory
+
 from automq_operator.broker_api import BrokerApi
 from automq_operator.persisted_state import RecoveryKey
 from automq_operator.platforms.local import clock
@@ -201,7 +203,7 @@ class Fleet:
             "beside": step.beside,
             "attempt": step.attempt,
         }
-        lock.parent.mkdir(exist_ok=True)  # users may delete this directory, because it holds old logs
+        make_private_directory(lock.parent)  # users may delete this directory, because it holds old logs
         try:
             process = await spawn(
                 command,

@@ -3,6 +3,7 @@
 import re
 from contextlib import suppress
 
+from automq_broker.contract.private_files import make_private_directory
 from automq_broker.contract.text import utf8_of
 
 from automq_operator.platforms.local.layout import Layout, write_secret_once, write_whole
@@ -46,5 +47,5 @@ class GeneratedFiles:
                 f"{path.parent} is missing: put it back, or create an empty directory if it is lost"
             )
         if node_id in self._properties and not path.exists():
-            path.parent.mkdir(parents=True, exist_ok=True)
+            make_private_directory(path.parent)
             write_whole(path, self._properties[node_id])

@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 from automq_broker.contract import relay, schema_registry, tables
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
+from automq_broker.contract.private_files import make_private_directory, private_file_mode
 from automq_broker.contract.text import utf8_of
 from pydantic import TypeAdapter, ValidationError
 
@@ -235,7 +236,7 @@ def lay_out(
     changed.
     """
     data = data.absolute()
-    (data / "up" / "adopters").mkdir(parents=True, exist_ok=True)
+    make_private_directory(data / "up" / "adopters")
     is_new = not (data / "brokers").exists() and not (data / "wal").exists()
     known = _choose_ports(data, brokers, _First(port, internal_port, admin_port), has_relays=has_relays)
     if has_schema_registry:
@@ -280,7 +281,7 @@ def _write_properties(layout: Layout) -> None:
     texts |= {each: _renewed(layout, each) for each in layout.left_out if layout.properties_file(each).is_file()}
     _refuse_other_places(layout, texts)
     for node_id, text in texts.items():
-        layout.broker(node_id).mkdir(parents=True, exist_ok=True)
+        make_private_directory(layout.broker(node_id))
         write_whole(layout.properties_file(node_id), text)
 
 
@@ -540,9 +541,10 @@ def _read_ports(path: Path) -> dict[int, Ports]:
         raise PortsUnknownError(f"{path} is damaged ({error.errors()[0]['msg']}): {advice}") from None
 
 
-def write_whole(path: Path, text: str, *, mode: int = 0o666) -> None:
+def write_whole(path: Path, text: str, *, mode: int | None = None) -> None:
     """Replace a file atomically, so that a reader, or the next start after a crash, finds the old or the new content."""
     draft = path.with_name(f"{path.name}.new")
+    mode = mode or private_file_mode(path.parent)
     with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "w") as file:
         file.write(text)
         file.flush()

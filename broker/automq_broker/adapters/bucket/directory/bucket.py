@@ -47,6 +47,7 @@ from automq_broker.adapters.filesystem.files import (
 )
 from automq_broker.adapters.filesystem.fsync import DurableNames
 from automq_broker.adapters.process.io_threads import BucketThreads
+from automq_broker.contract.private_files import private_file_mode
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.objects.keys import DATA_PREFIX
 from automq_broker.ports import (
@@ -326,7 +327,7 @@ class DirectoryBucket:
         path = self.root / _TEMPORARY / temporary_name()
         self._names.make_directory(path.parent)
         try:
-            with open(path, "xb", buffering=0) as file:
+            with open(path, "xb", buffering=0, opener=partial(os.open, mode=private_file_mode(self.root))) as file:
                 fcntl.flock(file.fileno(), fcntl.LOCK_EX)  # shows other processes that the writer is alive
                 for segments in parts:
                     write_all(file.fileno(), segments)
