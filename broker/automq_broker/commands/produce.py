@@ -23,7 +23,7 @@ from automq_broker.commands.common.kafka_client import (
     pairs,
     translating_errors,
 )
-from automq_broker.commands.common.output import Bar, print_json, progress, size_text
+from automq_broker.commands.common.output import Bar, echo, print_json, progress, size_text
 from automq_broker.kernel.errors import Refused
 
 
@@ -43,7 +43,7 @@ Examples:
 @click.option(
     "--partition",
     type=click.IntRange(0, PARTITIONS_MAX),
-    help="Send to this partition. Default: chosen by the key's hash, or any partition without a key.",
+    help="Send to this partition. Default: the one that Java clients choose for the key, or any partition without a key.",
 )
 @click.option(
     "--header", "headers", multiple=True, metavar="KEY=VALUE", help="Add this header to every record. Can be repeated."
@@ -90,7 +90,7 @@ def command(
             sender.wind_up()
             _summarize(sender, as_json=as_json)
             if sender.failed:
-                click.echo(f"{sender.failed} more not acknowledged, which may be in the topic or not", err=True)
+                echo(f"{sender.failed} more not acknowledged, which may be in the topic or not", err=True)
             raise
     _summarize(sender, as_json=as_json)
     if sender.failure is not None:
@@ -120,13 +120,13 @@ def _summarize(sender: "_Sender", *, as_json: bool) -> None:
     if as_json:
         print_json(summary)
     sent = "1 record" if sender.records == 1 else f"{sender.records} records"
-    click.echo(
+    echo(
         f"{sent}, {size_text(summary['bytes'])} in {summary['seconds']:.1f} s "
         f"({summary['records_per_s']:.0f} records/s, {size_text(summary['bytes_per_s'])}/s)",
         err=True,
     )
     if sender.records and sender.creation_notice:
-        click.echo(sender.creation_notice, err=True)
+        echo(sender.creation_notice, err=True)
 
 
 class _CtrlC:
@@ -181,6 +181,9 @@ class _Sender:
     ) -> None:
         producer = library().Producer
         more = {"acks": acks, "compression_type": compression, "linger_ms": 5, "enable_idempotence": acks == "all"}
+        more["partitioner"] = (
+            "murmur2_random"  # Java's choice; librdkafka's own hash would split a key over two partitions
+        )
         admin = cluster.admin()
         with translating_errors(cluster):
             self.creation_notice = _creation_notice(topic, admin.list_topics(timeout=TIMEOUT_S).topics)
@@ -226,7 +229,7 @@ class _Sender:
         """
         with suppress(KeyboardInterrupt):
             if left := self._serve(self._producer.flush, 1.0):
-                click.echo(f"{left} still in flight; press Ctrl-C again to stop waiting", err=True)
+                echo(f"{left} still in flight; press Ctrl-C again to stop waiting", err=True)
             self.finish()
         self.failed += len(self._producer)
         self._ended = time.monotonic()
