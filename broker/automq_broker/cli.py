@@ -23,6 +23,7 @@ from automq_broker import commands as own
 from automq_broker.adapters.process.nonblocking_output import install_nonblocking_output, wait_for_last_errors
 from automq_broker.commands.common.kafka_client import NEVER_DESTROYED
 from automq_broker.commands.common.suggestions import similar_command, usage_hint
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import AutomqError, Bug
 
 OK, REFUSED, USAGE, BUG, INTERRUPTED, PIPE_CLOSED = 0, 1, 2, 70, 130, 141
@@ -157,8 +158,7 @@ def exit_code(end: BaseException) -> int:
 
 
 def _refuse(message: str) -> int:
-    line = "".join(c if c.isprintable() else " " for c in message)
-    print(f"automq: {line}", file=sys.stderr)
+    print(f"automq: {printable(' '.join(message.splitlines()))}", file=sys.stderr)
     return REFUSED
 
 

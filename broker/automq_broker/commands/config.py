@@ -6,8 +6,10 @@ from fnmatch import fnmatchcase
 
 import click
 
-from automq_broker.commands.common.settings_options import settings_options
+from automq_broker.commands.common.data_option import refuse_missing_data
+from automq_broker.commands.common.settings_options import settings_options_for_new_data
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings, variable_name
 
@@ -30,7 +32,7 @@ Examples:
 @click.option(
     "--check-buckets", is_flag=True, expose_value=False, help="No effect: bucket URIs are checked by default."
 )
-@settings_options
+@settings_options_for_new_data
 def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_json: bool, no_check: bool) -> None:
     """Show the broker's settings and their sources.
 
@@ -54,6 +56,7 @@ def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_jso
 def _check(settings: Settings) -> None:
     from automq_broker.assembly.validation import check_security, check_storage, refuse_up_directory  # noqa: PLC0415
 
+    refuse_missing_data()
     check_storage(settings)
     check_security(settings)
     try:
@@ -72,7 +75,7 @@ def _paragraph(row: ConfigRow) -> str:
     unit = f" {row.unit}" if row.unit else ""
     update = "at a restart" if row.is_read_only else "at any time"
     is_hidden = row.is_sensitive and row.source is not ConfigSource.DEFAULT
-    value = "<hidden>" if is_hidden else _or_unset(row.value)
+    value = "<hidden>" if is_hidden else printable(_or_unset(row.value))
     return (
         f"{click.style(row.name, bold=True)} = {value}{unit if value[:1].isdigit() else ''}   ({row.origin})\n"
         f"    default {_or_unset(row.default)}; allowed: {row.allowed}{f' ({row.unit})' if row.unit else ''}; "

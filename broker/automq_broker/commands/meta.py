@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from automq_broker.commands.common.bucket_access import opened_bucket, run_offline
-from automq_broker.commands.common.output import print_json, print_table, time_text
+from automq_broker.commands.common.output import echo, print_json, print_table, time_text
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import Refused
@@ -273,7 +273,7 @@ def _print(name: str, rows: list[Row]) -> None:
         return
     title = f"{name} ({len(rows)})"
     if not rows:
-        click.echo(f"{title}\n")
+        echo(title, "")
         return
     columns = [f"{key} " if _is_number(rows[0][key]) else key for key in rows[0]]
     print_table(title, columns, ([_cell(key, value) for key, value in row.items()] for row in rows))

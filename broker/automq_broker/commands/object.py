@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from automq_broker.commands.common.bucket_access import opened_bucket, run_offline
-from automq_broker.commands.common.output import Bar, print_json, print_table, progress, size_text, time_text
+from automq_broker.commands.common.output import Bar, echo, print_json, print_table, progress, size_text, time_text
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.settings import Settings
@@ -249,7 +249,7 @@ def _print(found: dict[str, Any]) -> None:
                 rows = block["batches"]
                 print_table(title, tuple(f"{name} " for name in rows[0]), (row.values() for row in rows))
     for line in found["damage"]:
-        click.echo(f"DAMAGED: {line}", err=True)
+        echo(f"DAMAGED: {line}", err=True)
 
 
 def _checkpoint_text(checkpoint: dict[str, Any] | None) -> str:

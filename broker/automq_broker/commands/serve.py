@@ -3,7 +3,7 @@
 import click
 
 from automq_broker.adapters.process.logging_setup import set_up_logging
-from automq_broker.commands.common.settings_options import settings_options
+from automq_broker.commands.common.settings_options import settings_options_for_new_data
 from automq_broker.settings import Settings
 
 
@@ -19,7 +19,7 @@ Examples:
 @click.option("--port", type=click.IntRange(0, 65535), help="Kafka port on 127.0.0.1 [listeners].")
 @click.option("--admin-port", type=click.IntRange(0, 65535), help="Admin port on 127.0.0.1 [admin.listener].")
 @click.option("--accept-wal-loss", is_flag=True, help="Start even if the broker's registered WAL is lost.")
-@settings_options
+@settings_options_for_new_data
 def command(settings: Settings) -> None:
     """Run a broker.
 

@@ -14,6 +14,8 @@ from collections import Counter
 from datetime import UTC, datetime
 from typing import Any, Literal, TextIO
 
+from automq_broker.contract.terminal import printable
+
 _VALUE_MAX = 256
 _TRACE_MAX = 8000
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
@@ -116,15 +118,7 @@ def _time(record: logging.LogRecord) -> str:
 def _cut(text: str, key: str) -> str:
     limit = _TRACE_MAX if key == "trace" else _VALUE_MAX
     shortened = text if len(text) <= limit else text[: limit - 1] + "…"
-    if shortened.isprintable() and "\\" not in shortened:
-        return shortened
-    return "".join(map(_safe, shortened))
-
-
-def _safe(character: str) -> str:
-    if character == "\\":
-        return "\\\\"
-    return character if character.isprintable() else character.encode("unicode_escape", "surrogatepass").decode()
+    return printable(shortened.replace("\\", "\\\\"))
 
 
 def _quoted(value: Any, key: str) -> str:

@@ -9,7 +9,7 @@ from automq_broker.commands.cluster.options import DEGRADED, client_options, sho
 from automq_broker.commands.cluster.release_holds import release_holds
 from automq_broker.commands.cluster.wal_loss import accept_wal_loss
 from automq_broker.commands.common.admin_client import AdminClient
-from automq_broker.commands.common.output import confirm, console, size_text
+from automq_broker.commands.common.output import confirm, console, echo, size_text
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Refused
 
@@ -54,7 +54,7 @@ def drain(client: AdminClient, as_json: bool, node: int, is_waiting: bool, is_ca
                 f"the drain of broker {node} was cancelled; {broker.partitions_open} partitions are open there"
             )
         if broker.status not in (status, admin.BrokerStatus.ACTIVE) and broker.partitions_open:
-            click.echo(
+            echo(
                 f"still waiting: broker {node} is {broker.status}; its {broker.partitions_open} open partitions "
                 "move when it is active again or its WAL is recovered",
                 err=True,

@@ -10,6 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from automq_broker.commands.common.admin_client import connect
+from automq_broker.commands.common.data_option import refuse_missing_data
 from automq_broker.commands.common.output import console, printable_json
 from automq_broker.contract import admin
 from automq_broker.contract.terminal import printable
@@ -38,6 +39,7 @@ def client_options(run: Callable[..., None]) -> Callable[..., None]:
     def with_client(
         *, urls: tuple[str, ...], token_file: Path | None, ca_file: Path | None, data: Path, **options: Any
     ) -> None:
+        refuse_missing_data()
         client = connect(urls=urls, token_file=token_file, ca_file=ca_file, data=data)
         run(client=client, **options)
 

@@ -11,7 +11,7 @@ from automq_broker.commands.cluster.options import client_options, table
 from automq_broker.commands.common.admin_client import AdminClient, Unreachable
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options, is_given
 from automq_broker.commands.common.local_cluster import running_cluster
-from automq_broker.commands.common.output import confirm, console, print_json
+from automq_broker.commands.common.output import confirm, console, echo, print_json
 from automq_broker.commands.group import ahead
 from automq_broker.contract import admin
 from automq_broker.contract.durability import Durability
@@ -63,7 +63,7 @@ def accept_wal_loss(
     chosen = _in_zone(known, zone) if zone is not None else [_with_id(known, node)]
     if not yes:
         _show_what_is_lost(client, chosen)
-    click.echo(_WARNING, err=True)
+    echo(_WARNING, err=True)
     if not yes:
         confirm(f"Discard the records that exist only in {'this WAL' if len(chosen) == 1 else 'these WALs'}?")
     accepted: list[admin.WalLossAccepted] = []
@@ -131,7 +131,7 @@ def _ids(brokers: Iterable[admin.Broker | admin.WalLossAccepted]) -> str:
 def _show_what_is_lost(client: AdminClient, chosen: Sequence[admin.Broker]) -> None:
     for each in chosen:
         volume = f"volume {each.volume_uuid} ({each.volume_handle})"
-        click.echo(f"Broker {each.node_id} is {each.status}; its write-ahead log is {volume}.", err=True)
+        echo(f"Broker {each.node_id} is {each.status}; its write-ahead log is {volume}.", err=True)
     owners = {each.node_id for each in chosen}
     console(is_error=True).print(_losses((each.owner, each) for each in _partitions(client) if each.owner in owners))
 
@@ -174,18 +174,16 @@ def _report(
         print_json(about | {"groups": found and found.as_json()})
         return
     whose = f"broker {_ids(accepted)}'s WAL" if len(accepted) == 1 else f"the WALs of brokers {_ids(accepted)}"
-    click.echo(f"Accepted the loss of {whose}.")
+    echo(f"Accepted the loss of {whose}.")
     console().print(_losses(lost))
     if unlisted:
-        click.echo(f"and {unlisted} more, which the search for groups leaves out")
+        echo(f"and {unlisted} more, which the search for groups leaves out")
     if limits:
         found = _groups(client, cluster, limits)
-        click.echo("\n".join(["", *found.lines()] if found else [""]))
-        click.echo(f"To list the groups to reset{' again' if found else ''}: {ahead.search_command(limits)}")
+        echo("", *(found.lines() if found else ()))
+        echo(f"To list the groups to reset{' again' if found else ''}: {ahead.search_command(limits)}")
     if lost:
-        click.echo(
-            "\nKeep the volumes. `automq wal export --to-topic TOPIC` recovers their records once they can be read."
-        )
+        echo("", "Keep the volumes. `automq wal export --to-topic TOPIC` recovers their records once they can be read.")
 
 
 def _groups(client: AdminClient, cluster: Cluster, limits: ahead.Limits) -> ahead.Findings | None:
@@ -202,7 +200,7 @@ def _groups(client: AdminClient, cluster: Cluster, limits: ahead.Limits) -> ahea
         _wait_until_open(client)
         return ahead.search(cluster, limits)
     except Refused as error:
-        click.echo(f"Warning: cannot list the groups to reset: {error}", err=True)
+        echo(f"Warning: cannot list the groups to reset: {error}", err=True)
         return None
 
 

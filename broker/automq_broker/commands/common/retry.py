@@ -9,8 +9,6 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-import click
-
 from automq_broker.commands.common.kafka_client import (
     RETRY_S,
     TIMEOUT_S,
@@ -20,6 +18,7 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
+from automq_broker.commands.common.output import echo
 from automq_broker.kernel.errors import Refused
 
 T = TypeVar("T")
@@ -81,7 +80,7 @@ def retry_indefinitely(attempt: Callable[[], T], gives_up: Callable[[], bool]) -
                 raise
             if not has_warned:
                 has_warned = True
-                click.echo(f"still waiting: {refused}", err=True)
+                echo(f"still waiting: {refused}", err=True)
         time.sleep(_PAUSE_S)
 
 

@@ -10,6 +10,8 @@ from typing import Any
 
 import click
 
+from automq_broker.commands.common.data_option import refuse_missing_data
+from automq_broker.commands.common.output import echo
 from automq_broker.settings import CONFIG_FILE_VARIABLE, ConfiguredValue, Settings, from_assignments, load_settings
 
 # For each option: the setting that it sets, and the format of the value.
@@ -32,7 +34,21 @@ _PATH_SUFFIXES = (".dir", ".file", ".location", ".path", ".bucket", ".buckets")
 
 
 def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the settings options to a command, which receives `settings` instead. May raise Refused."""
+    """Add the settings options to a command, which receives `settings` instead. May raise Refused.
+
+    A given --data must exist.
+    """
+
+    @wraps(command)
+    def with_existing_data(**options: Any) -> Any:
+        refuse_missing_data()
+        return command(**options)
+
+    return settings_options_for_new_data(with_existing_data)
+
+
+def settings_options_for_new_data(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Like `settings_options`, for a command that creates the data directory if it is missing."""
 
     @click.option("--data", metavar="DIR", help="Directory for the local bucket and the WAL [automq.data.dir].")
     @click.option("--bucket", metavar="URI", help="An s3://, az:// or gs:// URI, or a directory [s3.data.buckets].")
@@ -58,7 +74,7 @@ def warn_about_bare_bucket_name(uri: str) -> None:
     if found is None or ("/" in found["rest"].partition("?")[0] and os.path.isdir(found["name"])):
         return
     path = found["path"].partition("?")[0]  # a query may hold credentials
-    click.echo(
+    echo(
         f"Warning: the bucket {path} is a local directory in {Path.cwd()}, not an S3 bucket. "
         f"For S3 write s3://{path.removeprefix(found['arn'] or '')}; for a directory, ./{path} avoids this warning.",
         err=True,
@@ -76,9 +92,9 @@ def _warn_about_quotes_and_comments(settings: Settings) -> None:
             continue
         where = f"Warning: {given.key} (from {given.origin})"
         if given.value.lstrip().startswith(('"', "'")):
-            click.echo(f"{where} starts with a quote, which becomes part of the value. Remove the quotes.", err=True)
+            echo(f"{where} starts with a quote, which becomes part of the value. Remove the quotes.", err=True)
         if re.search(r"\s#", given.value):
-            click.echo(f"{where} includes the text after #. A comment needs a line of its own.", err=True)
+            echo(f"{where} includes the text after #. A comment needs a line of its own.", err=True)
 
 
 def settings_from(config: Path | None, shorthands: Mapping[str, Any], assignments: tuple[str, ...]) -> Settings:

@@ -6,15 +6,17 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext
+from functools import partial
 from typing import Any
 
 import click
 
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options, explain, library, translating_errors
-from automq_broker.commands.common.output import time_text
+from automq_broker.commands.common.output import printable_json, time_text
 from automq_broker.commands.consume.group_member import MEMBER_SETTINGS, Membership, deferred_stop_signals
 from automq_broker.commands.consume.topic_recreation import TopicWatch
 from automq_broker.commands.topic import offsets_at, partitions_of
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 
 _POLL_S = 0.2
@@ -25,7 +27,7 @@ _JOINING_S = 10.0
 
 An empty group delays its first rebalance (3 s by default), so a shorter --timeout would never read.
 """
-_PENDING_CHARACTERS_MAX = 8192
+_PENDING_BYTES_MAX = 8192
 _STILL_S = 10.0
 """Idle time before --until-end warns that it is stuck. Clients retry forever if a broker cannot read a partition."""
 _HELD = "an open transaction holds back the rest: `kafka-transactions describe-producers` shows its producer"
@@ -86,7 +88,7 @@ def command(
     """Print the records of a topic.
 
     Prints one value or one JSON object per line. Runs until Ctrl-C, unless --max-messages, --until-end or --timeout
-    ends it.
+    ends it. On a terminal, control characters are escaped.
 
     With --group, each partition resumes where the last run ended. The last second of records is printed again only
     after kill -9 or a second Ctrl-C. --timeout then starts when the group has assigned its partitions. The command
@@ -113,7 +115,8 @@ def command(
             reader.subscribe(gives_up=lambda: timeout is not None or bool(signals))
         else:
             reader.assign(partition, offset, until_end)
-        count = reader.run(max_messages, timeout, lambda message: _line(message, output_format, chosen), signals)
+        line = partial(_line, output_format=output_format, columns=chosen, is_terminal=sys.stdout.isatty())
+        count = reader.run(max_messages, timeout, line, signals)
     if until_end and not count and not from_beginning and offset is None:
         click.echo("no records: reading started at the end of the topic. Add --from-beginning or --offset", err=True)
     if timeout is not None and until_end and count != max_messages and (left := reader.left()):
@@ -135,8 +138,8 @@ class _Reader:
         self._start = start
         self._admin = cluster.admin()
         self._partitions = partitions_of(cluster, self._admin, topic)
-        self._pending: list[str] = []
-        self._pending_characters = 0
+        self._pending: list[bytes] = []
+        self._pending_bytes = 0
         self._pending_next: dict[int, int] = {}
         self._printed = 0
         self._waited_s = 0.0
@@ -215,7 +218,7 @@ class _Reader:
             if message is not None and message.error() is None:
                 if self._is_wanted(message):
                     quiet_since = self._waited_s
-                    self._add(message, line(message) + "\n")
+                    self._add(message, line(message) + b"\n")
                 self._note_end(message.partition(), message.offset() + 1)
             elif message is not None:
                 self._judge(message)
@@ -246,20 +249,20 @@ class _Reader:
         self._waited_s += min(time.monotonic() - began, _POLL_S)
         return message
 
-    def _add(self, message: Any, text: str) -> None:
-        self._pending.append(text)
-        self._pending_characters += len(text)
+    def _add(self, message: Any, line: bytes) -> None:
+        self._pending.append(line)
+        self._pending_bytes += len(line)
         self._pending_next[message.partition()] = message.offset() + 1
         self._printed += 1
-        if self._pending_characters >= _PENDING_CHARACTERS_MAX:
+        if self._pending_bytes >= _PENDING_BYTES_MAX:
             self._print_pending()
 
     def _print_pending(self) -> None:
         """ORDER: write the records, then store their offsets. Offsets of records that were not written are never stored."""
         lines, next_offsets = self._pending, self._pending_next
-        self._pending, self._pending_characters, self._pending_next = [], 0, {}
-        sys.stdout.write("".join(lines))
-        sys.stdout.flush()
+        self._pending, self._pending_bytes, self._pending_next = [], 0, {}
+        sys.stdout.buffer.write(b"".join(lines))
+        sys.stdout.buffer.flush()
         if self._member is not None:
             self._member.note(next_offsets)
 
@@ -298,7 +301,8 @@ class _Reader:
             raise Refused(explain(self._cluster, error))
 
 
-def _line(message: Any, output_format: str, columns: tuple[str, ...]) -> str:
+def _line(message: Any, output_format: str, columns: tuple[str, ...], is_terminal: bool) -> bytes:
+    """Format a record. A terminal gets control characters escaped, and any other output gets the record's exact bytes."""
     kind, timestamp_ms = message.timestamp()
     headers = message.headers() or []
     if output_format == "json":
@@ -312,15 +316,17 @@ def _line(message: Any, output_format: str, columns: tuple[str, ...]) -> str:
             **_json("value", message.value()),
             "headers": [{"name": name, **_json("value", value)} for name, value in headers],
         }
-        return json.dumps(row, ensure_ascii=False)
+        document = json.dumps(row, ensure_ascii=False)
+        return (printable_json(document) if is_terminal else document).encode()
     cells = {
-        "partition": str(message.partition()),
-        "offset": str(message.offset()),
-        "timestamp": time_text(timestamp_ms),
-        "key": _text(message.key()),
-        "headers": ",".join(f"{name}={_text(value)}" for name, value in headers),
+        "partition": b"%d" % message.partition(),
+        "offset": b"%d" % message.offset(),
+        "timestamp": time_text(timestamp_ms).encode(),
+        "key": message.key() or b"",
+        "headers": b",".join(name.encode() + b"=" + (value or b"") for name, value in headers),
     }
-    return "\t".join([*(cells[name] for name in columns), _text(message.value())])
+    chosen = [*(cells[name] for name in columns), message.value() or b""]
+    return b"\t".join(map(_for_terminal, chosen) if is_terminal else chosen)
 
 
 def _json(name: str, data: bytes | None) -> dict[str, str | None]:
@@ -333,5 +339,5 @@ def _json(name: str, data: bytes | None) -> dict[str, str | None]:
         return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
-def _text(data: bytes | None) -> str:
-    return "" if data is None else data.decode("utf-8", "backslashreplace")
+def _for_terminal(data: bytes) -> bytes:
+    return printable(data.decode("utf-8", "backslashreplace")).encode()

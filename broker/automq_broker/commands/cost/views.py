@@ -2,9 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-import click
-
-from automq_broker.commands.common.output import age_text, print_json, print_table, size_text
+from automq_broker.commands.common.output import age_text, echo, print_json, print_table, size_text
 from automq_broker.contract import admin
 from automq_broker.cost.claims import claims
 from automq_broker.cost.prices import Prices
@@ -23,16 +21,17 @@ _TITLES = {admin.CostCategory.ZONES: "between zones"}
 def show_cost(cost: admin.Cost, *, as_json: bool, explain: bool) -> None:
     """Print the bills of all systems side by side, then the most expensive topics and the traffic between zones."""
     if as_json:
-        click.echo(cost.model_dump_json(indent=2))
+        print_json(cost.model_dump(mode="json"))
         return
     if (used := cost.usage) is not None:
         kept = {"in the trash": used.trash_bytes, "for restore points": used.pinned_bytes}
         parts = ", ".join(f"{size_text(size)} {where}" for where, size in kept.items() if size)
         of_that = f" ({parts})" if parts else ""
-        click.echo(
+        echo(
             f"Over the last {age_text(used.window_s * 1000)}: {size_text(used.bytes_in_per_s)}/s in, "
             f"{size_text(used.bytes_out_per_s)}/s out; stored: {size_text(used.stored_bytes)}{of_that}; "
-            f"zones: {used.zones}\n"
+            f"zones: {used.zones}",
+            "",
         )
     first = cost.bills[0]
     relative = [f"this / {first.title}", *(_ratio(bill.per_month, first.per_month) for bill in cost.bills)]
@@ -53,7 +52,7 @@ def show_cost(cost: admin.Cost, *, as_json: bool, explain: bool) -> None:
     for bill in (*cost.bills, *cost.zone_bills, *cost.msk_bills) if explain else ():
         _explain(bill.title, [(f"{line.category}, {line.title}", line.per_month) for line in bill.lines])
     for note in cost.notes:
-        click.echo(note)
+        echo(note)
 
 
 def show_claims(prices: Prices, *, as_json: bool, explain: bool) -> None:
@@ -109,7 +108,7 @@ def _show_zones(cost: admin.Cost, traffic: admin.ZoneTraffic) -> None:
     if topics := cost.zone_topics[:_CROSSING_SHOWN]:
         rows = (
             (
-                _printable(each.topic),
+                each.topic,
                 *map(size_text, (each.bytes_in_per_s, each.bytes_out_per_s)),
                 _dollars(each.per_month),
             )
@@ -121,18 +120,13 @@ def _show_zones(cost: admin.Cost, traffic: admin.ZoneTraffic) -> None:
         header = ("between zones, by client", "user", "address", "zone", "direction", "per s ", "$ a month ", "advice ")
         print_table("", header, ((*_client_row(each), numbers[each.advice]) for each in clients))
         for advice, number in numbers.items():
-            click.echo(f"{number}. {advice}")
-        click.echo()
+            echo(f"{number}. {advice}")
+        echo()
 
 
 def _client_row(client: admin.ZoneClientCost) -> tuple[str, ...]:
     names = (client.client_id or "-", client.principal, client.address, client.zone or "unknown", client.direction)
-    return (*map(_printable, names), size_text(client.bytes_per_s), _dollars(client.per_month))
-
-
-def _printable(name: str) -> str:
-    """Return a name that a client chose, without characters that would control the terminal."""
-    return "".join(each if each.isprintable() else "?" for each in name)
+    return (*names, size_text(client.bytes_per_s), _dollars(client.per_month))
 
 
 def _ratio(amount: float, other: float) -> str:
@@ -140,12 +134,12 @@ def _ratio(amount: float, other: float) -> str:
 
 
 def _explain(title: str, figures: Iterable[tuple[str, admin.Figure]]) -> None:
-    click.echo(title)
+    echo(title)
     inputs: dict[str, admin.FigureInput] = {}
     for name, figure in figures:
-        click.echo(f"  {name}: {_amount(figure)} = {figure.formula}")
+        echo(f"  {name}: {_amount(figure)} = {figure.formula}")
         inputs.update((each.name, each) for each in figure.inputs)
-    click.echo()
+    echo()
     print_table("", ("input", "value", "from"), ((name, _amount(each), each.source) for name, each in inputs.items()))
 
 

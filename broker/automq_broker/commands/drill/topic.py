@@ -10,6 +10,7 @@ from automq_broker.commands.common.kafka_client import NEVER_DESTROYED, TIMEOUT_
 from automq_broker.commands.common.retry import is_transient
 from automq_broker.commands.topic import offsets_at
 from automq_broker.contract import trash
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 
 _ATTEMPT_S: Final = 5.0
@@ -67,7 +68,7 @@ class DrillTopic:
             "group": self._request(self._admin.delete_consumer_groups, self._name, "GROUP_ID_NOT_FOUND", gives_up),
         }
         return [
-            f"the {kind} may remain ({error.name()}); remove it with `automq {kind} delete {self._name}`"
+            f"the {kind} may remain ({error.name()}); remove it with `{shell_command(f'automq {kind} delete', self._name)}`"
             for kind, error in errors.items()
             if error is not None
         ]

@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from automq_broker.commands.common.kafka_client import TIMEOUT_S, Cluster, cluster_options, explain, translating_errors
-from automq_broker.commands.common.output import print_json, print_table
+from automq_broker.commands.common.output import echo, print_json, print_table
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group import views as group_views
 from automq_broker.commands.group.ahead import command as ahead_command
@@ -77,11 +77,11 @@ def describe(cluster: Cluster, name: str, as_json: bool) -> None:
 
 
 def _print_group(name: str, group: dict[str, Any]) -> None:
-    click.echo(f"Group {name}: {_headline(group)}\n")
+    echo(f"Group {name}: {_headline(group)}", "")
     if letters := group.get("dead_letters"):
         content = "with key and value" if letters["copies_records"] else "headers only"
-        click.echo(f"Dead-letter topic: {letters['topic']} ({content})")
-        click.echo(f"{letters['problem']}\n" if "problem" in letters else "")
+        echo(f"Dead-letter topic: {letters['topic']} ({content})")
+        echo(*([letters["problem"]] if "problem" in letters else []), "")
     columns = ("topic", "partition ", "offset ", "end offset ", "lag ", "client")
     print_table("", columns, (row.values() for row in group["partitions"]))
     tasks = [
@@ -136,7 +136,7 @@ def reset_offsets(
     target = _targets(cluster, admin, topic, partitions, to)
     before = group_views.positions(cluster, admin, name)
     if not before.exists:
-        click.echo(f"automq: there is no group {name!r} yet; setting offsets creates it as a consumer group", err=True)
+        echo(f"automq: there is no group {name!r} yet; setting offsets creates it as a consumer group", err=True)
     after = {each: min(max(target[each], low[each]), high[each]) for each in partitions}
     rows = [
         {"topic": topic, "partition": each, "before": before.offsets.get((topic, each)), "after": after[each]}
@@ -151,9 +151,9 @@ def reset_offsets(
     if as_json:
         print_json({"group": name, "is_done": execute, "partitions": rows})
         return
-    click.echo(f"Group {name}")  # not a table title, which would treat brackets as markup
+    echo(f"Group {name}")
     print_table("", ("topic", "partition ", "before ", "after "), (row.values() for row in rows))
-    click.echo("Done." if execute else "Nothing was changed. Add --execute to apply the reset.")
+    echo("Done." if execute else "Nothing was changed. Add --execute to apply the reset.")
 
 
 @command.command(epilog="\b\nExamples:\n  automq group delete reports --yes")
@@ -171,7 +171,7 @@ def delete(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
         for name, gone in admin.delete_consumer_groups(list(names), request_timeout=TIMEOUT_S).items():
             error = gone.exception(cluster.timeout_s())
             if error is None:
-                click.echo(f"deleted group {name}")
+                echo(f"deleted group {name}")
             else:
                 failed.append(f"{name}: {explain(cluster, error.args[0])}")
     if failed:
@@ -199,9 +199,7 @@ def accept_loss(cluster: Cluster, transactions: bool, yes: bool) -> None:
     with translating_errors(cluster):
         topics = [name for name in _internal_topics(admin) if (name == TRANSACTIONS_TOPIC) == transactions]
     accepted, failed = _accept_loss(cluster, admin, topics)
-    click.echo(
-        f"Unblocked the {what}s of {accepted} partitions." if accepted else f"No {what} is blocked by a lost object."
-    )
+    echo(f"Unblocked the {what}s of {accepted} partitions." if accepted else f"No {what} is blocked by a lost object.")
     if failed:
         raise Refused("; ".join(failed))
 

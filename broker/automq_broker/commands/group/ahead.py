@@ -5,7 +5,6 @@ librdkafka has no API for the offsets of share and streams groups.
 """
 
 import re
-import shlex
 import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -13,7 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, cluster_options, is_given
-from automq_broker.commands.common.output import print_json
+from automq_broker.commands.common.output import echo, print_json
+from automq_broker.contract.terminal import shell_command, shell_word
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import Refused
 
@@ -57,7 +57,7 @@ class Findings(NamedTuple):
             lines = ["These groups are beyond the lost offsets and would skip new records. Stop them, then run:"]
             lines += [f"  {reset_command(each)}" for each in self.resets]
         if self.running:
-            names = ", ".join(map(_quoted, self.running))
+            names = ", ".join(map(shell_word, self.running))
             lines += [f"Members of these groups may have read more than they have committed: {names}."]
             lines += ["Stop them and check again."]
         return lines + [f"The list may be incomplete: {each}." for each in self.gaps]
@@ -83,7 +83,7 @@ def command(cluster: Cluster, limits: tuple[str, ...], as_json: bool) -> None:
     if as_json:
         print_json(found.as_json())
     else:
-        click.echo("\n".join(found.lines()))
+        echo(*found.lines())
     if found.gaps:
         raise Refused("some coordinators did not list their groups; see `automq cluster status`")
 
@@ -146,19 +146,7 @@ def search_command(limits: Limits) -> str:
 def _command(name: str, options: Sequence[str], arguments: Sequence[str]) -> str:
     """Build an `automq group` command with the connection options of the running command."""
     given = click.get_current_context().params
-    words = ["automq", "group", name, *options]
+    words = list(options)
     for each in filter(is_given, ("bootstrap_server", "command_config")):
         words += [f"--{each.replace('_', '-')}", str(given[each])]
-    words += ["--"] if any(each.startswith("-") for each in arguments) else []
-    return " ".join(map(_quoted, [*words, *arguments]))
-
-
-def _quoted(word: str) -> str:
-    """Quote a word for the shell. Control characters in a group id are escaped, so that they never reach a terminal."""
-    if word.isprintable():
-        return shlex.quote(word)
-    return (
-        "$'"
-        + "".join(chr(each) if chr(each).isalnum() and each < 128 else f"\\x{each:02x}" for each in word.encode())
-        + "'"
-    )
+    return shell_command(f"automq group {name}", *arguments, options=words)

@@ -13,9 +13,8 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-import click
-
 from automq_broker.commands.common.kafka_client import Cluster, explain, translating_errors
+from automq_broker.commands.common.output import echo
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
 from automq_broker.commands.topic import offsets_at
@@ -235,7 +234,7 @@ def _completed(cluster: Cluster, rows: dict[str, dict[str, str]]) -> dict[str, d
     try:
         found = non_consumer_groups.summaries(cluster)
     except Refused as reason:
-        click.echo(f"automq: the types or states of some groups are unknown: {reason}", err=True)
+        echo(f"automq: the types or states of some groups are unknown: {reason}", err=True)
         return rows
     return found | {name: row for name, row in rows.items() if row["state"] != _UNKNOWN or name not in found}
 

@@ -14,11 +14,13 @@ import click
 from pydantic import ValidationError
 
 from automq_broker.commands.common.admin_client import ErrorResponse, connect
-from automq_broker.commands.common.output import print_json
+from automq_broker.commands.common.data_option import refuse_missing_data
+from automq_broker.commands.common.output import echo, print_json
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.admin import refusals
 from automq_broker.contract.local import LINK_TOKEN_FILE
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 
 A = TypeVar("A", bound=admin.Answer)
@@ -109,6 +111,7 @@ def link_options(run: Callable[..., None]) -> Callable[..., None]:
     def with_client(
         *, urls: tuple[str, ...], token_file: Path | None, ca_file: Path | None, data: Path, **options: Any
     ) -> None:
+        refuse_missing_data()
         run(client=LinkClient(urls, token_file, ca_file, data), **options)
 
     return with_client
@@ -149,15 +152,15 @@ def question(model: type[Q], **fields: Any) -> Q:
 
 def line_of(problem: api.LinkProblem) -> str:
     """Format a problem for people."""
-    return f"{problem.subject}: {problem.message}" if problem.subject else problem.message
+    return printable(f"{problem.subject}: {problem.message}" if problem.subject else problem.message)
 
 
 def show_problems(heading: str, problems: Sequence[api.LinkProblem]) -> None:
     """Print a heading and one line for each problem, if there are any."""
     if problems:
-        click.echo(heading)
+        echo(heading)
     for each in problems:
-        click.echo(f"  {line_of(each)} [{each.reason}]")
+        echo(f"  {line_of(each)} [{each.reason}]")
 
 
 def finish(acted: api.LinkActed, as_json: bool, done: str, refused: str = "nothing was changed") -> None:
@@ -174,8 +177,8 @@ def finish(acted: api.LinkActed, as_json: bool, done: str, refused: str = "nothi
         raise Refused(f"{refused}, because of {len(acted.problems)} problems")
     if not as_json:
         if acted.fence_scope:
-            click.echo(f"The fence: {acted.fence_scope}.")
-        click.echo(done)
+            echo(f"The fence: {acted.fence_scope}.")
+        echo(done)
 
 
 def counted(count: int, noun: str) -> str:

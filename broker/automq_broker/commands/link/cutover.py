@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from automq_broker.commands.common.admin_client import Unreachable
+from automq_broker.commands.common.data_option import refuse_missing_data
 from automq_broker.commands.common.output import print_json
 from automq_broker.commands.link import values
 from automq_broker.commands.link.client import (
@@ -233,6 +234,7 @@ def reverse(
     the source, promotes all topics, moves the groups, and moves the link to the source. Nothing is lost. If it is
     interrupted, run it again.
     """
+    refuse_missing_data("source_data")
     old = LinkClient(source_admin, source_token_file, source_ca_file, source_data)
     status = client.status(name)
     if (found := old.send_request(admin.CLUSTER, admin.Cluster).cluster_id) != status.link.source_cluster_id:

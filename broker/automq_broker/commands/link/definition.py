@@ -1,6 +1,5 @@
 """`automq link check`, `create` and `delete`."""
 
-import shlex
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -23,6 +22,7 @@ from automq_broker.commands.link.client import (
 )
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
+from automq_broker.contract.terminal import printable, shell_word
 from automq_broker.kernel.errors import Refused
 
 _LINKING_S: Final = 20.0
@@ -134,7 +134,7 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
         if whole := [each.name for each in checked.topics if each.is_compacted]:
             click.echo(f"Compacted topics are copied whole, whatever the start time: {named(whole)}.")
     if wanted.groups:
-        click.echo(f"Would copy the offsets of {named(checked.groups, 'group')}.")
+        click.echo(f"Would copy the offsets of {printable(named(checked.groups, 'group'))}.")
     if checked.acls is not None:
         click.echo(f"Would copy {counted(checked.acls, 'ACL')}.")
     if checked.fence_scope:
@@ -209,7 +209,7 @@ def _option_text(option: str, given: tuple[Any, ...]) -> str:
     """Return an option with each of these values, as it is typed in a shell."""
     if option == "--from":
         given = tuple(datetime.fromtimestamp(each / 1000, UTC).isoformat() for each in given)
-    return " ".join(option if each is True else f"{option} {shlex.quote(str(each))}" for each in given)
+    return " ".join(option if each is True else f"{option} {shell_word(str(each))}" for each in given)
 
 
 def _is_linking(link: api.Link) -> bool:

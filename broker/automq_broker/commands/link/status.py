@@ -20,6 +20,7 @@ from automq_broker.commands.link.client import (
 )
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 
 NEEDS_ATTENTION: Final = 3
@@ -103,7 +104,7 @@ def _alarm(link: api.Link) -> str:
 def _show_status(found: api.LinkStatus) -> None:
     link = found.link
     paused = ", paused" if link.paused else ""
-    click.echo(f"Link {link.name} from {link.bootstrap} (cluster {link.source_cluster_id}){paused}")
+    click.echo(printable(f"Link {link.name} from {link.bootstrap} (cluster {link.source_cluster_id}){paused}"))
     click.echo(f"Topics: {_counts(link.topic_states)}. Groups: {_counts(link.group_states)}.\n")
     if found.topics:
         rows = ((t.name, t.state, t.partitions, *_progress_cells(t.progress), _note(t)) for t in found.topics)

@@ -12,6 +12,7 @@ from automq_broker.commands.common.output import Bar, print_json, print_table, p
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.commands.common.wal_location import broker_settings, brokers_of_up, with_bucket_of_up
 from automq_broker.commands.rescue.wal_discovery import DiscoveredWals, discover_wals
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
 
@@ -257,7 +258,7 @@ def _print_list(title: str, lines: tuple[str, ...]) -> None:
     if lines:
         click.echo(f"{title}:")
         for line in lines[:_LISTED_MAX]:
-            click.echo(f"  - {line}")
+            click.echo(f"  - {printable(line)}")
         if len(lines) > _LISTED_MAX:
             click.echo(f"  ... and {len(lines) - _LISTED_MAX} more; --json lists them all")
         click.echo()

@@ -1,7 +1,6 @@
 """`automq tables infer`: propose a JSON Schema for a topic of plain JSON."""
 
 import json
-import shlex
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any, Final
@@ -16,9 +15,11 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
+from automq_broker.commands.common.output import printable_json
 from automq_broker.commands.tables.options import FROM_VARIABLES
 from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.contract.tables import JSON_SCHEMA, JSON_SCHEMA_BYTES_MAX, TRANSFORM, UPSERT, VALUE_TYPE
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables.inference import LEVELS_MAX, are_change_events, cut_schema, infer_schema
 from automq_broker.tables.rows.json_parser import parse_json
@@ -60,14 +61,14 @@ def infer(cluster: Cluster, topic: str, records: int) -> None:
         raise Refused(f"the values have Kafka Connect's embedded schema: set {VALUE_TYPE}=connect_json instead")
     objects = [each for each in documents if isinstance(each, dict)]
     used = objects or documents  # a stray number or null must not cost a topic of objects its columns
-    click.echo(_text(infer_schema(used)))
+    click.echo(printable_json(_text(infer_schema(used))))
+    configure = f'automq topic configs --set {VALUE_TYPE}=json_schema --set "{JSON_SCHEMA}=$(cat schema.json)"'
     left_out = len(invalid) + len(documents) - len(used)
     click.echo(
         f"Values sampled: {len(used)}"
         + (f", and {left_out} that would be bad rows because they are not JSON or not objects" if left_out else "")
         + ". Check the types, because a column keeps its type: an integer column takes no 1.5.\n"
-        f"Save the schema as schema.json, and run:\n  automq topic configs {shlex.quote(topic)} "
-        f'--set {VALUE_TYPE}=json_schema --set "{JSON_SCHEMA}=$(cat schema.json)"',
+        f"Save the schema as schema.json, and run:\n  {shell_command(configure, topic)}",
         err=True,
     )
     if are_change_events(used):

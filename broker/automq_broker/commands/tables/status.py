@@ -9,6 +9,7 @@ from automq_broker.commands.common.kafka_client import Cluster, cluster_options
 from automq_broker.commands.common.output import age_text, print_json, print_table
 from automq_broker.commands.tables.options import FROM_VARIABLES
 from automq_broker.contract.tables import COMMIT_INTERVAL_MS, State, TableStatus
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables.errors import UnavailableError
 
@@ -84,7 +85,7 @@ def _print(tables: Sequence[TableStatus], now_ms: int) -> None:
     print_table("", ("topic", "table", "state", "lag ", "last commit"), rows)
     for each in tables:
         if each.reason:
-            click.echo(f"{each.topic}: {_printable(each.reason)}")
+            click.echo(f"{each.topic}: {printable(each.reason)}")
         counts = {"in the table": each.stored_bad_rows, "since the worker started": each.bad_rows}
         if bad := "".join(f"bad rows {which}: {count}; " for which, count in counts.items() if count):
             click.echo(f"{each.topic}: {bad}their column _error has the reason")
@@ -93,7 +94,7 @@ def _print(tables: Sequence[TableStatus], now_ms: int) -> None:
                 f"{each.topic}: records that the table lacks have used {each.retention_ratio:.0%} of the retention"
             )
     if example := next((each for each in tables if each.last_commit_ms is not None and each.location), None):
-        click.echo(_printable(_query_hint(example)))
+        click.echo(printable(_query_hint(example)))
 
 
 def _query_hint(table: TableStatus) -> str:
@@ -101,8 +102,3 @@ def _query_hint(table: TableStatus) -> str:
         return f"Query {table.table} through the worker's catalog. Its files are in {table.location}"
     quoted = path.replace("'", "''")
     return f"Query {table.table} in DuckDB: SELECT * FROM iceberg_scan('{quoted}');"
-
-
-def _printable(text: str) -> str:
-    """Replace control characters, which can come from a record or a schema."""
-    return "".join(each if each.isprintable() else " " for each in text)

@@ -16,7 +16,7 @@ from automq_broker.commands.common.kafka_client import (
     pairs,
     translating_errors,
 )
-from automq_broker.commands.common.output import print_json, print_table
+from automq_broker.commands.common.output import echo, print_json, print_table
 from automq_broker.commands.common.retry import with_retries
 from automq_broker.commands.topic import trash
 from automq_broker.commands.topic.confirmation import confirm
@@ -24,6 +24,7 @@ from automq_broker.commands.topic.durability import durability_of
 from automq_broker.contract import durability_report
 from automq_broker.contract.admin import TopicDurability
 from automq_broker.contract.durability import TOPIC_CONFIG
+from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.contract.trash_resource import HOLD_MEANING
 from automq_broker.kernel.errors import Refused
@@ -104,9 +105,9 @@ def create(cluster: Cluster, name: str, partitions: int | None, configs: tuple[s
         (made,) = admin.create_topics([new], request_timeout=cluster.timeout_s()).values()
         error = made.exception(cluster.timeout_s())
     if error is None:
-        click.echo(f"created topic {name}")
+        echo(f"created topic {name}")
     elif if_not_exists and error.args[0].code() == KafkaError.TOPIC_ALREADY_EXISTS:
-        click.echo(f"topic {name} exists already")
+        echo(f"topic {name} exists already")
     else:
         raise Refused(explain(cluster, error.args[0]))
 
@@ -153,19 +154,19 @@ def describe(
         durability = topic["durability"] and TopicDurability.model_validate(topic["durability"])
         _show_durability(topic["topic"], durability, topic["replication_factor"])
         if topic["is_held"]:
-            click.echo(f"Hold: {HOLD_MEANING}; `automq topic release {topic['topic']}` ends it")
+            echo(f"Hold: {HOLD_MEANING}; `{shell_command('automq topic release', topic['topic'])}` ends it")
         if topic["is_protected"]:
-            click.echo(f"Protection: the topic cannot be deleted while {PROTECTION_CONFIG} is true")
+            echo(f"Protection: the topic cannot be deleted while {PROTECTION_CONFIG} is true")
         for key, value in topic["configs"].items():
-            click.echo(f"{key}={value}")
+            echo(f"{key}={value}")
 
 
 def _show_durability(name: str, durability: TopicDurability | None, replication_factor: int = 1) -> None:
     if durability is None:
         return
-    click.echo(f"Durability: {durability.effective}; {durability_report.meaning(durability)}")
+    echo(f"Durability: {durability.effective}; {durability_report.meaning(durability)}")
     if warning := durability_report.replication_warning(replication_factor, durability.wanted):
-        click.echo(f"warning: topic {name}: {warning}", err=True)
+        echo(f"warning: topic {name}: {warning}", err=True)
 
 
 def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
@@ -240,7 +241,7 @@ def alter(cluster: Cluster, name: str, partitions: int) -> None:
     with translating_errors(cluster):
         (changed,) = admin.create_partitions([NewPartitions(name, partitions)]).values()
         changed.result(cluster.timeout_s())
-    click.echo(f"topic {name} has {partitions} partitions")
+    echo(f"topic {name} has {partitions} partitions")
 
 
 @command.command(epilog="\b\nExamples:\n  automq topic delete orders --yes")
@@ -261,7 +262,7 @@ def delete(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
         for name, gone in admin.delete_topics(list(names)).items():
             error = gone.exception(cluster.timeout_s())
             if error is None:
-                click.echo(f"deleted topic {name}")
+                echo(f"deleted topic {name}")
                 deleted.append(name)
             else:
                 failed.append(f"{name}: {_why_not_deleted(cluster, admin, name, error.args[0])}")
@@ -330,7 +331,7 @@ def _why_not_deleted(cluster: Cluster, admin: Any, name: str, error: Any) -> str
     if is_disabled and trash.is_config_true(cluster, admin, name, PROTECTION_CONFIG):
         return (
             "the topic is protected from deletion. To delete it, first run "
-            f"`automq topic configs {name} --set {PROTECTION_CONFIG}=false` ({error.name()})"
+            f"`{shell_command('automq topic configs', name, options=['--set', f'{PROTECTION_CONFIG}=false'])}` ({error.name()})"
         )
     return explain(cluster, error)
 

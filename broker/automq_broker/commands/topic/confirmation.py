@@ -4,6 +4,7 @@ import sys
 
 import click
 
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 
 
@@ -13,4 +14,4 @@ def confirm(action: str, yes: bool) -> None:
         return
     if not sys.stdin.isatty():
         raise Refused(f"this would {action}: confirm with --yes")
-    click.confirm(f"This will {action}. Continue?", abort=True)
+    click.confirm(f"This will {printable(action)}. Continue?", abort=True)

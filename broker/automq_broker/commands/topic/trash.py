@@ -20,6 +20,7 @@ from automq_broker.commands.common.retry import with_retries
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.contract import trash_resource
 from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest, Trash, TrashedTopic
+from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import Refused
 
@@ -99,7 +100,7 @@ def restore(cluster: Cluster, name: str, topic_id: UUID | None, new_name: str | 
     _act(cluster, admin, name, trash_resource.RESTORE, request.model_dump_json())
     click.echo(f"restored topic {name}" + (f" as {target}" if target != name else ""))
     click.echo(trash_resource.client_advice(name, target))
-    click.echo(f"Its records do not expire until you run: automq topic release {target}")
+    click.echo(f"Its records do not expire until you run: {shell_command('automq topic release', target)}")
 
 
 @click.command(epilog="\b\nExamples:\n  automq topic purge orders --yes")
@@ -180,7 +181,8 @@ def report_deadlines(deleted: Collection[str], before: Trash, after: Trash | Non
     deadlines = {each.name: each.purge_ms for each in after.topics if each.topic_id not in earlier}
     for name in deleted:
         if name in deadlines:
-            click.echo(f"`automq topic restore {name}` restores it until {_deadline(deadlines[name])}", err=True)
+            restoring = shell_command("automq topic restore", name)
+            click.echo(f"`{restoring}` restores it until {_deadline(deadlines[name])}", err=True)
         elif after.retention_ms:
             click.echo(f"topic {name} is not listed in the trash, so you cannot restore it", err=True)
 

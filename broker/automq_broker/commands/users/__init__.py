@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 import click
 
 from automq_broker.commands.common.bucket_access import run_offline
-from automq_broker.commands.common.output import print_json, print_table
-from automq_broker.commands.common.settings_options import settings_options
+from automq_broker.commands.common.output import echo, print_json, print_table
+from automq_broker.commands.common.settings_options import settings_options, settings_options_for_new_data
 from automq_broker.commands.common.wal_location import with_bucket_of_up
 from automq_broker.commands.users import online
 from automq_broker.commands.users.online import brokers_option
+from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.security import scram
@@ -82,7 +83,7 @@ Examples:
     help="SCRAM iteration count. More iterations make password guessing slower.",
 )
 @brokers_option
-@settings_options
+@settings_options_for_new_data
 def add(
     settings: Settings,
     cluster: "Cluster | None",
@@ -106,7 +107,7 @@ def add(
         run_offline(_change(settings, change_request))
     else:
         online.add(cluster, name, chosen, iterations, password)
-    click.echo(f"user {name} can log in by {chosen.name}")
+    echo(f"user {name} can log in by {chosen.name}")
 
 
 @command.command(
@@ -125,7 +126,7 @@ def delete(settings: Settings, cluster: "Cluster | None", name: str, mechanism: 
         run_offline(_change(settings, Deletion(user=name, mechanism=_MECHANISMS[mechanism].number)))
     else:
         online.delete(cluster, name, _MECHANISMS[mechanism])
-    click.echo(f"user {name} can no longer log in by {mechanism}")
+    echo(f"user {name} can no longer log in by {mechanism}")
 
 
 @command.command(
@@ -154,7 +155,8 @@ def _check_is_no_principal(name: str) -> None:
     """Reject a name such as User:alice. Its principal would be User:User:alice, which the intended ACLs do not match."""
     kind, _, bare = name.partition(":")
     if kind.lower() == "user" and bare:
-        raise Refused(f"{name} is how ACLs and super.users name a user; give the name alone: automq users add {bare}")
+        command_line = shell_command("automq users add", bare)
+        raise Refused(f"{name} is how ACLs and super.users name a user; give the name alone: {command_line}")
 
 
 def _password(path: Path | None) -> str:

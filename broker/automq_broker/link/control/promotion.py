@@ -8,6 +8,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.contract.admin import links as api
+from automq_broker.contract.terminal import shell_command
 from automq_broker.link.control import definitions, fence, guarantees, health, left_out_groups
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
 from automq_broker.link.control.discovery import mismatch
@@ -188,7 +189,8 @@ async def _check_groups(context: Context, link: Link, measured: Measurement, top
             )
             plan.warnings.append(problem(name, "ConnectActive", message))
         elif name in assigning and group.topics & topics:
-            advice = f"stop them and run `automq link move-group {link.name} {name}`, or they time out here"
+            move = shell_command("automq link move-group", link.name, name)
+            advice = f"stop them and run `{move}`, or they time out here"
             if not link.covers_group(name):
                 advice = "the link does not copy its offsets, so add it to --groups, stop them and run move-group"
             message = (

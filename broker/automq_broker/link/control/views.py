@@ -8,6 +8,7 @@ from typing import Final
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract.admin import PAGE_ROWS_MAX
 from automq_broker.contract.admin import links as api
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.steps import mapped
 from automq_broker.link.control import health
 from automq_broker.link.control.context import Context, Linked, problem
@@ -127,9 +128,8 @@ class LinkViews:
 
 def _detail(linked: Linked) -> str:
     if linked.row.state is TopicState.FAILED and linked.row.reason == Reason.OVERRUN:
-        return (
-            f"{linked.row.detail}. `automq link resume {linked.row.link} {linked.name}` continues at the source's start"
-        )
+        resume = shell_command("automq link resume", linked.row.link, linked.name)
+        return f"{linked.row.detail}. `{resume}` continues at the source's start"
     return linked.row.detail
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from automq_broker.contract.config_rows import ConfigSource, ConfigType
+from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.spelling import LISTED_MAX, and_more, nearest
 from automq_broker.settings.loading.ignored_keys import foreign_keys, ignorable_keys, why_ignored, why_refused
@@ -234,8 +235,8 @@ def _shown(given: ConfiguredValue) -> str:
 
 
 def _truncated(text: str) -> str:
-    printable = "".join(c if c.isprintable() else "?" for c in text)
-    return printable if len(printable) <= 100 else printable[:97] + "..."
+    shown = printable(text)
+    return shown if len(shown) <= 100 else shown[:97] + "..."
 
 
 def classify(layers: Iterable[Iterable[ConfiguredValue]]) -> ClassifiedValues:

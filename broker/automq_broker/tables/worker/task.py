@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol
 
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.contract.tables import State
+from automq_broker.contract.terminal import shell_command
 from automq_broker.tables import TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError, UnfitSchemaError
 from automq_broker.tables.worker.cluster import Cluster, Offsets
@@ -192,12 +193,12 @@ class TableTask:
             if offset < starts[number]:
                 raise HaltedError(
                     f"offsets {offset} to {starts[number] - 1} of partition {number} were deleted before they reached "
-                    f"the table; run `automq tables reset {topic}` to continue without them"
+                    f"the table; run `{shell_command('automq tables reset', topic)}` to continue without them"
                 )
             if offset > ends[number]:
                 raise HaltedError(
                     f"the table is at offset {offset} of partition {number}, which ends at {ends[number]}; run "
-                    f"`automq tables reset {topic}` to continue at the end"
+                    f"`{shell_command('automq tables reset', topic)}` to continue at the end"
                 )
         return offsets
 
@@ -344,7 +345,9 @@ class TableTask:
         """Raise HaltedError if the topic was recreated. Records carry no topic id, so the buffer may hold those of both."""
         topic = self._job.topic
         if self._uses.cluster.topic_ids([topic]).get(topic) not in (None, self._job.topic_id):
-            raise HaltedError(f"the topic was deleted and created again; run `automq tables reset {topic}`")
+            raise HaltedError(
+                f"the topic was deleted and created again; run `{shell_command('automq tables reset', topic)}`"
+            )
 
     def _upkeep(self, session: _Session) -> None:
         session.upkeep_due = float("inf")
