@@ -125,6 +125,18 @@ def test_a_fence_that_cannot_be_lifted_is_reported():
     run_with_group(work)
 
 
+def test_the_command_that_promote_suggests_quotes_the_group_id():
+    async def work(world):
+        group = world.source.groups["g-billing; echo $HOME"]
+        group.is_simple = True
+        group.commit("t", 0, 4)
+        await world.synced()
+        (warning,) = (await world.start_promotion(producers_stopped=True)).warnings
+        assert "`automq link move-group old 'g-billing; echo $HOME'`" in warning.message
+
+    run_with_group(work)
+
+
 @pytest.mark.parametrize("is_simple", [True, False], ids=["never had members", "commits without members"])
 def test_groups_that_need_move_group_are_named_by_promote_and_status(is_simple):
     async def work(world):
