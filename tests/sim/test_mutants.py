@@ -103,9 +103,10 @@ MUTANTS = {
         ("I1", "C1"),
         first_seed=2000,
     ),
-    "stored times that trust the local clock": Mutant(
-        (Edit("controller/clock.py", "trusted_ms if trusted_ms > local_ms + TOLERANCE_MS else local_ms", "local_ms"),),
+    "a deletion that is dated by the local clock": Mutant(
+        (Edit("controller/active/service.py", "_at(self._clock.now_ms(),", "_at(self._clock.local.now_ms(),"),),
         ("C1",),
+        brokers=3,
         first_seed=2000,
     ),
     "a start that trusts the local clock": Mutant(
