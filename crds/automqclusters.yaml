@@ -2439,6 +2439,10 @@ spec:
                       type: string
                       pattern: ^[A-Za-z0-9._-]+$
                       maxLength: 249
+                  acceptLoss:
+                    type: boolean
+                    description: Whether to leave out the records of damaged objects.
+                    default: false
                   release:
                     type: array
                     maxItems: 3
@@ -3099,6 +3103,9 @@ spec:
                   lastFailure:
                     type: string
                     description: The reason of that failure.
+                  lastDamageTime:
+                    type: string
+                    description: When a run last found damage.
                 required:
                 - scheduledSince
               restore:
@@ -3111,10 +3118,11 @@ spec:
                     - Restoring
                     - Failing
                     - Complete
-                    description: Restoring, Failing or Complete. A failing restore is retried, also with a corrected spec.
+                    description: Restoring, Failing or Complete. A failing restore is retried; after damage, only with a changed
+                      spec.
                   message:
                     type: string
-                    description: Why the restore fails, or where to follow it.
+                    description: Why the restore fails, where to follow it, or what it left out.
                   sourceClusterId:
                     type: string
                     description: Id of the cluster that took the restore point.
@@ -5740,6 +5748,10 @@ spec:
                       type: string
                       pattern: ^[A-Za-z0-9._-]+$
                       maxLength: 249
+                  acceptLoss:
+                    type: boolean
+                    description: Whether to leave out the records of damaged objects.
+                    default: false
                   release:
                     type: array
                     maxItems: 3
@@ -6400,6 +6412,9 @@ spec:
                   lastFailure:
                     type: string
                     description: The reason of that failure.
+                  lastDamageTime:
+                    type: string
+                    description: When a run last found damage.
                 required:
                 - scheduledSince
               restore:
@@ -6412,10 +6427,11 @@ spec:
                     - Restoring
                     - Failing
                     - Complete
-                    description: Restoring, Failing or Complete. A failing restore is retried, also with a corrected spec.
+                    description: Restoring, Failing or Complete. A failing restore is retried; after damage, only with a changed
+                      spec.
                   message:
                     type: string
-                    description: Why the restore fails, or where to follow it.
+                    description: Why the restore fails, where to follow it, or what it left out.
                   sourceClusterId:
                     type: string
                     description: Id of the cluster that took the restore point.

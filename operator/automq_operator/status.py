@@ -128,15 +128,17 @@ class BackupStatus(_Part):
     """When an attempt last failed."""
     last_failure: str | None = None
     """The reason of that failure."""
+    last_damage_time: str | None = None
+    """When a run last found damage."""
 
 
 class RestoreStatus(_Part):
     """The progress of a restore, and the origin and holds of the restored cluster."""
 
     phase: Literal["Restoring", "Failing", "Complete"]
-    """Restoring, Failing or Complete. A failing restore is retried, also with a corrected spec."""
+    """Restoring, Failing or Complete. A failing restore is retried; after damage, only with a changed spec."""
     message: str | None = None
-    """Why the restore fails, or where to follow it."""
+    """Why the restore fails, where to follow it, or what it left out."""
     source_cluster_id: str | None = None
     """Id of the cluster that took the restore point."""
     point: int | None = None

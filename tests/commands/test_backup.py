@@ -15,6 +15,17 @@ def files(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.glob("*/**/*") if path.is_file()}
 
 
+def records_of(directory: Path, bucket: Path) -> dict[int, str]:
+    broker = started(directory, str(bucket))
+    try:
+        wait_until(
+            lambda: (found := broker.ask("/v1/cluster"))["partitions_open"] == found["partitions"], 60, "all are open"
+        )
+        return consume(broker, "orders")
+    finally:
+        broker.stop()
+
+
 def test_backups_are_taken_pruned_copied_on_and_restored(tmp_path):
     (token := tmp_path / "token").write_text("a-token-of-sixteen-characters")
     (keys := tmp_path / "keys").write_text("[default]\naws_access_key_id = id\naws_secret_access_key = hunter2\n")
@@ -23,7 +34,7 @@ def test_backups_are_taken_pruned_copied_on_and_restored(tmp_path):
     admin = [f"--admin=http://127.0.0.1:{broker.admin_port}", f"--token-file={token}"]
     try:
         results = []
-        for value in "abc":
+        for value in ("a", "the second", "c"):
             produce(broker, "orders", [value])
             ended = automq("backup", "--from", bucket, "--to", target, "--keep", 2, "--json", *admin)
             assert (ended.code, ended.err) == (0, "")
@@ -53,18 +64,19 @@ def test_backups_are_taken_pruned_copied_on_and_restored(tmp_path):
         copied = automq("backup", "--from", target, "--to", uri, "--point", "latest")
         assert copied.code == 0, copied.err
         assert automq("restore", "--from", uri, "--to", tmp_path / "restored").code == 0
-    restored = started(tmp_path / "new", str(tmp_path / "restored"))
-    try:
-        wait_until(
-            lambda: (found := restored.ask("/v1/cluster"))["partitions_open"] == found["partitions"], 60, "all are open"
-        )
-        assert consume(restored, "orders") == {0: "a", 1: "b", 2: "c"}
-    finally:
-        restored.stop()
+    assert records_of(tmp_path / "new", tmp_path / "restored") == {0: "a", 1: "the second", 2: "c"}
 
-    for path in files(target / "data"):
-        path.write_bytes(b"\xff" + before[path][1:])
-    damaged = automq("backup", "--from", target, "--to", tmp_path / "other", "--point", 3)
-    assert damaged.code == 3
-    assert "data/" in damaged.err
-    assert "no backups" in automq("backup", "--to", tmp_path / "other", "--list").out
+    (with_b,) = [path for path in (target / "data").glob("*/*") if b"the second" in before[path]]
+    with_b.write_bytes(before[with_b].replace(b"the second", b"the Second"))
+    lost, other = "orders-0 offsets 1..1", tmp_path / "other"
+    verified = automq("verify", "--bucket", target, "--deep")
+    assert (verified.code, f"of backup 3: {lost}" in verified.out) == (1, True)
+    damaged = automq("backup", "--from", target, "--to", other, "--point", 3)
+    assert (damaged.code, f"backup 3 lacks {lost}" in damaged.err.splitlines()[-1]) == (3, True)
+    assert [each["state"] for each in automq("backup", "--to", other, "--list", "--json").json["backups"]] == [
+        "damaged"
+    ]
+    for flag, code in (((), 3), (("--accept-loss",), 4)):
+        ended = automq("restore", "--from", other, "--to", tmp_path / "partial", *flag)
+        assert (ended.code, lost in ended.err.splitlines()[-1]) == (code, True)
+    assert records_of(tmp_path / "newer", tmp_path / "partial") == {0: "a", 2: "c"}

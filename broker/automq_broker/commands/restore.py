@@ -1,5 +1,7 @@
 """`automq restore`: create a new cluster from a restore point or a backup."""
 
+from collections.abc import Iterable
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,14 +13,27 @@ from automq_broker.commands.common.copy_options import check_directory, check_po
 from automq_broker.commands.common.output import Bar, copy_progress, print_json, size_text, time_text
 from automq_broker.contract.local import CLUSTER_FILE
 from automq_broker.contract.private_files import make_private_directory
-from automq_broker.contract.restore import RELEASE_COMMAND
+from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_RESTORED_WITH_LOSS, RELEASE_COMMAND
 from automq_broker.kernel.errors import Refused
 
 if TYPE_CHECKING:
-    from automq_broker.offline.restore.run import RestoreResult
+    from automq_broker.offline.damage import Loss
+    from automq_broker.offline.restore.run import RestoreRequest, RestoreResult
 
 _FREE_MEMORY_BYTES = 256 << 20
 _USED_BY_SOURCE = ("backup", "data", "meta", "points", "producers", "selftest", "wal")
+
+
+class Damaged(click.ClickException):
+    """Raised when the point is damaged, so that another run would fail too."""
+
+    exit_code = EXIT_DAMAGED
+
+
+class RestoredWithLoss(click.ClickException):
+    """Raised when the new cluster is complete, but lacks the records of damaged objects."""
+
+    exit_code = EXIT_RESTORED_WITH_LOSS
 
 
 @click.command(
@@ -36,9 +51,17 @@ Examples:
 @click.option("--point", metavar="N|latest", callback=check_point, help="The restore point's number. Default: latest.")
 @click.option("--topics", metavar="NAMES", multiple=True, help="Restore only these topics, separated by commas.")
 @click.option("--users-of-point", is_flag=True, help="Take users and ACLs from the point, also those deleted since.")
+@click.option("--accept-loss", "accepts_loss", is_flag=True, help="Leave out the records of damaged objects.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def command(
-    *, source: str, target: str, point: str | None, topics: tuple[str, ...], users_of_point: bool, as_json: bool
+    *,
+    source: str,
+    target: str,
+    point: str | None,
+    topics: tuple[str, ...],
+    users_of_point: bool,
+    accepts_loss: bool,
+    as_json: bool,
 ) -> None:
     """Create a new cluster from a restore point or a backup.
 
@@ -47,7 +70,12 @@ def command(
     WALs. Retention, links and table workers wait for `automq cluster release-holds`.
 
     Run the same command again to resume it. If the restore is complete, that changes nothing and succeeds.
+
+    Exit codes: 0 done, 1 failed, 2 wrong usage, 3 objects are damaged, 4 done without their records.
     """
+    from automq_broker.offline.damage import summary  # noqa: PLC0415 - commands start fast
+    from automq_broker.offline.restore.run import DamagedPoint, RestoreRequest  # noqa: PLC0415
+
     names = tuple(sorted({name.strip() for each in topics for name in each.split(",")}))
     if "" in names:
         raise click.BadParameter("a topic's name is empty", param_hint="--topics")
@@ -58,26 +86,39 @@ def command(
     number = None if point in (None, "latest") else int(point)
     use_one_arena()
     keep_free_memory(_FREE_MEMORY_BYTES)
-    with copy_progress() as bar:
-        result = run_offline(_restore(source, target, number, names, bar, users_of_point))
+    request = RestoreRequest(
+        source=place(source), point=number, topics=names, has_users_of_point=users_of_point, accepts_loss=accepts_loss
+    )
+    try:
+        with copy_progress() as bar:
+            result = run_offline(_restore(source, target, request, bar))
+    except DamagedPoint as error:
+        _print_losses(error.losses)
+        raise Damaged(str(error)) from error
     if not result.is_repeat:
         _warn_about_used_data_directory(target)
     if as_json:
         print_json(_as_json(result), is_line=True)
     else:
         _print(result)
+    if result.losses:
+        _print_losses(result.losses)
+        click.echo("Keys of compacted topics and offsets of groups may have older values, or none.", err=True)
+        raise RestoredWithLoss(f"the cluster is restored without {summary(result.losses)}")
 
 
-async def _restore(
-    source: str, target: str, point: int | None, topics: tuple[str, ...], bar: Bar, users_of_point: bool
-) -> "RestoreResult":
+def _print_losses(losses: Iterable["Loss"]) -> None:
+    for each in losses:
+        click.echo(f"Lost: {each}", err=True)
+
+
+async def _restore(source: str, target: str, request: "RestoreRequest", bar: Bar) -> "RestoreResult":
     import time  # noqa: PLC0415 - commands start fast
     from random import Random  # noqa: PLC0415
 
     from automq_broker.adapters.bucket.uri import DirectoryLocation, parse_bucket_uri  # noqa: PLC0415
-    from automq_broker.offline.restore.run import RestoreRequest, finished, restore  # noqa: PLC0415
+    from automq_broker.offline.restore.run import finished, restore  # noqa: PLC0415
 
-    request = RestoreRequest(source=place(source), point=point, topics=topics, has_users_of_point=users_of_point)
     location = parse_bucket_uri(target)
     if f"{place(target)}/".startswith(tuple(f"{request.source}/{name}/" for name in _USED_BY_SOURCE)):
         raise Refused("the new prefix lies among the source's own objects: choose another one")
@@ -133,4 +174,5 @@ def _as_json(result: "RestoreResult") -> dict[str, Any]:
         "objects": result.objects,
         "bytes": result.size_bytes,
         "is_repeat": result.is_repeat,
+        "losses": [asdict(each) for each in result.losses],
     }

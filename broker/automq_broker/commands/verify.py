@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -52,7 +53,7 @@ Examples:
 @_refusals_are_no_verdict()
 @settings_options
 def command(settings: Settings, is_deep: bool, as_json: bool) -> None:
-    """Check that the bucket and the metadata are consistent.
+    """Check that the bucket and the metadata are consistent, in a cluster or a backup target.
 
     Checks that every object exists and is intact, and that the ranges of each stream are contiguous. The command is
     read-only and works while brokers run: objects that they may still commit or delete are not errors. Unreferenced
@@ -96,7 +97,7 @@ def _print(report: "VerifyReport", is_deep: bool) -> None:
             ("commit", report.commit if report.commit >= 0 else "unknown"),
             ("topics, streams", f"{report.topics}, {report.streams}"),
             ("topics in the trash", str(report.trashed_topics)),
-            ("restore points", str(report.points)),
+            ("backups" if report.is_backup_target else "restore points", str(report.points)),
             ("objects", f"{report.objects}, {size_text(report.size_bytes)}"),
             ("in progress", f"{report.on_the_way}, {size_text(report.on_the_way_bytes)}"),
             (
@@ -125,6 +126,11 @@ def _print(report: "VerifyReport", is_deep: bool) -> None:
         )
         if len(report.findings) > _LISTED_MAX:
             click.echo(f"... and {len(report.findings) - _LISTED_MAX} more; --json lists them all")
+    if losses := [(backup, each) for backup, some in report.losses.items() for each in some]:
+        for backup, each in losses[:_LISTED_MAX]:
+            click.echo(f"In damaged objects{'' if backup is None else f' of backup {backup}'}: {each}")
+        if len(losses) > _LISTED_MAX:
+            click.echo(f"... and {len(losses) - _LISTED_MAX} more; --json lists them all")
     if report.is_clean and not (report.objects or report.points):
         click.echo("No records were checked, because none are in the bucket yet.")
     click.echo("Bucket and metadata agree." if report.is_clean else "Bucket and metadata DISAGREE.")
@@ -143,6 +149,7 @@ def _as_json(report: "VerifyReport", is_deep: bool) -> dict[str, Any]:
         "objects": report.objects,
         "bytes": report.size_bytes,
         "on_the_way": {"objects": report.on_the_way, "bytes": report.on_the_way_bytes},
+        "losses": [{"backup": backup} | asdict(each) for backup, some in report.losses.items() for each in some],
         "findings": [
             {
                 "severity": found.severity.name,

@@ -12,6 +12,13 @@ UNFINISHED_RESTORE: Final = (
     "the bucket prefix holds an unfinished restore: wait for `automq restore`, or run it again if it was stopped"
 )
 
+EXIT_DAMAGED: Final = 3
+"""The exit code of `automq backup` and `automq restore` for damaged objects. Another run would find them too."""
+EXIT_NOT_PRUNED: Final = 4
+"""The exit code of `automq backup` if the backup is complete, but old backups could not be deleted."""
+EXIT_RESTORED_WITH_LOSS: Final = 4
+"""The exit code of `automq restore --accept-loss` if it has left out records. Another run succeeds."""
+
 
 class Hold(StrEnum):
     """Work that a restored cluster does not do until a user releases it. A rescue sets only RETENTION."""

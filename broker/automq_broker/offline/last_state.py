@@ -7,8 +7,9 @@ from automq_broker.controller.log.head_store import MetadataLost
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.metadata.points import last_number
 from automq_broker.metadata.state import State
+from automq_broker.offline.backup.target import list_backups
 from automq_broker.offline.metadata import read_cluster
-from automq_broker.offline.points import list_points, read_point
+from automq_broker.offline.points import read_point
 from automq_broker.offline.survey import metadata_after, metadata_without_head
 from automq_broker.ports import Bucket, NotFound
 
@@ -21,7 +22,7 @@ async def last_state(bucket: Bucket, cluster_id: str, rng: Random) -> State | No
             later = await metadata_after(bucket, head)
             return state if later is None else later.state
     stored = await metadata_without_head(bucket, cluster_id)
-    for listed in reversed(await list_points(bucket)):
+    for listed in reversed(await list_backups(bucket)):
         if stored is not None and listed.number <= last_number(stored.state):
             break
         with suppress(Corrupt, NotFound):

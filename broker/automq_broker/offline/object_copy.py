@@ -59,6 +59,13 @@ class CopyResult:
     """The reason for each key that is damaged in the source, or is damaged in the target and cannot be replaced."""
     missing: list[str] = field(default_factory=list)
     """The keys that the source lacks."""
+    checked: set[str] = field(default_factory=set)
+    """The keys that were read in full from the target, and are intact."""
+
+    @property
+    def failed(self) -> dict[str, str]:
+        """The reason for each key that is damaged or missing."""
+        return self.damaged | dict.fromkeys(self.missing, "the source lacks it")
 
 
 class ObjectCopier:
@@ -133,6 +140,8 @@ class ObjectCopier:
                     raise
                 raise Corrupt(f"the target's copy is damaged and cannot be replaced: {error}") from error
         self._result.crcs[row.object_id] = crc
+        if is_written or not is_verified:
+            self._result.checked.add(key)
         if is_written:
             self._result.copied_objects += 1
             self._result.copied_bytes += row.size
@@ -140,7 +149,7 @@ class ObjectCopier:
     async def _check_replaceable(self, key: str, size: int, crc: int) -> None:
         """Raise Refused if the key holds another valid object, which an older backup may need."""
         with suppress(Corrupt, NotFound):
-            if (await read_index(partial(self._target.get, key), size)).crc != crc:
+            if (await read_index(partial(self._target.get_data, key), size)).crc != crc:
                 raise Refused(f"the target has another object under {key}, from a different history: use a new target")
 
     async def _size_in_target(self, key: str) -> int | None:
@@ -202,7 +211,7 @@ class ObjectCopier:
         try:
             for start in range(0, row.size, step):
                 for at in islice(unread, ahead - len(reads)):
-                    reads.append(asyncio.create_task(bucket.get(key, at, min(at + step, data_end))))
+                    reads.append(asyncio.create_task(bucket.get_data(key, at, min(at + step, data_end))))
                 data = await reads.popleft() if reads else b""
                 check.update(data)
                 of_tail = memoryview(tail)[max(0, start - data_end) : max(0, start + step - data_end)]
@@ -233,4 +242,4 @@ async def _read_tail(bucket: DeadlineBucket, row: ObjectRow, crc: int) -> Buffer
             raise Corrupt("its index and trailer do not have the CRC that the metadata records")
         return tail
 
-    return await read_intact(partial(bucket.get, data_key(row.object_id), row.index_position, row.size), checked)
+    return await read_intact(partial(bucket.get_data, data_key(row.object_id), row.index_position, row.size), checked)

@@ -1,14 +1,15 @@
 """Implements `automq verify`: checks that the bucket and the metadata agree, also while brokers run.
 
 Objects are committed, replaced and deleted during the check. So a suspected mismatch is checked again against metadata
-that was read later, and is reported only if it persists.
+that was read later, and is reported only if it persists. In a backup target, each backup is checked as a restore
+point is.
 """
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
 
@@ -20,7 +21,7 @@ from automq_broker.metadata import points
 from automq_broker.metadata.invariants import findings as broken_invariants
 from automq_broker.metadata.keyspaces import POINTS, Point
 from automq_broker.metadata.rows import ObjectRow, RangeRow
-from automq_broker.metadata.serde.head import Head
+from automq_broker.metadata.serde.head import Head, parse_backup_marker
 from automq_broker.metadata.state import State
 from automq_broker.object_plans.garbage_collection import ListedKey
 from automq_broker.object_plans.verify import (
@@ -49,18 +50,17 @@ from automq_broker.objects.keys import (
     parse_wal_segment_key,
     point_key,
 )
+from automq_broker.offline.backup.contents import last_intact, read_contents, states_of
+from automq_broker.offline.backup.target import list_backups, read_floor
+from automq_broker.offline.bucket import UNREADABLE_MAX
+from automq_broker.offline.damage import Loss, losses_in
 from automq_broker.offline.metadata import read_cluster
 from automq_broker.offline.objects import ReadRange, read_blocks, read_index
-from automq_broker.offline.points import read_point
+from automq_broker.offline.points import ListedPoint, read_point
 from automq_broker.offline.survey import list_all
 from automq_broker.ports import Bucket, BucketUnavailable, Buffer, NotFound, ObjectStat
 
 OBJECTS_AT_ONCE = 8
-_UNREADABLE_MAX = 10
-"""The maximum number of unreadable objects.
-
-Each takes the full retry timeout, and more of them indicate a partial outage.
-"""
 _META_PREFIX = "meta/"
 
 
@@ -83,6 +83,10 @@ class VerifyReport:
     on_the_way_bytes: int
     findings: tuple[Finding, ...]
     points: int = 0
+    is_backup_target: bool = False
+    """If so, `points` counts the backups, and the topics and streams are those of the newest."""
+    losses: Mapping[int | None, tuple[Loss, ...]] = field(default_factory=dict)
+    """The offsets in damaged objects, by backup. None stands for the cluster itself."""
 
     @property
     def is_clean(self) -> bool:
@@ -102,11 +106,15 @@ async def verify(
     bucket: Bucket, rng: Random, *, now_ms: int, is_deep: bool, watching: ProgressCallbacks
 ) -> VerifyReport:
     """Compare the bucket with the metadata. With `is_deep`, read every block. Raises Refused if the check cannot run."""
+    verifier = _Verifier(bucket, rng, now_ms, is_deep, watching)
+    with suppress(NotFound):
+        if (cluster_id := parse_backup_marker(bytes(await bucket.get(HEAD_KEY)))) is not None:
+            return await verifier.run_on_backups(cluster_id)
     try:
         head, state = await read_cluster(bucket, rng)
     except Corrupt as error:
         return _without_metadata(error)
-    return await _Verifier(bucket, rng, now_ms, is_deep, watching).run(head, state)
+    return await verifier.run(head, state)
 
 
 def _without_metadata(error: Corrupt) -> VerifyReport:
@@ -136,6 +144,8 @@ class _Verifier:
         self._gate = asyncio.Semaphore(OBJECTS_AT_ONCE)
         self._unreadable: set[str] = set()
         self._total_bytes = 0
+        self._marks: Container[str] = ()
+        """The objects that a backup run has found damaged. They are always read in full."""
 
     async def run(self, head: Head, state: State) -> VerifyReport:
         listing = {stat.key: stat async for stat in list_all(self._bucket, DATA_PREFIX)}
@@ -171,6 +181,44 @@ class _Verifier:
             on_the_way_bytes=sum(stat.size for stat in waiting),
             findings=tuple(sorted(found, key=lambda one: (-one.severity, one.subject))),
             points=len(points.confirmed(state)),
+            losses={None: losses} if (losses := losses_in(state, _damaged_keys(found))) else {},
+        )
+
+    async def run_on_backups(self, cluster_id: str) -> VerifyReport:
+        """Check each backup that is not being pruned. Objects that backups share are read once."""
+        listed, contents = await list_backups(self._bucket), await read_contents(self._bucket)
+        if not listed:
+            raise Refused(f"the backup target of cluster {cluster_id} has no backups")
+        self._marks, spared = contents.marks, await last_intact(self._bucket, listed, contents)
+        checked: dict[str, list[Finding]] = {}
+        suspects: dict[ListedPoint, list[Finding]] = {}
+        losses: dict[ListedPoint, tuple[Loss, ...]] = {}
+        topics = trashed_topics = streams = 0
+        async for backup, state in states_of(self._bucket, listed):
+            if state is None:
+                suspects[backup] = [damaged_metadata(backup.key, f"backup {backup.number} cannot be read")]
+                continue
+            needed = {data_key(row.object_id): row for row in _rows(state)}
+            suspects[backup] = await self._check_once(state, needed, contents.sizes, checked)
+            losses[backup] = losses_in(state, _damaged_keys(suspects[backup]))
+            topics, trashed_topics, streams = len(state.topic_ids), len(state.trash), len(state.streams)
+        floor, left = await read_floor(self._bucket), {each.key for each in await list_backups(self._bucket)}
+        kept = [each for each in suspects if each.key in left and (each.number >= floor or each == spared)]
+        found = dict.fromkeys(one for each in kept for one in suspects[each])
+        return VerifyReport(
+            cluster_id=cluster_id,
+            commit=-1,
+            topics=topics,
+            trashed_topics=trashed_topics,
+            streams=streams,
+            objects=len(checked),
+            size_bytes=sum(contents.sizes.get(key, 0) for key in checked),
+            on_the_way=0,
+            on_the_way_bytes=0,
+            findings=tuple(sorted(found, key=lambda one: (-one.severity, one.subject))),
+            points=len(kept),
+            is_backup_target=True,
+            losses={each.number: losses[each] for each in kept if losses.get(each)},
         )
 
     def _add_work(self, rows: Iterable[ObjectRow]) -> None:
@@ -180,9 +228,9 @@ class _Verifier:
     async def _points(self, state: State, listing: dict[str, ObjectStat]) -> list[Finding]:
         """Check each restore point, and the objects that only points need. A point that was removed meanwhile is skipped."""
         checked: dict[str, list[Finding]] = {}
-        kept = _pinned(state)
+        kept, sizes = _pinned(state), {key: stat.size for key, stat in listing.items()}
         suspects = {
-            point.number: await self._point(point, state, kept, listing, checked) for point in points.confirmed(state)
+            point.number: await self._point(point, state, kept, sizes, checked) for point in points.confirmed(state)
         }
         if not any(suspects.values()):
             return []
@@ -202,10 +250,10 @@ class _Verifier:
         point: Point,
         state: State,
         pinned: set[int],
-        listing: dict[str, ObjectStat],
+        sizes: Mapping[str, int],
         checked: dict[str, list[Finding]],
     ) -> list[Finding]:
-        """Check one point. `checked` has the findings of each object that an earlier point also needs."""
+        """Check one point, and its objects that are no longer live."""
         key = point_key(point.number, point.created_ms)
         try:
             then = (await read_point(self._bucket, key)).state()
@@ -216,16 +264,26 @@ class _Verifier:
         except Corrupt as error:
             return [damaged_metadata(key, str(error))]
         needed = {data_key(row.object_id): row for row in _rows(then) if row.object_id not in state.objects}
+        loose = [
+            damaged_metadata(name, "the object is not pinned")
+            for name, row in needed.items()
+            if row.object_id not in pinned
+        ]
+        return loose + await self._check_once(then, needed, sizes, checked)
+
+    async def _check_once(
+        self, state: State, needed: Mapping[str, ObjectRow], sizes: Mapping[str, int], checked: dict[str, list[Finding]]
+    ) -> list[Finding]:
+        """Check a point's objects. `checked` has the findings of each object that an earlier point also needs."""
         readable = []
         for name in needed.keys() - checked.keys():
-            row, stat = needed[name], listing.get(name)
-            checked[name] = [] if row.object_id in pinned else [damaged_metadata(name, "the object is not pinned")]
-            if stat is None or stat.size != row.size:
-                checked[name].append(missing_object(row.object_id) if stat is None else wrong_size(row, stat.size))
-            else:
+            row, size, checked[name] = needed[name], sizes.get(name), []
+            if size == row.size:
                 readable.append(row)
+            else:
+                checked[name].append(missing_object(row.object_id) if size is None else wrong_size(row, size))
         self._add_work(readable)
-        for found in await self._check_objects(then, readable):
+        for found in await self._check_objects(state, readable):
             checked.setdefault(found.subject, []).append(found)
         return [found for name in needed for found in checked[name]]
 
@@ -241,7 +299,8 @@ class _Verifier:
         )
 
     async def _check_objects(self, state: State, rows: Sequence[ObjectRow]) -> list[Finding]:
-        ranges = _ranges_by_object(state, {row.object_id for row in rows})
+        """COST: this walks all ranges of the state, so call it once for all objects."""
+        ranges = _ranges_by_object(state, {row.object_id for row in rows}) if rows else {}
 
         async def check(row: ObjectRow) -> list[Finding]:
             async with self._gate:
@@ -262,7 +321,7 @@ class _Verifier:
         Raises Refused for an outage.
         """
         self._unreadable.add(key)
-        if not isinstance(error.__cause__, BucketUnavailable) or len(self._unreadable) > _UNREADABLE_MAX:
+        if not isinstance(error.__cause__, BucketUnavailable) or len(self._unreadable) > UNREADABLE_MAX:
             raise error
         await self._bucket.get(HEAD_KEY, 0, 1)
         detail = f"the store answers, but fails to hand this out: {error.__cause__}"
@@ -285,7 +344,7 @@ class _Verifier:
         found = list(check_object(row, index, ranges, cluster_id=state.cluster_id))
         try:
             found += await self._check_checkpoints(row, index, read, state)
-            if self._is_deep:
+            if self._is_deep or key in self._marks:
                 async for entry, data in read_blocks(read, index.entries):
                     found.extend(check_data(row, entry, data))
                     self._watching.advance(len(data))
@@ -325,9 +384,12 @@ class _Verifier:
                     confirmed.append(replace(found, age_ms=max(0, age_ms)))
             elif number in state.objects:
                 again[number] = state.objects[number]
+        readable = []
         for row in again.values():
-            confirmed += await self._size(row) or await self._check_objects(state, [row])
-        return confirmed
+            confirmed += (wrong := await self._size(row))
+            if not wrong:
+                readable.append(row)
+        return confirmed + await self._check_objects(state, readable)
 
     async def _size(self, row: ObjectRow) -> list[Finding]:
         try:
@@ -367,6 +429,11 @@ class _Verifier:
             *map(written_later, later[:1]),
             *check_meta_listing(listed, references=head.references, committed_seq=head.seq),
         ]
+
+
+def _damaged_keys(findings: Iterable[Finding]) -> set[str]:
+    """Return the subjects that a restore cannot copy whole."""
+    return {each.subject for each in findings if each.severity is Severity.LOSS or each.problem is Problem.CHECKPOINT}
 
 
 def _pinned(state: State) -> set[int]:

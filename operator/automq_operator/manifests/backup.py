@@ -7,19 +7,17 @@ names its own credentials file. A variable would apply to both buckets.
 import json
 from typing import Final
 
+from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_NOT_PRUNED
+
 from automq_operator import names
 from automq_operator.manifests import config, pods, policies, storage
 from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.spec import S3, Azure, Gcs
 from automq_operator.spec.backup import Backup, JobTemplate, Restore
 
-NOT_PRUNED: Final = 4
-"""The exit code of `automq backup` if the backup is complete, but old backups could not be deleted."""
-_NOT_RETRIED: Final = (2, 3, NOT_PRUNED)
-_BACKUP_RETRIES: Final = 6
+_WRONG_USAGE: Final = 2
+_RETRIES: Final = 6
 """Kubernetes doubles the delay from 10 s, so the retries span ten minutes. That outlasts a failover or a broker's restart."""
-_RESTORE_RETRIES: Final = 1_000_000
-"""A restore is retried until the user has fixed the cause. The kubelet waits up to five minutes between attempts."""
 
 
 def access(cluster: Cluster, task: str, template: JobTemplate) -> list[Manifest]:
@@ -46,8 +44,7 @@ def cron_job(cluster: Cluster, backup: Backup) -> Manifest:
         arguments, files = ["backup", *buckets, f"--keep={backup.keep}"], [token, *secrets]
     host = f"{names.headless_service(cluster.name)}.{cluster.namespace}.svc"
     arguments += [f"--admin=http://{host}:{names.ADMIN_PORT}", f"--token-file={names.SECRETS_DIR}/{names.TOKEN_KEY}"]
-    pod = _pod(cluster, names.BACKUP, backup.template, arguments, files, restart_policy="Never")
-    final_codes = {"containerName": names.BACKUP, "operator": "In", "values": list(_NOT_RETRIED)}
+    pod = _pod(cluster, names.BACKUP, backup.template, arguments, files)
     annotations = {names.REVISION: _digest(pod), names.BACKUP_TARGET: target_of(backup)}
     return {
         "apiVersion": "batch/v1",
@@ -61,11 +58,7 @@ def cron_job(cluster: Cluster, backup: Backup) -> Manifest:
             "failedJobsHistoryLimit": 1,
             "jobTemplate": {
                 "metadata": {"labels": _job_labels(cluster, names.BACKUP), "annotations": annotations},
-                "spec": {
-                    "backoffLimit": _BACKUP_RETRIES,
-                    "podFailurePolicy": {"rules": [{"action": "FailJob", "onExitCodes": final_codes}]},
-                    "template": pod,
-                },
+                "spec": _job_spec(names.BACKUP, pod, not_retried=[_WRONG_USAGE, EXIT_DAMAGED, EXIT_NOT_PRUNED]),
             },
         },
     }
@@ -76,13 +69,23 @@ def restore_job(cluster: Cluster, restore: Restore) -> Manifest:
     buckets, files = _buckets(restore.source.store, cluster.spec.storage.store)
     point = [] if restore.point is None else [f"--point={restore.point}"]
     arguments = ["restore", *buckets, *point, *(f"--topics={each}" for each in restore.topics)]
-    pod = _pod(cluster, names.RESTORE, restore.template, arguments, files, restart_policy="OnFailure")
+    arguments += ["--accept-loss"] if restore.accept_loss else []
+    pod = _pod(cluster, names.RESTORE, restore.template, arguments, files)
     metadata = cluster.metadata(names.job(cluster.name, names.RESTORE), _job_labels(cluster, names.RESTORE))
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": metadata | {"annotations": {names.REVISION: _digest(pod)}},
-        "spec": {"backoffLimit": _RESTORE_RETRIES, "podReplacementPolicy": "Failed", "template": pod},
+        "spec": _job_spec(names.RESTORE, pod, not_retried=[EXIT_DAMAGED]) | {"podReplacementPolicy": "Failed"},
+    }
+
+
+def _job_spec(task: str, pod: Manifest, *, not_retried: list[int]) -> Manifest:
+    codes = {"containerName": task, "operator": "In", "values": not_retried}
+    return {
+        "backoffLimit": _RETRIES,
+        "podFailurePolicy": {"rules": [{"action": "FailJob", "onExitCodes": codes}]},
+        "template": pod,
     }
 
 
@@ -105,13 +108,7 @@ def _buckets(source: S3 | Azure | Gcs, target: S3 | Azure | Gcs) -> tuple[list[s
 
 
 def _pod(
-    cluster: Cluster,
-    task: str,
-    given: JobTemplate,
-    arguments: list[str],
-    files: list[storage.SecretFile],
-    *,
-    restart_policy: str,
+    cluster: Cluster, task: str, given: JobTemplate, arguments: list[str], files: list[storage.SecretFile]
 ) -> Manifest:
     account = given.service_account.annotations
     optional = {
@@ -137,7 +134,7 @@ def _pod(
         "spec": {
             **pods.restricted_pod(names.job(cluster.name, task)),
             **{key: value for key, value in optional.items() if value},
-            "restartPolicy": restart_policy,
+            "restartPolicy": "Never",
             "containers": [container],
             "volumes": [{"name": "tmp", "emptyDir": {"sizeLimit": "64Mi"}}, *(each.volume() for each in files)],
         },

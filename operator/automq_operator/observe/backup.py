@@ -6,7 +6,7 @@ Kubernetes deletes old Jobs, so the status carries the last success and the last
 from collections.abc import Iterator
 from typing import Final
 
-from automq_broker.contract.restore import POINTS_MAX
+from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_NOT_PRUNED, POINTS_MAX
 
 from automq_operator import cron, kube, names
 from automq_operator.kube import Object
@@ -56,6 +56,7 @@ def observe(snapshot: Snapshot, cluster: Cluster, now: float) -> Backups | None:
     successes = [status.last_success_time or "", *(at for job in own for at in _successes(snapshot, job))]
     failures = [(status.last_failure_time or "", status.last_failure or "")]
     failures += [each for job in own for each in _failures(snapshot, job)]
+    damages = [status.last_damage_time or "", *(at for job in own for at in _exits(snapshot, job, EXIT_DAMAGED))]
     # At equal times the first entry wins, so a recorded reason outlasts its pod.
     failed_at, failure = max(failures, key=lambda each: each[0])
     status = status.model_copy(
@@ -63,6 +64,7 @@ def observe(snapshot: Snapshot, cluster: Cluster, now: float) -> Backups | None:
             "last_success_time": max(successes) or None,
             "last_failure_time": failed_at or None,
             "last_failure": failure or None,
+            "last_damage_time": max(damages) or None,
         }
     )
     return _judged(status, backup, now)
@@ -74,8 +76,11 @@ def _target_of(job: Object) -> str:
 
 def _successes(snapshot: Snapshot, job: Object) -> Iterator[str]:
     yield job.get("status", {}).get("completionTime", "")
-    ends = map(terminated, jobs.pods_of(snapshot, job))
-    yield from (each["finishedAt"] for each in ends if each.get("exitCode") == manifests.NOT_PRUNED)
+    yield from _exits(snapshot, job, EXIT_NOT_PRUNED)
+
+
+def _exits(snapshot: Snapshot, job: Object, code: int) -> Iterator[str]:
+    return (terminated(pod)["finishedAt"] for pod in jobs.pods_that_exited(snapshot, job, code))
 
 
 def _failures(snapshot: Snapshot, job: Object) -> list[tuple[str, str]]:
@@ -119,7 +124,9 @@ def _judged(status: BackupStatus, backup: Backup, now: float) -> Backups:
         return Backups(status=status, is_overdue=True, reason="InvalidSchedule", message=f"{schedule}: {error}")
     is_overdue = now > deadline
     message = f"the last success was at {success}" if success else "no run has succeeded yet"
-    if (status.last_failure_time or "") > (success or ""):
+    if (status.last_damage_time or "") > (success or ""):  # it is not retried, so waiting would not help
+        is_overdue, reason, message = True, "Damaged", f"{message}; the last failure: {status.last_failure}"
+    elif (status.last_failure_time or "") > (success or ""):
         reason, message = "LastRunFailed", f"{message}; the last failure: {status.last_failure}"
     elif is_overdue:
         reason, message = "RunNotFinished", f"{message}; the run of {stamp(due)} has not started or not finished"

@@ -30,8 +30,17 @@ def is_outdated(job: Object, metadata: Object) -> bool:
 
     A Job's pod template cannot be changed. One that names a missing Secret would otherwise outlast the correction of the spec.
     """
-    is_same = job["metadata"].get("annotations", {}).get(names.REVISION) == metadata["annotations"][names.REVISION]
-    return not is_same and not is_job_finished(job) and not job.get("status", {}).get("ready")
+    return not has_revision(job, metadata) and not is_job_finished(job) and not job.get("status", {}).get("ready")
+
+
+def has_revision(job: Object, metadata: Object) -> bool:
+    """Whether a Job has the revision that `metadata` names."""
+    return bool(job["metadata"].get("annotations", {}).get(names.REVISION) == metadata["annotations"][names.REVISION])
+
+
+def pods_that_exited(snapshot: Snapshot, job: Object, code: int) -> list[Object]:
+    """Return the Job's pods that have ended with this exit code."""
+    return [pod for pod in pods_of(snapshot, job) if terminated(pod).get("exitCode") == code]
 
 
 def deletion_of(job: Object, why: str) -> StaleObject:

@@ -1,6 +1,6 @@
 """Decides when spec.restore runs its Job and when brokers may start, and reports a restored cluster's origin and holds."""
 
-from automq_broker.contract.restore import Hold
+from automq_broker.contract.restore import EXIT_RESTORED_WITH_LOSS, Hold
 
 from automq_operator import names
 from automq_operator.broker_api import Metadata
@@ -12,6 +12,7 @@ from automq_operator.observe import jobs
 from automq_operator.observe.api.ownership import is_left_behind
 from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.fields import condition
+from automq_operator.observe.pods.containers import last_line
 from automq_operator.status import RestoreStatus, stamp
 from automq_operator.world import StaleObject
 
@@ -26,13 +27,14 @@ def observe(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
             return RestoreStatus.model_validate(status["restore"] | {"holds": []}) if is_known else None
         return RestoreStatus(
             phase="Complete",
+            message=_what_was_lost(snapshot),
             source_cluster_id=origin.source_cluster_id,
             point=origin.point,
             point_time=stamp(origin.point_ms / 1000),
             holds=list(origin.holds),
         )
     if status.get("restore", {}).get("phase") == "Complete":
-        return RestoreStatus.model_validate(status["restore"])
+        return RestoreStatus.model_validate(status["restore"] | {"message": _what_was_lost(snapshot)})
     if cluster.spec.restore is None or status.get("clusterId"):
         return None
     return _progress(snapshot, cluster)
@@ -41,13 +43,21 @@ def observe(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
 def _progress(snapshot: Snapshot, cluster: Cluster) -> RestoreStatus:
     job = _own_job(snapshot)
     if _has_brokers(snapshot) or condition(job, "Complete").get("status") == "True":
-        return RestoreStatus(phase="Complete", holds=[each.value for each in Hold])
+        return RestoreStatus(phase="Complete", message=_what_was_lost(snapshot), holds=[each.value for each in Hold])
     if job is not None and (why := _why_failing(snapshot, job)):
         return RestoreStatus(phase="Failing", message=why)
     name = names.job(cluster.name, names.RESTORE)
     return RestoreStatus(
         phase="Restoring", message=f"kubectl logs -n {cluster.namespace} job/{name} shows the progress"
     )
+
+
+def _what_was_lost(snapshot: Snapshot) -> str | None:
+    """Return what a complete restore has left out. The status keeps that after the Job is deleted."""
+    job, before = _own_job(snapshot), snapshot.resource.get("status", {}).get("restore", {})
+    for pod in () if job is None else jobs.pods_that_exited(snapshot, job, EXIT_RESTORED_WITH_LOSS):
+        return last_line(pod)[:1000]
+    return before.get("message") if before.get("phase") == "Complete" else None
 
 
 def is_pending(snapshot: Snapshot) -> bool:
@@ -85,8 +95,14 @@ def stale_jobs(snapshot: Snapshot, cluster: Cluster) -> list[StaleObject]:
     if cluster.spec.restore is None or snapshot.resource.get("status", {}).get("clusterId"):
         return [jobs.deletion_of(job, "it is no longer needed")]
     metadata = manifests.restore_job(cluster, cluster.spec.restore)["metadata"]
-    has_failed = condition(job, "Failed").get("status") == "True"
-    if _own_job(snapshot) is None or has_failed or jobs.is_outdated(job, metadata):
+    failed = condition(job, "Failed")
+    # Each attempt would read the whole source, only to find the same damage.
+    is_final = failed.get("reason") == "PodFailurePolicy" and jobs.has_revision(job, metadata)
+    if (
+        _own_job(snapshot) is None
+        or (failed.get("status") == "True" and not is_final)
+        or jobs.is_outdated(job, metadata)
+    ):
         return [jobs.deletion_of(job, "a new Job replaces it")]
     return []
 
@@ -108,5 +124,8 @@ def _why_failing(snapshot: Snapshot, job: Object) -> str:
     """Return the reason of the last failed attempt, until another attempt is running."""
     if job.get("status", {}).get("ready"):
         return ""
-    failures = filter(None, map(jobs.why_failed, jobs.pods_of(snapshot, job)))
-    return jobs.why_not_started(snapshot, job) or next(failures, "")
+    newest_first = sorted(
+        jobs.pods_of(snapshot, job), key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True
+    )
+    failure = next(filter(None, map(jobs.why_failed, newest_first)), "")
+    return jobs.why_not_started(snapshot, job) or failure or str(condition(job, "Failed").get("message", ""))

@@ -122,6 +122,8 @@ class Restore(Part):
         list[Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]+$", max_length=249)]], Field(max_length=1000)
     ] = []
     """The names of the topics to restore. If empty, all are restored."""
+    accept_loss: bool = False
+    """Whether to leave out the records of damaged objects."""
     release: Annotated[
         list[Literal["retention", "links", "tables"]],
         Field(max_length=3, json_schema_extra={"x-kubernetes-list-type": "set"}),

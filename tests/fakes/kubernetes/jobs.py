@@ -39,10 +39,16 @@ def fail_attempt(world: KubeWorld, job: Object, code: int, log: str) -> None:
     attempt(world, job, {"terminated": {"exitCode": code, "message": log, "finishedAt": world.api.stamp()}})
 
 
-def finish(world: KubeWorld, job: Object, outcome: str = "Complete") -> None:
+def finish(world: KubeWorld, job: Object, outcome: str = "Complete", reason: str = "") -> None:
     """End the Job as Complete or Failed."""
     now = world.api.stamp()
-    done = {"type": outcome, "status": "True", "lastTransitionTime": now, "message": "the Job has ended"}
+    done = {
+        "type": outcome,
+        "status": "True",
+        "reason": reason,
+        "lastTransitionTime": now,
+        "message": "the Job has ended",
+    }
     _set_status(world, job, {"conditions": [done]} | ({"completionTime": now} if outcome == "Complete" else {}))
 
 

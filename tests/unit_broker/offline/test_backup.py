@@ -6,22 +6,25 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands
 from automq_broker.metadata.serde.point import StoredPoint, decode_point, encode_point
 from automq_broker.metadata.serde.snapshots import encode_snapshot
 from automq_broker.objects.encoder import encode_object
 from automq_broker.objects.keys import HEAD_KEY, data_key, point_key
+from automq_broker.offline.backup import read_back
 from automq_broker.offline.backup.copy import back_up
 from automq_broker.offline.backup.prune import prune
 from automq_broker.offline.bucket import DeadlineBucket
+from automq_broker.ports import BucketUnavailable
 from fakes.metadata.meta_world import MetaWorld
 from fakes.storage.memory_bucket import Faults, MemoryBucket, MemoryStore
 from fakes.storage.stored_objects import header, joined, slice_of
 from fakes.storage.write_once_bucket import WriteOnceBucket
 from fakes.virtual_time import run_virtual
 
+DAY_MS = 86_400_000
 FAULTS = Faults(
     unavailable=0.05, timeout_applied=0.05, timeout_lost=0.05, conflict_applied=0.05, corrupt_read=0.02,
     latency_s=(0.01, 0.5), slow=0.05, timeout_s=1,
@@ -64,8 +67,8 @@ class Source:
 
     async def run(self, target, number, keep=None, **options):
         source, target = (DeadlineBucket(each, Random(0), 60) for each in (self.bucket, target))
-        backup = await back_up(source, target, self.keys[number], **options)
-        return backup if keep is None else await prune(target, keep, number)
+        backup = await back_up(source, target, self.keys[number], keep=keep, **{"now_ms": 0} | options)
+        return backup if keep is None else (await prune(target, keep, number)).after(backup.pruning)
 
     def back_up(self, target, *numbers, **options):
         return [run_virtual(self.run(target, number, **options)) for number in numbers][-1]
@@ -161,28 +164,121 @@ def test_locked_backup_stays_whole_until_a_later_run_can_delete_it():
     assert len(target.store.keys("data/")) == 3
 
 
-def test_damaged_source_or_expired_point_makes_no_backup():
+def test_expired_point_makes_no_backup():
     source, target = Source(1), MemoryBucket()
-    first, second = source.bucket.store.keys("data/")
-    flip(source.bucket.store, first)
-    with pytest.raises(Corrupt, match=first):
-        source.back_up(target, 1)
-    assert target.store.keys() == [second, HEAD_KEY]
     with pytest.raises(Refused, match="expired or was deleted during the copy"):
         source.back_up(target, 1, total=lambda _: source.bucket.store.objects.clear())
-    assert target.store.keys("points/") == []
+    assert target.store.keys() == [HEAD_KEY]
 
 
-def test_deep_run_repairs_the_target_and_a_damaged_point_stops_pruning():
+@pytest.mark.parametrize("kind", ["flipped", "missing", "unreadable"])
+def test_damage_in_the_source_costs_only_its_records_and_a_later_run_repairs_the_backup(kind):
+    source, target = Source(1), MemoryBucket()
+    first, second = source.bucket.store.keys("data/")
+    intact = source.bucket.store.data(first)
+    flip(source.bucket.store, first)
+    if kind == "missing":
+        del source.bucket.store.objects[first]
+    if kind == "unreadable":
+        source.bucket.faults = Faults(withheld=frozenset({first}), withheld_as=BucketUnavailable)
+    backup = source.back_up(target, 1)
+    assert (list(backup.damaged), list(map(str, backup.losses))) == ([first], ["orders-0 offsets 0..9"])
+    assert (target.store.keys("data/"), target.store.keys("points/")) == ([second], [source.keys[1]])
+    source.bucket.faults = Faults()
+    source.bucket.store.plant(first, intact)
+    source.advance()
+    source.take(2)
+    assert source.back_up(target, 2).damaged == {}
+    assert (source.whole_backups(target.store), target.store.keys("backup/damaged/")) == ([1, 2], [])
+
+
+def test_the_last_intact_backup_is_kept_until_a_newer_one_is_intact():
+    source, target = Source(1), MemoryBucket()
+    source.back_up(target, 1)
+    for number in (2, 3, 4):
+        source.advance()
+        source.take(number)
+        flip(source.bucket.store, data_key(max(source.world.state.objects)))
+        assert source.back_up(target, number, keep=1).last_intact == 1
+        assert target.store.keys("points/") == [source.keys[1], source.keys[number]]
+        assert source.whole_backups(without(target.store, source.keys[number])) == [1]
+    for _ in range(2):
+        source.advance()
+    source.take(5)
+    assert source.back_up(target, 5, keep=1).pruned == (1, 4)
+    assert len(target.store.keys("data/")) == 3
+    assert target.store.keys("backup/points/") == [f"backup/{source.keys[5]}"]
+
+
+def without(store, key):
+    return MemoryStore({name: each for name, each in store.objects.items() if name != key})
+
+
+def test_damage_that_cannot_be_repaired_is_reported_for_each_backup_that_has_it():
     source, target = Source(3), MemoryBucket()
     source.back_up(target, 1, 2)
-    flip(target.store, source.keys[2], -1)
-    with pytest.raises(Corrupt):
-        source.back_up(target, 3, keep=2)
-    source.back_up(target, 2)
-    flip(target.store, data_key(max(source.world.state.objects)))
-    assert source.back_up(target, 3, is_deep=True).copied_objects == 1
+    only_in_first, *_, in_second_and_third = target.store.keys("data/")
+    for key in (only_in_first, in_second_and_third):
+        flip(target.store, key)
+        del source.bucket.store.objects[key]
+    backup = source.back_up(target, 3)
+    assert (backup.damaged_backups, list(map(str, backup.losses))) == ((1, 2), ["orders-0 offsets 30..39"])
+    again = source.back_up(target, 3)
+    assert (again.damaged_backups, again.losses) == ((), backup.losses)
+
+
+@pytest.mark.parametrize("days", [[1] * 7, [0.25] * 28, [1, 5, 1], [30], [-1], [3, 3, 3]])
+def test_every_object_is_read_back_and_repaired_within_a_week_on_any_schedule(days, monkeypatch):
+    monkeypatch.setattr(read_back, "_BYTES_MIN", 0)  # as for a large target
+    source, target, now_ms = Source(10), MemoryBucket(), 100 * DAY_MS
+    source.back_up(target, *range(1, 11), now_ms=now_ms)
+    for key in target.store.keys("data/"):
+        flip(target.store, key)
+    for each in days:
+        now_ms += int(each * DAY_MS)
+        backup = source.back_up(target, 10, now_ms=now_ms)
+        assert not 0 < each <= 1 or backup.repaired_objects <= 5
+    assert source.whole_backups(target.store) == [*range(1, 11)]
+
+
+def test_a_target_without_second_copies_and_progress_is_read_back_whole(monkeypatch):
+    monkeypatch.setattr(read_back, "_BYTES_MIN", 0)
+    source, target = Source(3), MemoryBucket()
+    source.back_up(target, 1, 2)
+    for key in target.store.keys("backup/"):
+        del target.store.objects[key]
+    for key in target.store.keys("data/"):
+        flip(target.store, key)
+    assert source.back_up(target, 3).repaired_objects == 4
     assert source.whole_backups(target.store) == [1, 2, 3]
+    assert len(target.store.keys("backup/points/")) == 3
+
+
+def test_a_point_is_repaired_from_its_other_copy_and_one_without_any_is_reported_and_pruned():
+    source, target = Source(4), MemoryBucket()
+    source.back_up(target, 1, 2, 3)
+    for number in (1, 2, 3):
+        del source.bucket.store.objects[source.keys[number]]
+    flip(target.store, source.keys[3], -1)
+    del target.store.objects[source.keys[1]]
+    for key in (source.keys[2], f"backup/{source.keys[2]}"):
+        flip(target.store, key, -1)
+    assert source.back_up(target, 4).damaged_backups == (2,)
+    assert source.whole_backups(without(target.store, source.keys[2])) == [1, 3, 4]
+    assert source.back_up(target, 4, keep=3).pruned == (1, 2)
+    assert source.whole_backups(target.store) == [3, 4]
+
+
+@pytest.mark.parametrize("room", [0, 100])
+def test_a_full_target_is_pruned_and_then_takes_the_backup(room):
+    source, target = Source(5), MemoryBucket()
+    source.back_up(target, 1, 2, 3, 4)
+    target.faults = Faults(quota_bytes=target.store.size_bytes() + room)
+    with pytest.raises(Refused, match="QuotaExceeded"):
+        source.back_up(target, 5, keep=4)
+    assert source.whole_backups(target.store) == [1, 2, 3, 4]
+    assert source.back_up(target, 5, keep=1).pruned == (1, 2, 3, 4)
+    assert source.whole_backups(target.store) == [5]
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ Examples:
 @click.option("--to", "target", metavar="URI", required=True, help="The target: empty, or with this cluster's backups.")
 @click.option("--point", metavar="N|latest", callback=check_point, help="Copy an existing point. This needs no broker.")
 @click.option("--keep", type=click.IntRange(min=1), metavar="N", help="Then delete all but the newest N backups.")
-@click.option("--deep", "is_deep", is_flag=True, help="Also read back the objects that earlier backups copied.")
+@click.option("--deep", "is_deep", is_flag=True, help="Read back all objects of earlier backups, not only a share.")
 @click.option("--list", "is_list", is_flag=True, help="Only list the target's backups.")
 @client_options
 def command(client: AdminClient, source: str | None, target: str, is_list: bool, as_json: bool, **options: Any) -> None:
@@ -40,7 +40,7 @@ def command(client: AdminClient, source: str | None, target: str, is_list: bool,
     if is_list and (source or any(options.values())):
         raise click.UsageError("--list takes only --to and --json")
     if is_list:
-        run.list_backups(target, as_json=as_json)
+        run.print_backups(target, as_json=as_json)
     elif source is None:
         raise click.UsageError("Missing option '--from'.")
     else:

@@ -21,27 +21,28 @@ from automq_broker.commands.common.output import (
     size_text,
     time_text,
 )
+from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_NOT_PRUNED
 from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.offline.backup.contents import last_intact, read_contents, states_of
 from automq_broker.offline.backup.copy import Backup, back_up
 from automq_broker.offline.backup.prune import Pruning, prune
-from automq_broker.offline.backup.target import read_floor, read_owner
+from automq_broker.offline.backup.target import list_backups, read_floor, read_owner
+from automq_broker.offline.damage import summary
 from automq_broker.offline.object_copy import CopyLimits
-from automq_broker.offline.points import list_points, read_point
-from automq_broker.ports import NotFound
 
-DAMAGED, NOT_PRUNED = 3, 4
+_NAMED_MAX = 20
 
 
 class Damaged(click.ClickException):
     """Raised when objects are damaged or lost, so that another run would fail too."""
 
-    exit_code = DAMAGED
+    exit_code = EXIT_DAMAGED
 
 
 class NotPruned(click.ClickException):
     """Raised when pruning fails after the backup is complete."""
 
-    exit_code = NOT_PRUNED
+    exit_code = EXIT_NOT_PRUNED
 
 
 def make_backup(
@@ -60,19 +61,35 @@ def make_backup(
     with ExitStack() as stack:
         key = stack.enter_context(own_point(client)).key if point is None else run_offline(_find_point(source, point))
         try:
-            backup = run_offline(_copy(source, target, key, is_deep, stack.enter_context(copy_progress())))
+            backup = run_offline(
+                _copy(source, target, key, stack.enter_context(copy_progress()), keep=keep, is_deep=is_deep)
+            )
         except Corrupt as error:
-            raise Damaged(str(error)) from error
-    pruning = Pruning()
+            raise Damaged(f"no backup was made, because the point is damaged: {error}") from error
+    pruning, failure = backup.pruning, None
     try:
-        pruning = pruning if keep is None else run_offline(_prune(target, keep, backup.point))
+        if keep is not None:
+            pruning = run_offline(_prune(target, keep, backup.point)).after(pruning)
     except (Refused, Corrupt) as error:
-        raise NotPruned(f"backup {backup.point} is complete, but pruning failed: {error}") from error
-    finally:
-        _print_result(backup, pruning, time.monotonic() - start, as_json)
+        failure = error
+    _print_result(backup, pruning, time.monotonic() - start, as_json)
+    if damage := _damage(backup):
+        if failure is not None:
+            click.echo(f"Warning: pruning failed: {failure}", err=True)
+        raise Damaged(damage)
+    if failure is not None:
+        raise NotPruned(f"backup {backup.point} is complete, but pruning failed: {failure}") from failure
 
 
-def list_backups(target: str, *, as_json: bool) -> None:
+def _damage(backup: Backup) -> str:
+    """Return one line about the damage that fails this run, or "". That of older backups does so only once."""
+    found = [f"backup {backup.point} lacks {summary(backup.losses)}"] if backup.losses else []
+    if backup.damaged_backups:
+        found.append(f"older backups are damaged: {', '.join(map(str, backup.damaged_backups))}")
+    return f"{'; '.join(found)}. `automq verify --bucket TARGET` lists all that is lost" if found else ""
+
+
+def print_backups(target: str, *, as_json: bool) -> None:
     """Print a target's backups, oldest first."""
     check_directory("--to", target)
     cluster_id, backups = run_offline(_describe(target))
@@ -92,7 +109,7 @@ def list_backups(target: str, *, as_json: bool) -> None:
 
 async def _find_point(source: str, point: str) -> str:
     async with bucket_at(source) as bucket:
-        points = await list_points(bucket)
+        points = await list_backups(bucket)
     if found := [each for each in points if point == "latest" or each.number == int(point)]:
         return max(found, key=lambda each: (each.number, each.created_ms)).key
     numbers = ", ".join(str(each.number) for each in points)
@@ -101,9 +118,12 @@ async def _find_point(source: str, point: str) -> str:
     )
 
 
-async def _copy(source: str, target: str, key: str, is_deep: bool, bar: Bar) -> Backup:
-    async with bucket_at(source) as source_bucket, bucket_at(target) as target_bucket:
-        return await back_up(source_bucket, target_bucket, key, is_deep=is_deep, total=bar.total, advance=bar.advance)
+async def _copy(source: str, target: str, key: str, bar: Bar, *, keep: int | None, is_deep: bool) -> Backup:
+    async with bucket_at(source) as old, bucket_at(target) as new:
+        now_ms = int(time.time() * 1000)
+        return await back_up(
+            old, new, key, now_ms=now_ms, keep=keep, is_deep=is_deep, total=bar.total, advance=bar.advance
+        )
 
 
 async def _prune(target: str, keep: int, made: int) -> Pruning:
@@ -113,18 +133,18 @@ async def _prune(target: str, keep: int, made: int) -> Pruning:
 
 async def _describe(target: str) -> tuple[str | None, list[dict[str, Any]]]:
     async with bucket_at(target) as bucket:
-        cluster_id, floor, backups = await read_owner(bucket), await read_floor(bucket), []
-        for each in await list_points(bucket):
+        cluster_id, floor, listed = await read_owner(bucket), await read_floor(bucket), await list_backups(bucket)
+        contents, backups = await read_contents(bucket), list[dict[str, Any]]()
+        spared = await last_intact(bucket, listed, contents)
+        async for each, state in states_of(bucket, listed):
             row: dict[str, Any] = {"point": each.number, "point_ms": each.created_ms}
-            try:
-                sizes = [found.size for found in (await read_point(bucket, each.key)).state().objects.values()]
-            except NotFound:  # pruned since the listing
-                continue
-            except Corrupt:
+            if state is None:
                 backups.append(row | {"state": "damaged", "objects": None, "bytes": None})
-            else:
-                state = "complete" if each.number >= floor else "pruning"
-                backups.append(row | {"state": state, "objects": len(sizes), "bytes": sum(sizes)})
+                continue
+            sizes = [found.size for found in state.objects.values()]
+            kept = "damaged" if contents.damaged_in(state) else "complete"
+            row["state"] = kept if each.number >= floor or each == spared else "pruning"
+            backups.append(row | {"objects": len(sizes), "bytes": sum(sizes)})
         return cluster_id, backups
 
 
@@ -135,12 +155,24 @@ def _print_result(backup: Backup, pruning: Pruning, seconds: float, as_json: boo
             "to delete is missing. The next run tries again.",
             err=True,
         )
+    if backup.repaired_objects:
+        click.echo(
+            f"Warning: {backup.repaired_objects} objects were damaged in the target, and are repaired.", err=True
+        )
+    for key, reason in sorted(backup.damaged.items())[:_NAMED_MAX]:
+        click.echo(f"Damaged: {key}: {reason}", err=True)
+    for loss in backup.losses:
+        click.echo(f"Lost: {loss}", err=True)
     if as_json:
-        print_json(asdict(backup) | asdict(pruning) | {"seconds": round(seconds, 2)}, is_line=True)
+        result = {name: value for name, value in asdict(backup).items() if name != "pruning"}
+        print_json(result | asdict(pruning) | {"seconds": round(seconds, 2)}, is_line=True)
         return
     click.echo(
-        f"Backup {backup.point} of cluster {backup.cluster_id} is complete: {backup.objects} objects, "
-        f"{size_text(backup.bytes)}. Copied {size_text(backup.copied_bytes)} in {age_text(seconds * 1000)}."
+        f"Backup {backup.point} of cluster {backup.cluster_id} is {'incomplete' if backup.losses else 'complete'}: "
+        f"{backup.objects} objects, {size_text(backup.bytes)}. Copied {size_text(backup.copied_bytes)} and checked "
+        f"{size_text(backup.checked_bytes)} of older objects in {age_text(seconds * 1000)}."
     )
+    if pruning.last_intact is not None:
+        click.echo(f"Kept backup {pruning.last_intact}, because it is the last intact one.")
     if pruning.deleted_objects:
         click.echo(f"Pruned {len(pruning.pruned)} backups, and deleted {pruning.deleted_objects} objects.")

@@ -2,24 +2,26 @@
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from functools import partial
 
-from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId
-from automq_broker.metadata.serde.point import StoredPoint, decode_point
-from automq_broker.offline.backup.target import claim, create, delete, read_floor
+from automq_broker.metadata.serde.point import StoredPoint
+from automq_broker.objects.keys import data_key, point_key
+from automq_broker.offline.backup.prune import Pruning, prune
+from automq_broker.offline.backup.read_back import read_back
+from automq_broker.offline.backup.target import claim, delete, list_backups, mark, read_floor, read_marks, store_point
 from automq_broker.offline.bucket import DeadlineBucket
-from automq_broker.offline.object_copy import CopyResult, ObjectCopier
-from automq_broker.offline.points import ListedPoint, list_points, read_point
-from automq_broker.ports import Buffer, NotFound
-
-_NAMED_MAX = 10
+from automq_broker.offline.damage import Loss, losses_in
+from automq_broker.offline.object_copy import ObjectCopier
+from automq_broker.offline.points import COPY_PREFIX, ListedPoint, read_point
+from automq_broker.ports import NotFound
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """A complete backup, and how much of it this run has copied."""
+    """A stored backup, what this run has copied and checked, and the damage that it could not repair."""
 
     cluster_id: str
     point: int
@@ -28,6 +30,17 @@ class Backup:
     bytes: int
     copied_objects: int
     copied_bytes: int
+    checked_bytes: int
+    """The size of the older objects that were read back."""
+    repaired_objects: int
+    damaged: dict[str, str]
+    """The reason for each key that is damaged or missing, in any backup."""
+    losses: tuple[Loss, ...]
+    """The records that this backup lacks."""
+    damaged_backups: tuple[int, ...]
+    """The other backups in which the read-back has found new damage."""
+    pruning: Pruning = field(default_factory=Pruning)
+    """What was pruned to make room."""
 
 
 async def back_up(
@@ -35,56 +48,93 @@ async def back_up(
     target: DeadlineBucket,
     key: str,
     *,
+    now_ms: int,
+    keep: int | None = None,
     is_deep: bool = False,
     total: Callable[[float], None] = lambda _: None,
     advance: Callable[[float], None] = lambda _: None,
 ) -> Backup:
-    """Copy the point that has this key. With `is_deep`, also read back the objects of earlier backups.
+    """Copy the point that has this key, and read back a share of the older objects, or with `is_deep` all.
 
-    `total` and `advance` get the progress in bytes. Raises Corrupt if objects are damaged or lost, and Refused for any
-    other failure. Then there is no new backup, but the next run uses the objects that were copied.
+    If that fails and the target has more than `keep` backups, prune them and try again. `total` and `advance` get the
+    progress in bytes. Raises Corrupt if the point itself is damaged, and Refused for any other failure. The next run then
+    uses the objects that were copied.
     """
     try:
-        point, encoded = await read_intact(lambda: source.get(key), lambda data: (decode_point(memoryview(data)), data))
+        point = await read_point(source, key)
     except NotFound:
         raise Refused(
             f"the source has no {key}: it is not the cluster's bucket and prefix, or the point has expired"
         ) from None
     await claim(target, point.cluster_id)
-    backups = await list_points(target)
-    _check_order(point, backups)
+    _check_order(point, await list_backups(target))
     await _check_floor(target, point)
-    verified = set() if is_deep or not backups else await object_ids(target, backups[-1])
-    objects = point.state().objects
-    size = sum(row.size for row in objects.values())
-    total(size)
-    result = await ObjectCopier(source, target, advance=advance).copy(objects.values(), verified=verified)
-    await _check_complete(source, point, key, result)
-    await _check_floor(target, point)
-    await _store_point(target, key, encoded)
+    attempt = partial(_attempt, source, target, point, now_ms=now_ms, is_deep=is_deep, total=total, advance=advance)
     try:
-        await _check_floor(
-            target, point
-        )  # ORDER: a run that raises the floor later sees the point, and deletes it first
+        return await attempt()
     except Refused:
-        if await read_floor(target) > point.number:
-            await delete(target, [key])
-        raise
+        pruning = Pruning()
+        if keep is not None:
+            with suppress(Refused):  # the first failure is the one to report
+                pruning = await prune(target, keep, point.number)
+        if not pruning.deleted_objects:
+            raise
+    return replace(await attempt(), pruning=pruning)
+
+
+async def _attempt(
+    source: DeadlineBucket,
+    target: DeadlineBucket,
+    point: StoredPoint,
+    *,
+    now_ms: int,
+    is_deep: bool,
+    total: Callable[[float], None],
+    advance: Callable[[float], None],
+) -> Backup:
+    state, marks = point.state(), await read_marks(target)
+    verified = {number for number in await _newest_objects(target) if data_key(number) not in marks}
+    size = sum(row.size for row in state.objects.values())
+    total(size)
+    result = await ObjectCopier(source, target, advance=advance).copy(state.objects.values(), verified=verified)
+    if result.missing and point.number not in (each.number for each in await list_backups(source)):
+        raise Refused(f"point {point.number} expired or was deleted during the copy, so no backup was made")
+    await _check_floor(target, point)
+    failed = result.failed
+    await mark(target, failed.keys() - marks)  # ORDER: before the point, or the backup would pass for intact
+    await _store(target, point)
+    older = await read_back(
+        source,
+        target,
+        now_ms=now_ms,
+        is_deep=is_deep,
+        checked=result.checked,
+        failed=failed,
+        add_work=lambda more: total(size + more),
+        advance=advance,
+    )
+    damaged = failed | older.damaged
     return Backup(
         cluster_id=point.cluster_id,
         point=point.number,
         point_ms=point.created_ms,
-        objects=len(objects),
+        objects=len(state.objects),
         bytes=size,
         copied_objects=result.copied_objects,
         copied_bytes=result.copied_bytes,
+        checked_bytes=older.checked_bytes,
+        repaired_objects=older.repaired_objects,
+        damaged=damaged,
+        losses=losses_in(state, damaged),
+        damaged_backups=tuple(each for each in older.damaged_backups if each != point.number),
     )
 
 
-async def object_ids(target: DeadlineBucket, backup: ListedPoint) -> set[ObjectId]:
-    """Return the ids of a backup's objects, or none if its point is damaged or was just pruned."""
+async def _newest_objects(target: DeadlineBucket) -> set[ObjectId]:
+    """Return the ids of the newest backup's objects, or none if its point is damaged or was just pruned."""
     with suppress(Corrupt, NotFound):
-        return set((await read_point(target, backup.key)).state().objects)
+        for backup in (await list_backups(target))[-1:]:
+            return set((await read_point(target, backup.key)).state().objects)
     return set()
 
 
@@ -104,21 +154,16 @@ async def _check_floor(target: DeadlineBucket, point: StoredPoint) -> None:
         raise Refused(f"point {point.number} is too old for the target, which has pruned the backups before {floor}")
 
 
-async def _check_complete(source: DeadlineBucket, point: StoredPoint, key: str, result: CopyResult) -> None:
-    if result.missing and key not in (each.key for each in await list_points(source)):
-        raise Refused(f"point {point.number} expired or was deleted during the copy, so no backup was made")
-    problems = sorted((result.damaged | dict.fromkeys(result.missing, "the source lacks it")).items())
-    if problems:
-        named = "; ".join(f"{name}: {reason}" for name, reason in problems[:_NAMED_MAX])
-        raise Corrupt(f"no backup was made. Damaged or lost objects: {len(problems)} ({named})")
-
-
-async def _store_point(target: DeadlineBucket, key: str, encoded: Buffer) -> None:
-    await create(target, key, encoded)
+async def _store(target: DeadlineBucket, point: StoredPoint) -> None:
+    key = point_key(point.number, point.created_ms)
     try:
-        await read_point(target, key)
+        await store_point(target, point)
     except NotFound:
         raise Refused(f"{key} was deleted from the target: another run has pruned it") from None
-    except Corrupt:
-        await target.put(key, [encoded])
-        await read_point(target, key)
+    try:
+        # ORDER: a run that raises the floor later sees the point, and deletes it first.
+        await _check_floor(target, point)
+    except Refused:
+        if await read_floor(target) > point.number:
+            await delete(target, [COPY_PREFIX + key, key])
+        raise

@@ -1,16 +1,23 @@
-"""Reads and writes the small objects of a backup target: its marker, its points and its floor."""
+"""Reads and writes the small objects of a backup target: its marker, points, floor, marks and progress."""
 
+import asyncio
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
-from automq_broker.kernel.errors import Refused
+from automq_broker.concurrency.gather import gather_or_cancel
+from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.steps import finish
 from automq_broker.metadata.serde.head import build_backup_marker, parse_backup_marker
+from automq_broker.metadata.serde.point import StoredPoint, encode_point
 from automq_broker.objects import keys
 from automq_broker.offline.bucket import DeadlineBucket
+from automq_broker.offline.points import COPY_PREFIX, ListedPoint, list_points, read_one_copy
 from automq_broker.offline.survey import list_all
 from automq_broker.ports import (
+    Bucket,
     BucketDenied,
     BucketUnavailable,
     Buffer,
@@ -21,9 +28,21 @@ from automq_broker.ports import (
 
 _FLOOR_PREFIX = "backup/floor/"
 _FLOOR_KEY = re.compile(_FLOOR_PREFIX + "([0-9]{20})")
+_MARK_PREFIX = "backup/damaged/"
+_PROGRESS_PREFIX = "backup/checked/"
+_PROGRESS_KEY = re.compile(_PROGRESS_PREFIX + "([0-9]{20})-([0-9]{20})-([0-9]{20})")
 _PREFIXES_OF_A_CLUSTER = ("meta/", keys.DATA_PREFIX, keys.POINTS_PREFIX, keys.WAL_PREFIX, keys.PRODUCERS_PREFIX)
 _ATTEMPTS = 10
 _DELETE_PAGE = 1000
+_MARKS_AT_ONCE = 64
+
+
+class Progress(NamedTuple):
+    """How far the read-back had come at a time. `run` counts the runs, since clocks may disagree."""
+
+    run: int
+    at_ms: int
+    position: int
 
 
 async def read_owner(target: DeadlineBucket) -> str | None:
@@ -70,7 +89,81 @@ async def create(target: DeadlineBucket, key: str, data: Buffer) -> None:
     raise Refused(f"cannot write {key}: {failure}")
 
 
-async def read_floor(target: DeadlineBucket) -> int:
+async def list_backups(target: Bucket) -> list[ListedPoint]:
+    """Return the backups by number, also those of which only the point's second copy is left, unless they are pruned."""
+    copies = await list_points(target, COPY_PREFIX)
+    floor = await read_floor(target) if copies else 0
+    found = [*(each for each in copies if each.number >= floor), *await list_points(target)]
+    return sorted({each.key: each for each in found}.values())
+
+
+async def store_point(target: DeadlineBucket, point: StoredPoint) -> bool:
+    """Store both copies of a point unless they are intact. Return whether a damaged one was replaced.
+
+    Raises Corrupt if neither is intact afterwards, and NotFound if another run prunes the point.
+    """
+    key, data = keys.point_key(point.number, point.created_ms), b"".join(finish(encode_point(point)))
+    is_repaired, failures = False, []
+    for name in (key, COPY_PREFIX + key):
+        await create(target, name, data)
+        try:
+            await read_one_copy(target, name)
+        except Corrupt as error:
+            try:
+                await target.with_retries(partial(_replace, target, name, data))
+                await read_one_copy(target, name)
+                is_repaired = True
+            except Corrupt:
+                failures.append(error)
+    if len(failures) == 2:
+        raise failures[0]
+    return is_repaired
+
+
+async def _replace(target: DeadlineBucket, key: str, data: bytes) -> None:
+    with suppress(BucketDenied):  # the object is locked, so it stays damaged
+        await target.bucket.put(key, [data])
+
+
+async def read_marks(target: Bucket) -> set[str]:
+    """Return the keys that are marked as damaged."""
+    return {stat.key.removeprefix(_MARK_PREFIX) async for stat in list_all(target, _MARK_PREFIX)}
+
+
+async def mark(target: DeadlineBucket, names: Collection[str]) -> None:
+    """Mark these keys as damaged. Every run then checks them again."""
+    ordered = sorted(names)
+    for first in range(0, len(ordered), _MARKS_AT_ONCE):
+        some = ordered[first : first + _MARKS_AT_ONCE]
+        await gather_or_cancel([asyncio.create_task(create(target, _MARK_PREFIX + key, key.encode())) for key in some])
+
+
+async def unmark(target: DeadlineBucket, names: Collection[str]) -> None:
+    """Remove the marks of keys that are repaired, or that no backup needs."""
+    await delete(target, [_MARK_PREFIX + key for key in sorted(names)])
+
+
+async def read_progress(target: Bucket) -> Progress | None:
+    """Return where the last read-back ended, or None if there was none."""
+    return max(await _progresses(target), default=None)
+
+
+async def store_progress(target: DeadlineBucket, progress: Progress) -> None:
+    """Record where a read-back ended, and delete the earlier records."""
+    await create(target, _progress_key(progress), str(progress.run).encode())
+    await delete(target, [_progress_key(each) for each in await _progresses(target) if each < progress])
+
+
+def _progress_key(progress: Progress) -> str:
+    return _PROGRESS_PREFIX + "-".join(f"{each:020d}" for each in progress)
+
+
+async def _progresses(target: Bucket) -> list[Progress]:
+    found = [_PROGRESS_KEY.fullmatch(stat.key) async for stat in list_all(target, _PROGRESS_PREFIX)]
+    return [Progress(*map(int, each.groups())) for each in found if each]
+
+
+async def read_floor(target: Bucket) -> int:
     """Return the number below which backups are pruned, or 0."""
     return max(await _floors(target), default=0)
 
@@ -103,7 +196,7 @@ def _floor_key(number: int) -> str:
     return f"{_FLOOR_PREFIX}{number:020d}"
 
 
-async def _floors(target: DeadlineBucket) -> list[int]:
+async def _floors(target: Bucket) -> list[int]:
     return [
         int(found[1]) async for stat in list_all(target, _FLOOR_PREFIX) if (found := _FLOOR_KEY.fullmatch(stat.key))
     ]

@@ -1,17 +1,20 @@
-"""Copies the selected topics' ranges out of objects that may hold other topics too, for `automq restore --topics`."""
+"""Copies single ranges out of objects: those of the topics in `automq restore --topics`, or the intact ones."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.concurrency.byte_semaphore import ByteSemaphore
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.metadata.rows import ObjectRow
+from automq_broker.metadata.rows import ObjectRow, RangeRow
 from automq_broker.objects.block_copy import batches_of_blocks
 from automq_broker.objects.encoder import (
     Batch,
+    IndexEntry,
     ObjectIndex,
+    ObjectKind,
     SliceIndex,
     StreamSlice,
     blocks_within,
@@ -23,7 +26,7 @@ from automq_broker.objects.keys import data_key
 from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.objects import ReadRange, read_blocks
 from automq_broker.offline.restore.storage import for_each, put_object
-from automq_broker.ports import Buffer
+from automq_broker.ports import Buffer, NotFound
 
 _OBJECTS_AT_ONCE = 32
 _MEMORY_BYTES = 256 << 20
@@ -34,29 +37,44 @@ async def extract(
     target: DeadlineBucket,
     rows: Iterable[ObjectRow],
     cluster_id: str,
-    advance: Callable[[float], None],
-) -> list[ObjectRow]:
-    """Store each object with only the ranges in its row, and return the new rows. Raises NotFound and Corrupt."""
-    memory, stored = ByteSemaphore(_MEMORY_BYTES), []
+    *,
+    may_lose: Callable[[RangeRow], bool],
+    advance: Callable[[ObjectRow], None],
+) -> tuple[list[ObjectRow], list[RangeRow]]:
+    """Store each object with only the intact ranges in its row. Return the new rows, and the damaged ranges.
+
+    A range is damaged if any of its blocks or its checkpoint is. Its object is stored only if `may_lose` allows that,
+    because a later run could not replace it.
+    """
+    memory, stored, lost = ByteSemaphore(_MEMORY_BYTES), list[ObjectRow](), list[RangeRow]()
 
     async def extract_one(row: ObjectRow) -> None:
         size = sum(each.length + each.checkpoint_length for each in row.ranges)
-        read = partial(source.get, data_key(row.object_id))
+        read = partial(source.get_data, data_key(row.object_id))
+        if row.kind == ObjectKind.STREAM and size > _MEMORY_BYTES:  # its copy has failed, and it has no other stream
+            lost.extend(row.ranges)
+            return
         await memory.enter(size)
         try:
-            index = await read_intact(partial(read, row.index_position, row.size), partial(_index, row))
-            header = replace(index.header, cluster_id=cluster_id)
-            # Each block of the source is one Batch, and must stay one block
-            encoded = encode_object(header, await _slices(read, row, index), block_bytes=1)
-            stored.append(await put_object(target, header, encoded))
-        except Corrupt as error:
-            raise Corrupt(f"{data_key(row.object_id)}: {error}") from error
+            try:
+                index = await read_intact(partial(read, row.index_position, row.size), partial(_index, row))
+                slices = await _intact_slices(read, row, index)
+            except (NotFound, Corrupt):
+                lost.extend(row.ranges)
+                return
+            damaged = [each for each in row.ranges if each not in slices]
+            lost.extend(damaged)
+            if slices and all(map(may_lose, damaged)):
+                header = replace(index.header, cluster_id=cluster_id)
+                # Each block of the source is one Batch, and must stay one block
+                encoded = encode_object(header, list(slices.values()), block_bytes=1)
+                stored.append(await put_object(target, header, encoded))
         finally:
             memory.leave(size)
-        advance(row.size)
+            advance(row)
 
     await for_each(rows, extract_one, _OBJECTS_AT_ONCE)
-    return stored
+    return stored, lost
 
 
 def _index(row: ObjectRow, tail: Buffer) -> ObjectIndex:
@@ -66,21 +84,15 @@ def _index(row: ObjectRow, tail: Buffer) -> ObjectIndex:
     return index
 
 
-async def _slices(read: ReadRange, row: ObjectRow, index: ObjectIndex) -> list[StreamSlice]:
+async def _intact_slices(read: ReadRange, row: ObjectRow, index: ObjectIndex) -> dict[RangeRow, StreamSlice]:
     """Read and check the blocks and checkpoints of the row's ranges. Adjacent ones are read together."""
     blocks = [blocks_within(index, each.position, each.length) for each in row.ranges]
-    batches: dict[int, Batch] = {}
-    async for entry, data in read_blocks(read, (entry for some in blocks for entry in some)):
-        try:
-            (batch,) = batches_of_blocks([entry], data, entry.position)
-        except Corrupt:
-            again = partial(read, entry.position, entry.position + entry.length)
-            (batch,) = await read_intact(again, partial(batches_of_blocks, [entry], position=entry.position))
-        batches[entry.position] = batch
+    batches = await _intact_blocks(read, (entry for some in blocks for entry in some))
     owners = {entry.position: piece for piece in index.slices for entry in piece.entries}
-    checkpoints = await _checkpoints(read, [owners[each.position] for each in row.ranges if each.checkpoint_length])
-    return [
-        StreamSlice(
+    pieces = [owners[each.position] for each in row.ranges if each.checkpoint_length]
+    checkpoints = await _intact_checkpoints(read, pieces)
+    return {
+        each: StreamSlice(
             stream_id=each.stream_id,
             topic_id=owners[each.position].topic_id,
             topic=owners[each.position].topic,
@@ -90,21 +102,41 @@ async def _slices(read: ReadRange, row: ObjectRow, index: ObjectIndex) -> list[S
             checkpoint=checkpoints[each.checkpoint_position] if each.checkpoint_length else b"",
         )
         for each, some in zip(row.ranges, blocks, strict=True)
-    ]
+        if all(entry.position in batches for entry in some)
+        and (not each.checkpoint_length or each.checkpoint_position in checkpoints)
+    }
 
 
-async def _checkpoints(read: ReadRange, pieces: list[SliceIndex]) -> dict[int, bytes]:
-    """Return the checkpoints of these slices by position, with one read."""
+async def _intact_blocks(read: ReadRange, entries: Iterable[IndexEntry]) -> Mapping[int, Batch]:
+    """Return the intact blocks by position."""
+    batches: dict[int, Batch] = {}
+    async for entry, data in read_blocks(read, entries):
+        checked = partial(batches_of_blocks, [entry], position=entry.position)
+        try:
+            (batches[entry.position],) = checked(data)
+        except Corrupt:
+            with suppress(Corrupt):
+                again = partial(read, entry.position, entry.position + entry.length)
+                (batches[entry.position],) = await read_intact(again, checked)
+    return batches
+
+
+async def _intact_checkpoints(read: ReadRange, pieces: list[SliceIndex]) -> Mapping[int, bytes]:
+    """Return the intact checkpoints of these slices by position, usually with one read."""
     if not pieces:
         return {}
     first, end = pieces[0].checkpoint_position, pieces[-1].checkpoint_position + pieces[-1].checkpoint_length
+    data, found = await read(first, end), {}
+    for piece in pieces:
+        start, stop = piece.checkpoint_position, piece.checkpoint_position + piece.checkpoint_length
+        try:
+            found[start] = _checkpoint(piece, data[start - first : stop - first])
+        except Corrupt:
+            with suppress(Corrupt):
+                found[start] = await read_intact(partial(read, start, stop), partial(_checkpoint, piece))
+    return found
 
-    def split(data: Buffer) -> dict[int, bytes]:
-        found = {}
-        for piece in pieces:
-            start = piece.checkpoint_position - first
-            found[piece.checkpoint_position] = own = bytes(data[start : start + piece.checkpoint_length])
-            check_checkpoint(piece, own)
-        return found
 
-    return await read_intact(partial(read, first, end), split)
+def _checkpoint(piece: SliceIndex, data: Buffer) -> bytes:
+    check_checkpoint(piece, data)
+    return bytes(data)

@@ -10,23 +10,26 @@ from random import Random
 from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.contract.durability import Durability
 from automq_broker.controller.config import ControllerConfig
-from automq_broker.controller.log.head_store import HeadConflict, HeadStore, MetadataLost
+from automq_broker.controller.log.head_store import HeadConflict, HeadStore
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId
 from automq_broker.metadata import json_rows, links, points, restored
 from automq_broker.metadata.durability import Policy
+from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.keyspaces import RestoreOrigin
-from automq_broker.metadata.rows import NO_NODE, NO_UUID, UNPLACED, ObjectRow
+from automq_broker.metadata.rows import NO_NODE, NO_UUID, UNPLACED, ObjectRow, RangeRow
 from automq_broker.metadata.serde import head as heads
 from automq_broker.metadata.serde.snapshots import encode_snapshot
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
 from automq_broker.objects.encoder import ObjectHeader, ObjectKind
+from automq_broker.offline.backup.target import list_backups
 from automq_broker.offline.bucket import DeadlineBucket
+from automq_broker.offline.damage import Loss, joined, summary
 from automq_broker.offline.metadata import read_cluster
 from automq_broker.offline.object_copy import ObjectCopier
-from automq_broker.offline.points import list_points, read_point
-from automq_broker.offline.restore import new_metadata
+from automq_broker.offline.points import ListedPoint, read_point
+from automq_broker.offline.restore import gaps, new_metadata
 from automq_broker.offline.restore.extraction import extract
 from automq_broker.offline.restore.log_ends import LogEnds
 from automq_broker.offline.restore.selection import objects_of, selected_topics
@@ -51,6 +54,8 @@ class RestoreRequest:
     """Sorted, and without repeats."""
     has_users_of_point: bool = False
     """Whether the cluster gets the point's users and ACLs, and not the newest that the source knows."""
+    accepts_loss: bool = False
+    """Whether the records in damaged objects are left out. Otherwise they fail the restore."""
 
     def matches(self, origin: RestoreOrigin) -> bool:
         """Whether an earlier run had this request."""
@@ -67,6 +72,16 @@ class RestoreResult:
     objects: int
     size_bytes: int
     is_repeat: bool
+    losses: tuple[Loss, ...] = ()
+    """The records that this run has left out."""
+
+
+class DamagedPoint(Refused):
+    """Raised when a restore point is damaged, so that another run would fail too. `losses` is empty if all of it is lost."""
+
+    def __init__(self, message: str, losses: tuple[Loss, ...] = ()) -> None:
+        super().__init__(message)
+        self.losses = losses
 
 
 async def finished(target: DeadlineBucket, request: RestoreRequest, rng: Random) -> RestoreResult | None:
@@ -98,7 +113,7 @@ async def restore(
 ) -> RestoreResult:
     """Create the cluster in `target`, or complete an earlier run. `total` and `advance` get the progress in bytes.
 
-    Raises Refused. Unless the head was written, brokers then refuse the prefix, or it is still empty.
+    Raises Refused or DamagedPoint. Unless the head was written, brokers then refuse the prefix, or it is still empty.
     """
     if (done := await finished(target, request, rng)) is not None:
         return done
@@ -117,16 +132,16 @@ async def restore(
                 f"the new prefix holds an unfinished restore{which}: repeat that command, or empty the prefix"
             )
         await _check_keys(target, is_resumed=True)
-        state = await _write_data(source, target, origin, total, advance)
+        state, losses = await _write_data(source, target, origin, request, rng=rng, total=total, advance=advance)
         if not request.has_users_of_point:
             await take_newest_users(state, source, origin.source_cluster_id, rng)
     except NotFound as error:
         raise Refused(f"{error}: the restore point has expired, or was deleted or pruned. {_START_AGAIN}") from error
     except Corrupt as error:
-        raise Refused(f"the restore point is damaged: {error}. {_START_AGAIN}") from error
+        raise DamagedPoint(f"the restore point is damaged: {error}. {_START_AGAIN}") from error
     await _write_head(target, state, rng)
     await _delete_plan(target)
-    return _result(state, origin, is_repeat=False)
+    return replace(_result(state, origin, is_repeat=False), losses=losses)
 
 
 async def _stored_plan(target: DeadlineBucket) -> RestoreOrigin | None:
@@ -181,13 +196,18 @@ async def _new_plan(source: DeadlineBucket, request: RestoreRequest, rng: Random
     )
 
 
-async def _point_key(source: DeadlineBucket, request: RestoreRequest, rng: Random) -> str:
-    """Return the key of the requested point. If the source has readable metadata, only its confirmed points count."""
-    listed = await list_points(source)
-    with suppress(Refused, MetadataLost):  # a backup has none, and a cluster may have lost it
+async def _points(source: DeadlineBucket, rng: Random) -> list[ListedPoint]:
+    """Return the source's points. If it has readable metadata, only its confirmed points count."""
+    listed = await list_backups(source)
+    with suppress(Refused, Corrupt):  # a backup has none, and a cluster may have lost it
         _, state = await read_cluster(source, rng)
         confirmed = {(each.number, each.created_ms) for each in points.confirmed(state)}
         listed = [each for each in listed if (each.number, each.created_ms) in confirmed]
+    return listed
+
+
+async def _point_key(source: DeadlineBucket, request: RestoreRequest, rng: Random) -> str:
+    listed = await _points(source, rng)
     if not listed:
         raise Refused(f"{request.source} has no restore point or backup: wrong bucket or prefix?")
     if not (matching := [each for each in listed if request.point in (None, each.number)]):
@@ -200,17 +220,32 @@ async def _write_data(
     source: DeadlineBucket,
     target: DeadlineBucket,
     origin: RestoreOrigin,
+    request: RestoreRequest,
+    *,
+    rng: Random,
     total: Callable[[float], None],
     advance: Callable[[float], None],
-) -> State:
-    """Write all data objects, and return the state that refers to them."""
+) -> tuple[State, tuple[Loss, ...]]:
+    """Write all data objects. Return the state that refers to them, and the records that it lacks."""
     point = (await read_point(source, keys.point_key(origin.point, origin.point_ms))).state()
     topics = new_metadata.topic_rows(point, selected_topics(point, origin.topics), origin)
     rows = objects_of(point, topics)
     total(sum(row.size for row in rows))
-    shared = {row.object_id: row for row in rows if origin.topics and row.kind != ObjectKind.STREAM}
-    objects = await _copy(source, target, [row for row in rows if row.object_id not in shared], origin, advance)
-    objects += await extract(source, target, shared.values(), origin.cluster_id, advance)
+    # A restore deletes every transactional id, so damage to their log costs nothing.
+    unneeded = {each.stream_id for topic in topics if topic.name == TRANSACTIONS_TOPIC for each in topic.partitions}
+    objects, lost = await _copy(
+        source, target, rows, origin, lambda each: request.accepts_loss or each.stream_id in unneeded, advance
+    )
+    if lost:
+        await _check_not_removed(source, origin, rng)
+    planned = await gaps.plan_gaps(source, point, lost)
+    losses = joined(each for gap in planned if gap.filler.stream_id not in unneeded for each in gap.losses)
+    if losses and not request.accepts_loss:
+        raise DamagedPoint(
+            f"point {origin.point} has damaged or missing objects, with {summary(losses)}. Add --accept-loss to restore "
+            f"all other records. {_START_AGAIN}",
+            losses,
+        )
     epoch = new_metadata.first_epoch(point, origin.restored_ms)
     header = ObjectHeader(
         cluster_id=origin.cluster_id,
@@ -220,11 +255,14 @@ async def _write_data(
         created_ms=origin.restored_ms,
         kind=ObjectKind.STREAM_SET,
     )
+    objects, fillers = await gaps.fill(target, objects, planned, header)
+    objects += fillers
+    header = replace(header, object_id=ObjectId(header.object_id + len(fillers)))
     ends = LogEnds(
         target=target, point=point, objects={row.object_id: row for row in objects}, header=header, epoch=epoch
     )
     objects += await ends.append(topics, new_metadata.stream_rows(point, topics, objects, epoch))
-    return new_metadata.build(point, origin, topics, objects)
+    return new_metadata.build(point, origin, topics, objects), losses
 
 
 async def _copy(
@@ -232,15 +270,35 @@ async def _copy(
     target: DeadlineBucket,
     rows: list[ObjectRow],
     origin: RestoreOrigin,
+    may_lose: Callable[[RangeRow], bool],
     advance: Callable[[float], None],
-) -> list[ObjectRow]:
-    result = await ObjectCopier(source, target, new_cluster_id=origin.cluster_id, advance=advance).copy(rows)
-    if result.missing:
-        raise NotFound(f"the source lacks {len(result.missing)} objects, such as {min(result.missing)}")
-    if result.damaged:
-        key, reason = min(result.damaged.items())
-        raise Corrupt(f"{len(result.damaged)} objects cannot be copied, such as {key}: {reason}")
-    return [replace(row, crc=result.crcs[row.object_id]) for row in rows]
+) -> tuple[list[ObjectRow], list[RangeRow]]:
+    """Copy whole objects, and extract the ranges of shared or damaged ones. Return the new rows and the lost ranges."""
+    sizes = {stat.key: stat.size async for stat in list_all(target, keys.DATA_PREFIX)}
+    whole = {
+        row.object_id: row
+        for row in rows
+        if not origin.topics or row.kind == ObjectKind.STREAM
+        if sizes.get(keys.data_key(row.object_id), row.size) == row.size  # otherwise an earlier run has extracted it
+    }
+    crcs = (
+        await ObjectCopier(source, target, new_cluster_id=origin.cluster_id, advance=advance).copy(whole.values())
+    ).crcs
+    extracted, lost = await extract(
+        source,
+        target,
+        [row for row in rows if row.object_id not in crcs],
+        origin.cluster_id,
+        may_lose=may_lose,
+        advance=lambda row: advance(0 if row.object_id in whole else row.size),
+    )
+    return [*(replace(row, crc=crcs[number]) for number, row in whole.items() if number in crcs), *extracted], lost
+
+
+async def _check_not_removed(source: DeadlineBucket, origin: RestoreOrigin, rng: Random) -> None:
+    """Raise NotFound if the point was removed during the restore. Its objects are then missing, but not lost."""
+    if (origin.point, origin.point_ms) not in {(each.number, each.created_ms) for each in await _points(source, rng)}:
+        raise NotFound(f"the source no longer has point {origin.point}")
 
 
 async def _write_head(target: DeadlineBucket, state: State, rng: Random) -> None:

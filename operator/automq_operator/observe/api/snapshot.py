@@ -366,10 +366,14 @@ async def _with_jobs(snapshot: Snapshot, api: KubeApi, shared: SharedCaches) -> 
 
 
 def _needs_explanation(job: Object, recorded: str) -> bool:
-    """Whether the Job has no running pod, or has failed after the last failure that the status records."""
+    """Whether the Job has no running pod, or has failed after the last failure that the status records.
+
+    A restore that has succeeded may have left out records, which only an earlier pod says.
+    """
     if not is_job_finished(job):
         return not job.get("status", {}).get("ready")
-    return bool(condition(job, "Failed").get("lastTransitionTime", "") > recorded)
+    is_restore = job["metadata"]["labels"].get(names.COMPONENT_LABEL) == names.RESTORE
+    return is_restore or bool(condition(job, "Failed").get("lastTransitionTime", "") > recorded)
 
 
 async def _with_table_worker(snapshot: Snapshot, api: KubeApi, shared: SharedCaches) -> Snapshot:

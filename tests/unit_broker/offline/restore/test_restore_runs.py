@@ -181,14 +181,14 @@ def test_a_plan_that_outlived_its_restore_does_not_replace_a_lost_head():
 
 
 @pytest.mark.parametrize("topics", SELECTIONS)
-@pytest.mark.parametrize(("is_missing", "message"), [(True, "has expired"), (False, "is damaged")])
-def test_a_missing_or_damaged_object_fails_the_restore_until_it_is_back(is_missing, message, topics):
+@pytest.mark.parametrize("is_missing", [True, False])
+def test_a_missing_or_damaged_object_fails_the_restore_until_it_is_back(is_missing, topics):
     source, target = backup(), MemoryStore()
     key = next(key for key, data in contents(source).items() if b"orders 1" in data)
     intact = source.objects.pop(key).data
     if not is_missing:
         source.plant(key, intact.replace(b"orders 1", b"orders 2"))
-    with pytest.raises(Refused, match=message):
+    with pytest.raises(Refused, match=r"damaged or missing objects, with orders-0 offsets 1\.\.1"):
         run_virtual(restoring(source, target, topics=topics))
     assert HEAD_KEY not in target.objects
     source.plant(key, intact)

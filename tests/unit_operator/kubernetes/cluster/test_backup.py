@@ -8,6 +8,7 @@ import pytest
 from automq_broker.commands import backup as backup_command
 from automq_broker.commands import point as point_command
 from automq_broker.commands import restore as restore_command
+from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_NOT_PRUNED, EXIT_RESTORED_WITH_LOSS
 from automq_operator import kube, names
 from automq_operator.manifests import backup, policies
 from automq_operator.manifests.manifests import manifests
@@ -59,7 +60,9 @@ def complete_restore(world: KubeWorld) -> None:
 def test_pods_are_restricted_and_run_valid_commands_whose_files_are_mounted(store: Any, file_count: int) -> None:
     own = {"s3": {"bucket": "data", "credentialsSecret": {"name": "data"}}}
     made = built(
-        storage=own, backup=DAILY | {"target": store}, restore={"source": store, "point": 3, "topics": ["-a", "b"]}
+        storage=own,
+        backup=DAILY | {"target": store},
+        restore={"source": store, "point": 3, "topics": ["-a", "b"], "acceptLoss": True},
     )
     job = backup.cron_job(made, made.spec.backup)["spec"]["jobTemplate"]
     for each, command in ((job, backup_command), (backup.restore_job(made, made.spec.restore), restore_command)):
@@ -129,11 +132,29 @@ def test_backup_that_was_not_pruned_counts_and_its_failure_is_shown() -> None:
     world = with_schedule()
     world.pass_time(40 * HOUR)
     job = jobs.start_backup(world)
-    jobs.fail_attempt(world, job, backup.NOT_PRUNED, "Error: pruning failed")
+    jobs.fail_attempt(world, job, EXIT_NOT_PRUNED, "Error: pruning failed")
     world.pass_time()
     jobs.finish(world, job, "Failed")
     assert overdue(world) == ("False", "LastRunFailed")
     assert world.status["backup"]["lastFailure"] == "exit code 4: Error: pruning failed"
+
+
+def is_retried(job: Any, code: int) -> bool:
+    return all(code not in rule["onExitCodes"]["values"] for rule in job["spec"]["podFailurePolicy"]["rules"])
+
+
+def test_damaged_backup_raises_the_alert_at_once_until_a_run_succeeds() -> None:
+    world = with_schedule()
+    job = jobs.start_backup(world)
+    assert not is_retried(job, EXIT_DAMAGED)
+    jobs.fail_attempt(world, job, EXIT_DAMAGED, "Error: backup 2 lacks orders-0 offsets 1..9")
+    jobs.finish(world, job, "Failed")
+    assert overdue(world) == ("True", "Damaged")
+    world.api.remove(*world.api.of("Job"))
+    assert overdue(world, 1) == ("True", "Damaged")
+    assert "orders-0 offsets 1..9" in world.condition("BackupOverdue")["message"]
+    jobs.finish(world, jobs.start_backup(world))
+    assert overdue(world) == ("False", "OnSchedule")
 
 
 def test_new_target_has_no_success_yet() -> None:
@@ -234,6 +255,32 @@ def test_no_broker_starts_until_the_restore_succeeds_and_a_corrected_spec_is_ret
     }
     assert [key for key in world.api.objects if "restore" in key[2] and key[0] != "Pod"] == []
     assert len(world.api.of("CronJob")) == 1
+
+
+def test_failed_restore_is_retried_but_a_damaged_one_waits_for_accept_loss_and_the_status_keeps_the_loss() -> None:
+    world = restoring()
+    (first,) = world.api.of("Job")
+    jobs.finish(world, first, "Failed", "BackoffLimitExceeded")
+    world.run(world.operator(), 3)
+    (job,) = world.api.of("Job")
+    assert job["metadata"]["uid"] != first["metadata"]["uid"]
+    assert (is_retried(job, EXIT_DAMAGED), is_retried(job, EXIT_RESTORED_WITH_LOSS)) == (False, True)
+
+    jobs.fail_attempt(world, job, EXIT_DAMAGED, "Error: orders-0 offsets 1..9")
+    jobs.finish(world, job, "Failed", "PodFailurePolicy")
+    world.run(world.operator(), 5, seconds=600)
+    assert [each["metadata"]["uid"] for each in world.api.of("Job")] == [job["metadata"]["uid"]]
+    assert world.condition("Ready")["reason"] == "RestoreFailing"
+    assert world.status["restore"]["message"] == "exit code 3: Error: orders-0 offsets 1..9"
+
+    world.change(restore={"source": S3, "acceptLoss": True})
+    world.run(world.operator(), 3)
+    (job,) = world.api.of("Job")
+    assert "--accept-loss" in job["spec"]["template"]["spec"]["containers"][0]["args"]
+    jobs.fail_attempt(world, job, EXIT_RESTORED_WITH_LOSS, "Error: restored without orders-0 offsets 1..9")
+    complete_restore(world)
+    assert (world.status["restore"]["phase"], world.api.of("Job")) == ("Complete", [])
+    assert world.status["restore"]["message"] == "Error: restored without orders-0 offsets 1..9"
 
 
 def test_restore_never_runs_for_a_cluster_that_has_run() -> None:

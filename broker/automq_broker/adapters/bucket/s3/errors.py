@@ -42,7 +42,8 @@ _TRUST_HINT = (
 )
 _PROFILE_HINT = "it must begin with a profile such as [default], and be UTF-8 without a byte-order mark"
 _FULL_HINT = (
-    "the bucket is full: raise its quota or add storage; retention cannot free space, because it must write first"
+    "the bucket is full: raise its quota or add storage; retention cannot free space, because it must write first. "
+    "In a backup target, a lower --keep can"
 )
 _CONFLICTS = {"PreconditionFailed", "ConditionalRequestConflict"}
 _TRANSIENT = {
