@@ -174,8 +174,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The backup of {{ $labels.resource }} is overdue
-          description: A scheduled run has not succeeded in time. The cluster's condition BackupOverdue gives the reason.
+          summary: The backup of {{ $labels.resource }} is overdue or damaged
+          description: A scheduled run has found damage or has not succeeded in time. The cluster's condition BackupOverdue gives the reason.
           runbook_url: RUNBOOKS/AutoMQBackupOverdue.md
       - alert: AutoMQReconciliationPaused
         expr: max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="ReconciliationPaused"}) == 1
