@@ -77,6 +77,14 @@ AutoMQErasureOverdue:
   silent:
     at: 20m
     series: {'automq_erasure_oldest_age_seconds{pod="b0"}': "600000+60x25", 'automq_erasure_deadline_seconds{pod="b0"}': "604800x25", 'automq_orphans_held_back_bytes{pod="b0"}': "0x15 1x10"}
+AutoMQHoldForgotten:
+  fires:
+    at: 20m
+    series: {'automq_retention_hold_age_seconds{pod="b0",scope="topic"}': "86400+60x25", 'automq_retention_hold_age_seconds{pod="b1",scope="topic"}': "86400+60x25", 'automq_retention_hold_age_seconds{pod="b0",scope="cluster"}': "0x25"}
+    with: {scope: topic}
+  silent:
+    at: 20m
+    series: {'automq_retention_hold_age_seconds{pod="b0",scope="topic"}': "3600+60x25", 'automq_retention_hold_age_seconds{pod="b0",scope="cluster"}': "86400+60x10 0x15"}
 AutoMQNoController:
   fires: {at: 3m, series: {'automq_controller_active{pod="b0"}': "1 0x10", 'automq_controller_active{pod="b1"}': "0x10"}}
   silent: {at: 5m, series: {'automq_controller_active{pod="b0"}': "1 0 0x10", 'automq_controller_active{pod="b1"}': "0 0 1x10"}}

@@ -50,7 +50,10 @@ def test_a_restored_topic_has_its_records_and_a_hold_that_only_a_release_ends(br
         assert (ended.code, "automq topic release" in ended.err) == (1, True)
     assert "Hold: retention and compaction are paused" in shell("topic", "describe", "orders").out
 
-    assert "confirm with --yes" in shell("topic", "release", "orders").err
+    assert shell("topic", "configs", "orders", "--set", "retention.bytes=0").code == 0
+    refused = shell("topic", "release", "orders").err
+    assert "Retention deletes up to 2 records" in refused
+    assert "confirm with --yes" in refused
     assert shell("topic", "release", "orders", "--yes").out.startswith("released the hold of topic orders")
     assert shell("topic", "release", "orders", "--yes").out.startswith("topic orders has no hold")
     assert not shell("topic", "describe", "orders", "--json").json[0]["is_held"]

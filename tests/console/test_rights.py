@@ -39,6 +39,7 @@ GUARDED = {
     "topic-safeguards": {"topic": "secret"},
     "restore-topic": {"topic": "secret", "topic_id": str(UUID(int=7)), "name": "secret"},
     "purge-topic": {"topic": "secret", "topic_id": str(UUID(int=7))},
+    "release-effect": {"topic": "secret"},
     "release-hold": {"topic": "secret"},
     "records": {"topic": "secret", "ranges": [[0, 0, 1]]},
     "send": {"topic": "secret", "value": "x"},

@@ -57,6 +57,7 @@ def test_a_swap_and_a_purge_need_delete_and_a_release_needs_alter_configs(secure
     assert user.ask("trash")["topics"] == []
     assert user.status("release-hold", topic="stock") == 403
     secured.allow("swapper", "ALTER_CONFIGS", "TOPIC", "stock")
+    assert user.ask("release-effect", topic="stock") == {"text": "Retention deletes no record now."}
     user.ask("release-hold", topic="stock")
     assert not user.ask("topic-safeguards", topic="stock")["is_held"]
     for event in ("topic deleted", "topic purged"):

@@ -5,6 +5,7 @@ from unittest import mock
 from uuid import uuid4
 
 from automq_broker.contract import admin
+from automq_broker.metadata.keyspaces import RESTORE_HOLDS
 from large.admin_console_cases import Visitor, console_calls
 from large.cases import covers
 from large.large_broker import PARTITIONS, TOPICS, until
@@ -18,7 +19,7 @@ PURGE_LINES = 120_000
 @covers(
     *("GET /v1/trash", "POST /v1/restore-topic", "POST /v1/purge-topic", "POST /v1/release-hold"),
     "POST /v1/release-cluster-holds",
-    *console_calls("trash", "restore-topic", "purge-topic", "release-hold", "topic-safeguards"),
+    *console_calls("trash", "restore-topic", "purge-topic", "release-hold", "topic-safeguards", "release-effect"),
 )
 def trash_with_many_topics(large):
     ids = [uuid4() for _ in range(_TRASHED)]
@@ -38,9 +39,20 @@ def trash_with_many_topics(large):
         assert large.call(admin.PURGE_TOPIC, topic_id=ids[1]).is_changed
         visitor.ask("restore-topic", topic="trashed2", topic_id=str(ids[2]), name="restored", swap=True)
         assert visitor.ask("topic-safeguards", topic="restored")["is_held"]
+        assert visitor.ask("release-effect", topic="restored")["text"]
         visitor.ask("release-hold", topic="restored")
         visitor.ask("purge-topic", topic="trashed3", topic_id=str(ids[3]))
     visitor.ask("delete-topic", topic="restored")
+
+
+@covers("GET /v1/release-effects")
+def release_effects_of_all_topics(large):
+    produce(large.tool, TOPICS, b"held")
+    large.on_loop(engine_of(large).uploader.upload_all)
+    large.on_loop(lambda: engine_of(large).metadata.submit(RESTORE_HOLDS.command({"retention": "1"})))
+    with large.measuring():
+        assert large.call(admin.RELEASE_EFFECTS).purged == ()
+    assert large.call(admin.RELEASE_CLUSTER_HOLDS).holds == ()
 
 
 @covers("DeleteTopics", "GET /metrics")

@@ -66,6 +66,7 @@ WITH_SCHEMAS = {metric.name for metric in METRICS if metric.name.startswith("aut
 WITH_TRASH_AND_POINTS = {
     "automq_trash_topics",
     "automq_trash_bytes",
+    "automq_retention_hold_age_seconds",
     "automq_restore_points",
     "automq_restore_point_age_seconds",
     "automq_restore_point_pinned_bytes",
@@ -265,6 +266,9 @@ def test_a_deleted_topic_shows_in_the_trash_and_then_in_the_restore_point_that_k
         assert len(produce(broker.bootstrap, "t", values(10))) == 10
         assert run(["point", "take", f"--admin=http://127.0.0.1:{broker.admin_port}", f"--token-file={token}"]) == OK
         assert "automq_restore_point_pinned_bytes" not in moved.names
+        admin.create_topics([NewTopic("held", 1)])["held"].result(30)
+        admin.delete_topics(["held"])["held"].result(30)
+        assert run(["topic", "restore", "held", "--bootstrap-server", broker.bootstrap]) == OK
         admin.delete_topics(["t"])["t"].result(30)
         wait_until(lambda: moved.names >= WITH_TRASH_AND_POINTS, 60, "the topic is trashed, and then purged")
     broker.stop()

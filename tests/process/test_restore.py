@@ -97,9 +97,11 @@ def test_a_point_with_an_open_transaction_becomes_a_cluster_with_other_brokers(t
         assert committed_values(client, "orders") == [b"committed", b"after the restore"]
 
         assert is_table_held(admin)
-        assert run(["cluster", "release-holds", *on_new]) == OK
+        assert run(["cluster", "release-holds", "--yes", *on_new]) == OK
         wait_until(lambda: not is_table_held(admin), 30, "the release")
-        assert capsys.readouterr().out.endswith("Released: retention, links, tables. No hold remains.\n")
+        shown = capsys.readouterr()
+        assert "Table workers write to the tables of 1 topics." in shown.err
+        assert shown.out.endswith("Released: retention, links, tables. No hold remains.\n")
         assert run(restore) == OK
         assert json.loads(capsys.readouterr().out)["is_repeat"]
         assert new.stop() == OK

@@ -27,6 +27,7 @@ from automq_broker.admin.http import Handler, Request, Response, Routes, describ
 from automq_broker.admin.openapi import description
 from automq_broker.admin.point_calls import PointCalls, PointRefused, PointRequest, list_points
 from automq_broker.admin.policy_actions import policies
+from automq_broker.admin.restore_holds import release_effects
 from automq_broker.admin.table_views import table_page
 from automq_broker.admin.token import Token
 from automq_broker.admin.topic_actions import topics
@@ -44,6 +45,7 @@ from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.config import Quorum
 from automq_broker.coordinators.groups import GroupCoordinators
+from automq_broker.engine.engine import Engine
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
@@ -85,6 +87,7 @@ class ClusterApi:
         self._balancer: Balancer | None = None
         self._cost: ClusterCost | None = None
         self._actions: ClusterActions | None = None
+        self._engine: Engine | None = None
         self.failover = FailoverReport(clock)
         self.is_takeover_stuck: Callable[[], bool] = lambda: False
         self.own_token_check: Callable[[], OwnTokenCheck | None] = lambda: None
@@ -115,6 +118,10 @@ class ClusterApi:
     def serve_tables(self, groups: GroupCoordinators) -> None:
         """Start serving the state of tables, which the table worker keeps in a consumer group."""
         self._groups = groups
+
+    def serve_release_effects(self, engine: Engine) -> None:
+        """Start serving the prediction of what the release of the holds deletes."""
+        self._engine = engine
 
     def serve_erasure(self, erasure: ClusterErasure) -> None:
         """Start serving requests to erase."""
@@ -176,6 +183,8 @@ class ClusterApi:
         _check_query(call, request)
         if call is admin.COST:
             return await cost.report()
+        if call is admin.RELEASE_EFFECTS:
+            return await release_effects(_started(self._engine))
         if call is admin.TABLES:
             if self._groups is None:
                 raise Retry("the broker is starting", 1.0)

@@ -14,6 +14,7 @@ from automq_broker.admin.exposition import in_steps
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample, Total
+from automq_broker.contract.restore import Hold
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
 from automq_broker.controller.balancing.takeover_log import TakeoverLog
@@ -24,8 +25,8 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.produce.backpressure import WalBackpressure
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import points, trash
-from automq_broker.metadata.rows import NodeStatus
+from automq_broker.metadata import points, restored, trash
+from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.state import State
 
 LAG_ROWS_MAX = 20_000
@@ -189,6 +190,17 @@ def trash_samples(engine: Engine) -> Steps[list[Sample]]:
         Sample(metrics.TRASH_BYTES, sum(map(attrgetter("size_bytes"), entries))),
         Sample(metrics.TRASH_PURGED_EARLY, engine.trash_purger.purged_early_total),
     ]
+
+
+def hold_samples(state: State, now_ms: int) -> Steps[list[Sample]]:
+    """Return the age of the cluster's retention hold, and of the oldest hold of a topic."""
+    oldest_ms = now_ms
+    for name in list(state.topic_ids):
+        if (since_ms := trash.held_since_ms(state.configs(ResourceType.TOPIC, name))) is not None:
+            oldest_ms = min(oldest_ms, since_ms)
+        yield 2
+    since = {"cluster": restored.held_since_ms(state).get(Hold.RETENTION, now_ms), "topic": oldest_ms}
+    return [Sample(metrics.HOLD_AGE, max(0, now_ms - each) / 1000, (scope,)) for scope, each in since.items()]
 
 
 def point_samples(state: State, now_ms: int) -> Steps[list[Sample]]:

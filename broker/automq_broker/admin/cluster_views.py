@@ -18,7 +18,7 @@ from automq_broker.contract.durability import WalKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import features
+from automq_broker.metadata import features, restored
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
 from automq_broker.metadata.durability import wal_of
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
@@ -91,6 +91,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
         ),
         durability=durability_status.of_cluster(state),
         restored_from=restored_from(state),
+        holds=restored.holds(state),
     )
 
 

@@ -172,6 +172,7 @@ class AdminPages:
             control.quorum,
         )
         engine = running.engine
+        self._api.serve_release_effects(engine)
         end_of = broker_samples.end_of_partitions(engine)
         self._metrics.add_source(lambda: broker_samples.network_samples(server))
         self._metrics.add_source(lambda: broker_samples.engine_samples(engine))
@@ -184,6 +185,7 @@ class AdminPages:
         )
         self._metrics.add_large_source(lambda: broker_samples.stable_offset_samples(engine, self.clock.now_ms()))
         self._metrics.add_large_source(lambda: broker_samples.trash_samples(engine))
+        self._metrics.add_large_source(lambda: broker_samples.hold_samples(control.state, self.clock.now_ms()))
         self._metrics.add_large_source(lambda: broker_samples.point_samples(control.state, self.clock.now_ms()))
         self._metrics.add_source(lambda: broker_samples.clock_samples(self.clock))
         self._metrics.add_source(lambda: broker_samples.move_samples(engine))

@@ -33,6 +33,7 @@ KAFKA_CALLS: Final[dict[str, tuple[type[Question], Callable[[Client, Any], Await
     "configure-topic": (topics.Configure, topics.configure),
     "delete-topic": (TopicRequest, topics.delete),
     "topic-safeguards": (TopicRequest, trash.safeguards),
+    "release-effect": (TopicRequest, trash.release_effect),
     "trash": (trash.Listing, trash.listing),
     "restore-topic": (trash.Restore, trash.restore),
     "purge-topic": (trash.Trashed, trash.purge),

@@ -6,8 +6,9 @@ from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import ROW_COST, Json, TopicName, TopicRequest
-from automq_broker.contract import trash_resource
+from automq_broker.contract import hold_resource, trash_resource
 from automq_broker.contract.admin import Question
+from automq_broker.contract.admin.restore import TopicExpiry
 from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import ClientFault, Refused
@@ -69,6 +70,12 @@ async def purge(client: Client, request: Trashed) -> Json:
 async def release(client: Client, request: TopicRequest) -> Json:
     """Release a topic's hold."""
     return await _act(client, request.topic, trash_resource.RELEASE, "")
+
+
+async def release_effect(client: Client, request: TopicRequest) -> Json:
+    """Return what the release of a topic's hold would delete, or "" if it has none."""
+    rows = await topics.config_rows(client, hold_resource.PREFIX + request.topic)
+    return {"text": " ".join(hold_resource.release_effect(TopicExpiry.model_validate_json(row.value)) for row in rows)}
 
 
 async def safeguards(client: Client, request: TopicRequest) -> Json:

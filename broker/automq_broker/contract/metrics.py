@@ -255,6 +255,9 @@ TRASH_PURGED_EARLY = _counter(
     "automq_trash_purged_early_total",
     "Topics that this broker purged before their deadline, because the trash was full.",
 )
+HOLD_AGE = _gauge(
+    "automq_retention_hold_age_seconds", "Age of the oldest hold of the cluster or a topic, or 0.", "scope"
+)
 RESTORE_POINTS = _gauge("automq_restore_points", "Restore points of the cluster.")
 RESTORE_POINT_AGE = _gauge("automq_restore_point_age_seconds", "Age of the newest restore point. Absent without one.")
 RESTORE_POINT_PINNED = _gauge("automq_restore_point_pinned_bytes", "Size of the objects that only restore points keep.")

@@ -6,6 +6,9 @@ from typing import Final
 POINTS_MAX: Final = 100
 """The most restore points that a cluster can have."""
 
+FORECAST_S: Final = 30.0
+"""The longest time for which a broker reads the indexes of objects to predict what a release deletes."""
+
 RELEASE_COMMAND: Final = "automq cluster release-holds"
 
 UNFINISHED_RESTORE: Final = (

@@ -53,6 +53,7 @@ from automq_broker.engine.producer_state.preloader import ProducerPreloader
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.engine.retention.delete_records import RecordDeleter
 from automq_broker.engine.retention.enforcer import Retention
+from automq_broker.engine.retention.forecast import ExpiryForecast
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
 from automq_broker.engine.retention.trash_purger import TrashPurger
@@ -533,6 +534,11 @@ class Engine:
             clock=self.outside.clock,
             rng=self.outside.rng,
         )
+
+    def expiry_forecast(self, reads_s: float) -> ExpiryForecast:
+        """Return a new prediction of what retention would delete without its holds."""
+        config_of, clock = self.topics.config_of, self.outside.clock
+        return ExpiryForecast(metadata=self.metadata, config_of=config_of, cold=self.cold, clock=clock, reads_s=reads_s)
 
     @cached_property
     def compactor(self) -> Compactor:

@@ -146,6 +146,14 @@ groups:
           summary: "{{ $labels.pod }} has not erased deleted records"
           description: Deleted records are stored beyond automq.erasure.deadline.ms, or orphaned objects are held back.
           runbook_url: RUNBOOKS/AutoMQErasureOverdue.md
+      - alert: AutoMQHoldForgotten
+        expr: max by (scope) (automq_retention_hold_age_seconds{job="NAMESPACE/NAME"}) > 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A {{ $labels.scope }} has been on hold for more than a day
+          description: Retention and compaction are paused since a recovery, so the bucket grows and expired records stay.
+          runbook_url: RUNBOOKS/AutoMQHoldForgotten.md
   - name: automq-metadata
     rules:
       - alert: AutoMQNoController

@@ -67,6 +67,7 @@ def status(client: AdminClient, as_json: bool) -> None:
         f"Recoveries  {cluster.recoveries}",
         *_durability(cluster.durability),
         *_restore(cluster.restored_from),
+        *_holds(cluster),
     )
     problems = client.problems()
     for url, problem in problems.items():
@@ -86,18 +87,24 @@ def _unhealthy_brokers(client: AdminClient) -> list[str]:
 
 
 def _restore(found: RestoredFrom | None) -> list[str]:
-    """Return the lines about a restored cluster's origin, its holds and its partitions without a broker."""
+    """Return the lines about a restored cluster's origin and its partitions without a broker."""
     if found is None:
         return []
     lines = [f"Restored    from point {found.point} of {found.source_cluster_id}, taken {time_text(found.point_ms)}"]
-    if found.holds:
-        lines.append(f"On hold     {', '.join(found.holds)}: see `{RELEASE_COMMAND}`")
     if found.partitions_unplaced:
-        lines.append(
-            f"Waiting     {found.partitions_unplaced} partitions have no broker yet. Regional topics need a regional "
-            "broker, or automq.durability=zonal"
+        why = (
+            ". Regional topics need a regional broker, or automq.durability=zonal"
+            if found.lacks_regional_broker
+            else ""
         )
+        lines.append(f"Waiting     {found.partitions_unplaced} partitions have no broker yet{why}")
     return lines
+
+
+def _holds(cluster: admin.Cluster) -> list[str]:
+    """Return a line about the cluster's holds, if it has any. Older brokers report only those of a restore."""
+    holds = cluster.holds or (cluster.restored_from.holds if cluster.restored_from else ())
+    return [f"On hold     {', '.join(holds)}: see `{RELEASE_COMMAND}`"] if holds else []
 
 
 def _durability(found: admin.ClusterDurability | None) -> list[str]:

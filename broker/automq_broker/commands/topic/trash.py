@@ -18,7 +18,8 @@ from automq_broker.commands.common.kafka_client import (
 from automq_broker.commands.common.output import age_text, print_json, print_table, size_text, time_text
 from automq_broker.commands.common.retry import with_retries
 from automq_broker.commands.topic.confirmation import confirm
-from automq_broker.contract import trash_resource
+from automq_broker.commands.topic.hold import expiry_of
+from automq_broker.contract import hold_resource, trash_resource
 from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest, Trash, TrashedTopic
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, RETENTION_CONFIG
@@ -131,11 +132,14 @@ def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, yes:
 def release(cluster: Cluster, name: str, yes: bool) -> None:
     """Release the hold of a restored topic.
 
-    Retention and compaction run again, and delete the records that have expired.
+    Retention and compaction run again. The command first shows what they delete.
     """
-    confirm(f"let retention and compaction delete the expired records of {name}", yes)
     cluster = cluster.with_deadline()
     admin = cluster.admin()
+    if (expiry := expiry_of(cluster, admin, name)) is not None:
+        click.echo(hold_resource.release_effect(expiry), err=True)
+    confirm(f"let retention and compaction delete the expired records of {name}", yes)
+    cluster = cluster.with_deadline()
     was_held = is_config_true(cluster, admin, name, HOLD_CONFIG)
     _act(cluster, admin, name, trash_resource.RELEASE, "")
     outcome = f"released the hold of topic {name}" if was_held else f"topic {name} has no hold"

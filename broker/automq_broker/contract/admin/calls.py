@@ -34,7 +34,7 @@ from automq_broker.contract.admin.deaths import (
 )
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.admin.failover_readiness import FailoverReadinessNoted, FailoverReadinessRequest
-from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHoldsRequest
+from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHoldsRequest, ReleaseEffects
 from automq_broker.contract.admin.tables import Tables
 from automq_broker.contract.admin.topics import Topics, TopicsChanged, TopicsRequest
 from automq_broker.contract.admin.users import UsersChanged, UsersRequest
@@ -153,6 +153,9 @@ FAILOVER_READINESS = _post(
 SWEEP = _post(
     "sweep", SweepRequest, Swept, "Find orphaned objects in the bucket, and delete them if the request confirms it."
 )
+RELEASE_EFFECTS = _get(
+    "release-effects", ReleaseEffects, "Show what releasing the cluster's holds would delete and start."
+)
 RELEASE_CLUSTER_HOLDS = _post(
     "release-cluster-holds",
     ReleaseClusterHoldsRequest,
@@ -260,6 +263,7 @@ CALLS: Final = (
     PURGE_TOPIC,
     RELEASE_HOLD,
     *POINT_CALLS,
+    RELEASE_EFFECTS,
     RELEASE_CLUSTER_HOLDS,
     *LINK_CALLS,
 )
@@ -301,6 +305,7 @@ __all__ = [
     "PURGE_TOPIC",
     "RECOVERIES",
     "RELEASE_CLUSTER_HOLDS",
+    "RELEASE_EFFECTS",
     "RELEASE_HOLD",
     "RESCUE",
     "RESTORE_TOPIC",

@@ -1,4 +1,4 @@
-"""Admin API models for a cluster that `automq restore` created: its origin, and the release of its holds."""
+"""Admin API models for a restored or rescued cluster: its origin, and the release of its holds."""
 
 from pydantic import Field
 
@@ -17,6 +17,26 @@ class RestoredFrom(Answer):
     partitions_unplaced: int = Field(
         description="Number of partitions that wait for their first broker. A regional one needs a regional broker."
     )
+    lacks_regional_broker: bool = Field(default=False, description="Whether that is why some of them wait.")
+
+
+class TopicExpiry(Answer):
+    """What a topic would lose without its hold."""
+
+    topic: str
+    records: int = Field(description="Upper bound of the expired records.")
+    is_compacted: bool
+
+
+class ReleaseEffects(Answer):
+    """What the release of the cluster's holds would delete and start."""
+
+    records: int = Field(default=0, description="Upper bound of the expired records.")
+    topics: tuple[TopicExpiry, ...] = Field(default=(), description="The topics with the most.")
+    compacted_topics: int = 0
+    purged: tuple[str, ...] = Field(default=(), description="Trashed topics past their deadline.")
+    links: tuple[str, ...] = ()
+    tables: int = 0
 
 
 class ReleaseClusterHoldsRequest(Question):
@@ -31,4 +51,4 @@ class ClusterHolds(Answer):
     holds: tuple[str, ...]
 
 
-__all__ = ["ClusterHolds", "ReleaseClusterHoldsRequest", "RestoredFrom"]
+__all__ = ["ClusterHolds", "ReleaseClusterHoldsRequest", "ReleaseEffects", "RestoredFrom", "TopicExpiry"]

@@ -134,6 +134,7 @@ class Cluster(Answer):
     )
     durability: ClusterDurability | None = Field(default=None, description="Null from older brokers.")
     restored_from: RestoredFrom | None = Field(default=None, description="Null unless `automq restore` created it.")
+    holds: tuple[str, ...] | None = Field(default=None, description="Of a restore or rescue. Null from older brokers.")
 
 
 class Load(Answer):

@@ -9,10 +9,11 @@ without existing. A client metrics subscription consists only of its configs.
 
 Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective` and
 `automq.durability.partitions.pending`, if `durability.version` is 1 or the request names them. A restored topic has the
-read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash.
+read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash, and
+`hold:NAME` says what the release of a hold would delete.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from functools import cached_property
 
 from automq_broker.contract import tables
@@ -21,7 +22,7 @@ from automq_broker.contract.restore import RELEASE_COMMAND, Hold
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
-from automq_broker.handlers.configs import trash_resource
+from automq_broker.handlers.configs import hold_resource, trash_resource
 from automq_broker.handlers.configs.durability_entries import DurabilityEntries, durability_row
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -64,8 +65,28 @@ _TABLE_HOLD_ROW = trash_resource.read_only_row(
 _Pairs = tuple[tuple[str, str], ...]
 
 
-def handle(request: DescribeConfigsRequest, context: RequestContext) -> Steps[DescribeConfigsResponse]:
+def handle(
+    request: DescribeConfigsRequest, context: RequestContext
+) -> Steps[DescribeConfigsResponse] | Awaitable[DescribeConfigsResponse]:
     """Return one result per resource. An error for one resource does not affect the others."""
+    return _describe_hold(request, context) if hold_resource.is_hold_request(request) else _describe(request, context)
+
+
+async def _describe_hold(request: DescribeConfigsRequest, context: RequestContext) -> DescribeConfigsResponse:
+    (resource,) = request.resources
+    result = DescribeConfigsResult(
+        resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=""
+    )
+    try:
+        rows = await hold_resource.entries(resource.resource_name, context)
+    except ClientFault as fault:
+        result.error_code, result.error_message = fault.code, fault.message
+    else:
+        result.configs = EncodedRows([codec.encode(_result(row, request), context.api_version) for row in rows])
+    return DescribeConfigsResponse(results=[result])
+
+
+def _describe(request: DescribeConfigsRequest, context: RequestContext) -> Steps[DescribeConfigsResponse]:
     results = yield from collected(map(_Describer(request, context).describe, request.resources))
     return DescribeConfigsResponse(results=results)
 

@@ -7,12 +7,15 @@ operations are 0 (set), 1 (delete), 2 (append) and 3 (subtract); the last two ne
 Differences from Kafka: a broker's only logger is `root`. Setting its level sets that broker's dynamic config
 `automq.log.level`, which lasts across restarts until it is deleted. TRACE means DEBUG, and FATAL means ERROR.
 The topic resource `trash:NAME`, alone in a request, restores or purges a topic, or releases its hold.
+`hold:NAME` sets a hold.
 """
+
+from collections.abc import Awaitable, Callable
 
 from automq_broker.contract.config_rows import ConfigRow, ConfigType
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.config_entries import topic_config_names, topic_row
-from automq_broker.handlers.configs import config_changes, trash_resource
+from automq_broker.handlers.configs import config_changes, hold_resource, trash_resource
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, LOG_LEVEL, ROOT_LOGGER, check_rights, rows_of
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -42,18 +45,22 @@ _LOG_LEVELS = {
 async def handle(request: IncrementalAlterConfigsRequest, context: RequestContext) -> IncrementalAlterConfigsResponse:
     """Change each resource independently: either all of its keys change or none."""
     if trash_resource.is_trash_request(request):
-        return IncrementalAlterConfigsResponse(responses=[await _change_trash(request, context)])
+        return IncrementalAlterConfigsResponse(responses=[await _act(trash_resource.act, request, context)])
+    if hold_resource.is_hold_request(request):
+        return IncrementalAlterConfigsResponse(responses=[await _act(hold_resource.act, request, context)])
     rows = await config_changes.alter_each(request, AlterConfigsResourceResponse, _change, _reads_configs, context)
     return IncrementalAlterConfigsResponse(responses=rows)
 
 
-async def _change_trash(
-    request: IncrementalAlterConfigsRequest, context: RequestContext
+async def _act(
+    action: Callable[[IncrementalAlterConfigsRequest, RequestContext], Awaitable[None]],
+    request: IncrementalAlterConfigsRequest,
+    context: RequestContext,
 ) -> AlterConfigsResourceResponse:
     name = request.resources[0].resource_name
     row = AlterConfigsResourceResponse(resource_type=ResourceType.TOPIC, resource_name=name, error_message=None)
     try:
-        await trash_resource.act(request, context)
+        await action(request, context)
     except ClientFault as fault:
         row.error_code, row.error_message = fault.code, fault.message or None
     return row

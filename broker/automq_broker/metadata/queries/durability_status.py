@@ -50,6 +50,13 @@ def of_cluster(state: StateTables) -> ClusterDurability:
     )
 
 
+def lacks_regional_broker(state: StateTables) -> bool:
+    """Whether some topics are regional, and no regional broker serves."""
+    policy = Policy(state)
+    is_needed = policy.is_enabled and _is_regional_configured(state, policy)
+    return is_needed and not policy.leaders(Durability.REGIONAL)
+
+
 def _is_regional_configured(state: StateTables, policy: Policy) -> bool:
     """Whether any topic would stay regional without a regional broker. COST: one lookup per resource with configs."""
     if policy.default is Durability.REGIONAL:

@@ -151,6 +151,12 @@ def test_records_offsets_and_the_trash_do_not_expire_until_the_release():
             return engine.partition("secrets", 0).log.start_offset == 0, bool(state.trash), not expired
 
         assert await what_is_left() == (True, True, True)
+        effects = await restore_holds.release_effects(engine)
+        assert ([each.topic for each in effects.topics], effects.purged, effects.tables) == (
+            ["secrets"],
+            ("trashed",),
+            1,
+        )
         assert await release(cluster, Hold.TABLES, Hold.LINKS) == ("retention",)
         assert await what_is_left() == (True, True, True)
         with pytest.raises(ClientFault, match="release-holds"):
@@ -199,6 +205,7 @@ def test_links_stay_paused_until_the_release_and_their_topics_keep_the_sources_o
         assert (await control.act(api.LinksRequest(apply=(wanted,)))).refused == {}
         assert not (await control.act(api.ChangeLinkRequest(link="running", action="resume"))).is_done
         assert [each.is_paused for each in links.all_links(state)] == [True, True]
+        assert (await restore_holds.release_effects((await started(cluster)).running.engine)).links == ("running",)
         await release(cluster, Hold.LINKS)
         assert {each.name: each.is_paused for each in links.all_links(state)} == {"running": False, "paused": True}
 
@@ -230,9 +237,18 @@ def test_partitions_are_spread_over_new_brokers_and_regional_ones_wait_for_a_reg
         assert Counter(each.owner for each in state.topic("empty").partitions) == {5: 2, 6: 2, 7: 2}
         assert state.topic("orders").partitions[0].owner == UNPLACED
         assert restore_holds.restored_from(state).partitions_unplaced == 1
+        assert restore_holds.restored_from(state).lacks_regional_broker
         zonal = {durability.TOPIC_CONFIG: "zonal"}
         await member.node.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="orders", upserts=zonal))
         await asyncio.sleep(10)
         assert restore_holds.restored_from(state).partitions_unplaced == 0
 
     run_virtual(scenario())
+
+
+def test_partitions_that_only_wait_for_their_placement_are_not_blamed_on_durability():
+    async def scenario(cluster):
+        found = restore_holds.restored_from(cluster.control.state)
+        assert (bool(found.partitions_unplaced), found.lacks_regional_broker) == (True, False)
+
+    in_restored_cluster(scenario)

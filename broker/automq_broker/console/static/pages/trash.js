@@ -102,7 +102,12 @@ export function TopicHold({ topic }) {
 
 function Release({ topic, onDone, close }) {
   const release = () => call("release-hold", { topic }).then(onDone).then(close);
+  const { data } = usePoll(
+    (signal) => call("release-effect", { topic }, signal),
+    () => SLOW_POLL_MS,
+  );
   return html`<${Form} action="Release" tone="danger" onSubmit=${release}>
-    <p>Retention and compaction will delete the expired records of <strong>${topic}</strong>. Check its retention first.</p>
+    <p>Retention and compaction will delete the expired records of <strong>${topic}</strong>.</p>
+    <p role="status">${data?.text}</p>
   <//>`;
 }
