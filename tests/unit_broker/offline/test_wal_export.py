@@ -6,7 +6,7 @@ import pytest
 from automq_broker.engine.wal.recovery import _drive
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.metadata.tables import Stream
-from automq_broker.offline.wal_export import WalExport, surviving_end
+from automq_broker.offline.wal_export import Markers, WalExport, surviving_end
 from automq_broker.wal.inspect import inspect
 from fakes.engine.moves_world import in_cluster, one_batch
 from fakes.virtual_time import LoopClock, run_virtual
@@ -40,7 +40,7 @@ def test_records_of_a_trashed_topic_are_exported_only_on_request_and_under_its_n
         await node.die()
         state = cluster.control.state
         await cluster.control.submit(DeleteTopic(topic_id=state.topic_ids["t"], now_ms=LoopClock().now_ms()))
-        export, found = WalExport(state, with_deleted_topics=with_deleted_topics), []
+        export, found = WalExport(state, state.cluster_id, Markers(), with_deleted_topics=with_deleted_topics), []
         await _drive(inspect(lambda block: found.extend(export.lost_records(block))), cluster.node(1).device)
         return [(each.topic, each.partition, each.value) for each in found], export.skipped
 

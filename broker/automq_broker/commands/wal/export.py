@@ -1,7 +1,8 @@
-"""`automq wal export`: produce the records of a WAL whose loss was accepted to a topic, as a plain Kafka client."""
+"""`automq wal export`: produce the records of a given-up WAL to a topic, as a plain Kafka client."""
 
 from collections.abc import Callable
 from contextlib import ExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,18 +15,21 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
-from automq_broker.commands.common.output import print_json, print_table, progress
+from automq_broker.commands.common.output import echo, print_json, print_table, progress
 from automq_broker.commands.common.settings_options import settings_options
-from automq_broker.commands.common.wal_location import broker_settings, locate_wal
+from automq_broker.commands.common.wal_location import WalLocation, broker_settings, locate_wal
+from automq_broker.commands.topic.hold import set_hold
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.settings import Settings
 
 if TYPE_CHECKING:
-    from automq_broker.adapters.wal.device import DirectWal
     from automq_broker.metadata.state import State
     from automq_broker.offline.wal_export import LostRecord, WalExport
     from automq_broker.wal.blocks import BlockRecords
     from automq_broker.wal.inspect import WalReport
+    from automq_broker.wal.recovery import Deliver
+    from automq_broker.wal.superblock import Superblock
 
 _SKIPPED = {
     "uploaded": "had been uploaded and were not lost",
@@ -53,7 +57,7 @@ Examples:
     "--node",
     "node_id",
     type=click.IntRange(0, 2**31 - 1),
-    help="Id of the broker whose WAL to read from the data directory.",
+    help="Id of the broker whose WAL to read.",
 )
 @click.option("--deleted-topics", is_flag=True, help="Also export records of topics that have been deleted since.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -71,10 +75,10 @@ def command(
 ) -> None:
     """Recover the records of a given-up WAL into a topic.
 
-    Use this after `automq cluster accept-wal-loss`, once the volume can be read again. The command produces the records
-    that their partitions have lost, with their keys, values and headers. It only reads the WAL and the bucket's
-    metadata. Internal topics are left out. PATH is a file, file:///path or block:///dev/x. Without PATH, the WAL comes
-    from the settings.
+    Use this after `automq cluster accept-wal-loss`, or after the bucket was lost: then --bucket names the restored
+    cluster's bucket or the backup. The command produces the records that their partitions have lost, and puts the topic
+    on hold. It only reads the WAL and the bucket. Internal topics are left out. PATH is a file, file:///path,
+    block:///dev/x, or a bucket with --node. Without PATH, the WAL comes from the settings.
 
     Each record gets the headers automq.topic, automq.partition, automq.offset, automq.timestamp, automq.stream,
     automq.leader.epoch and automq.transaction (none, committed, aborted or unknown). A repeated export produces the
@@ -83,49 +87,60 @@ def command(
     Exit codes: 0 all lost records were exported, 1 refused, failed, or the WAL is damaged.
     """
     from automq_broker.commands.common.bucket_access import run_offline  # noqa: PLC0415 - commands start fast
-    from automq_broker.offline.wal_export import WalExport, check_given_up  # noqa: PLC0415
+    from automq_broker.offline.wal_export import Markers, WalExport  # noqa: PLC0415
 
     own = settings if path is not None else broker_settings(node_id, settings)
     with ExitStack() as stack:
-        device = _open(path, node_id, settings)
-        stack.callback(device.release)
-        state = run_offline(_metadata(own))
-        export = WalExport(state, with_deleted_topics=deleted_topics)
-        check_given_up(state, _scan(device, "reading", export.note_markers, as_json).newest)
+        scan, markers = _scanner(_located(path, node_id, settings), stack, as_json), Markers()
+        superblock = scan("reading", markers.note).newest
+        state = run_offline(_metadata(own, superblock))
+        export = WalExport(state, superblock.cluster_id, markers, with_deleted_topics=deleted_topics)
         sender = _Sender(cluster, topic)
-        report = _scan(device, "exporting", lambda block: sender.send_lost(export, block), as_json)
+        report = scan("exporting", lambda block: sender.send_lost(export, block))
         sender.finish()
     _print(topic, sender.rows(), export, as_json)
+    if sender.hold_note:
+        echo(sender.hold_note, err=True)
     if report.damage is not None:
         raise Refused(f"the WAL is damaged, and only the records before the damage were exported: {report.damage}")
 
 
-def _open(path: str | None, node_id: int | None, settings: Settings) -> "DirectWal":
-    from automq_broker.adapters.wal.factory import is_in_use, open_wal_device  # noqa: PLC0415 - commands start fast
+def _located(path: str | None, node_id: int | None, settings: Settings) -> WalLocation:
+    is_bucket = path is not None and (path.startswith(("s3://", "az://", "gs://")) or Path(path).is_dir())
+    if is_bucket and node_id is None:
+        raise Refused("a bucket holds the WALs of several brokers; select one with --node")
+    return locate_wal(path, node_id if is_bucket or path is None else None, settings)
 
-    place = locate_wal(path, None if path else node_id, settings)
-    if place.node_id is not None or place.uri.startswith(("s3://", "az://", "gs://")):
-        raise Refused("only a WAL on a disk can be exported; a WAL in the bucket is taken over without loss")
+
+def _scanner(place: WalLocation, stack: ExitStack, is_quiet: bool) -> "Callable[[str, Deliver], WalReport]":
+    """Open a WAL until `stack` is closed, and return a function that shows all its blocks to a callback."""
+    from automq_broker.adapters.wal.factory import is_in_use, open_wal_device  # noqa: PLC0415 - commands start fast
+    from automq_broker.commands.common.bucket_access import run_offline  # noqa: PLC0415
+    from automq_broker.commands.wal.s3_wal import inspect_segments  # noqa: PLC0415
+    from automq_broker.wal.inspect import drive, inspect  # noqa: PLC0415
+
+    if (node_id := place.node_id) is not None:
+        return lambda _, see: run_offline(inspect_segments(place.uri, node_id, see))[0]
     if is_in_use(place.uri):
         raise Refused("a broker is running on this WAL and may still write to it; stop that broker first")
-    return open_wal_device(place.uri, is_read_only=True)
+    device = open_wal_device(place.uri, is_read_only=True)
+    stack.callback(device.release)
+
+    def scan(doing: str, see: "Deliver") -> "WalReport":
+        with progress(doing, is_shown=not is_quiet) as bar:
+            return drive(inspect(see), device.read_blocking, bar.advance)
+
+    return scan
 
 
-async def _metadata(settings: Settings) -> "State":
+async def _metadata(settings: Settings, superblock: "Superblock") -> "State":
     from random import Random  # noqa: PLC0415 - commands start fast
 
     from automq_broker.commands.common.bucket_access import opened_bucket  # noqa: PLC0415
-    from automq_broker.offline.metadata import read_cluster  # noqa: PLC0415
+    from automq_broker.offline.wal_export import metadata_for  # noqa: PLC0415
 
     async with opened_bucket(settings) as bucket:
-        return (await read_cluster(bucket, Random()))[1]
-
-
-def _scan(device: "DirectWal", doing: str, see: "Callable[[BlockRecords], None]", is_quiet: bool) -> "WalReport":
-    from automq_broker.wal.inspect import drive, inspect  # noqa: PLC0415 - commands start fast
-
-    with progress(doing, is_shown=not is_quiet) as bar:
-        return drive(inspect(see), device.read_blocking, bar.advance)
+        return await metadata_for(bucket, superblock, Random())
 
 
 class _Sender:
@@ -147,6 +162,8 @@ class _Sender:
             )
         self._sent: dict[int, dict[str, Any]] = {}
         self._failure = ""
+        self.hold_note = ""
+        """What the user must know about the topic's retention. It is empty until the first record is sent."""
 
     def send_lost(self, export: "WalExport", block: "BlockRecords") -> None:
         """Queue the block's lost records. Raises Refused once a record has failed."""
@@ -158,7 +175,15 @@ class _Sender:
             raise Refused(f"a batch in the WAL cannot be decoded: {fault.message}") from fault
         self._poll(0)
 
+    def _hold(self) -> str:
+        """Put the topic on hold. A user who may only write to it cannot, and the WAL keeps the records in that case too."""
+        cluster = self._cluster.with_deadline()
+        if why := set_hold(cluster, cluster.admin(), self._topic):
+            return f"The topic's retention applies from now on, so keep the WAL. It could not be put on hold: {why}"
+        return f"The records do not expire until you run: {shell_command('automq topic release', self._topic)}"
+
     def _send(self, record: "LostRecord") -> None:
+        self.hold_note = self.hold_note or self._hold()
         place = {"partition": record.stream_id % self._partitions, "headers": record.headers}
         while True:
             try:
