@@ -138,6 +138,14 @@ class RegistryClient:
         """Return the id of the subject's latest schema."""
         return int(self._get(f"/subjects/{quote(subject, safe='')}/versions/latest")["id"])
 
+    def version_ids(self, subject: str) -> dict[int, int]:
+        """Return the schema id of each version of the subject. Old records may have a version that is soft-deleted."""
+        path = f"/subjects/{quote(subject, safe='')}/versions"
+        status, body = self._request(f"{path}?deleted=true")
+        if status != http.client.OK or not isinstance(versions := _json_of(body), list):
+            raise RegistryError(f"the schema registry did not list the versions of the subject {subject} ({status})")
+        return {each: int(self._get(f"{path}/{each}?deleted=true")["id"]) for each in map(int, versions)}
+
     def check_url(self) -> None:
         """Raise RegistryError unless the server is a schema registry."""
         status, body = self._request("/schemas/types")

@@ -5,6 +5,8 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
+from automq_broker.tables.rows.json_parser import Number
+
 LEVELS_MAX: Final = 20
 """Deeper values become text. A table has room for 30 levels."""
 _PROPERTIES_MAX: Final = 500
@@ -16,7 +18,15 @@ _FORMATS: Final = {
     "date-time": re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d(:?\d\d)?)", re.ASCII),
     "date-time-local": re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?", re.ASCII),
 }
-_TYPES: Final = {str: "string", bool: "boolean", int: "integer", float: "number", list: "array", dict: "object"}
+_TYPES: Final = {
+    str: "string",
+    bool: "boolean",
+    int: "integer",
+    float: "number",
+    Number: "number",
+    list: "array",
+    dict: "object",
+}
 
 
 def infer_schema(documents: list[Any]) -> dict[str, Any]:
@@ -70,6 +80,8 @@ def _schema(given: list[Any], level: int) -> dict[str, Any]:
             more = _string(values)
         case "integer" if not all(-(2**63) <= each < 2**63 for each in values):
             more = {"format": "decimal"} if max(map(abs, values)) >= 10**38 else {"format": "decimal", "multipleOf": 1}
+        case "number" if any(type(each) is Number and each.is_rounded for each in values):
+            more = {"format": "decimal"}
         case _:
             more = {}
     return {"type": kind, **more}

@@ -2,6 +2,7 @@
 
 A placeholder is no error. "Infinity" becomes the last instant of the year 9999 or the first of the year 1, which keeps
 comparisons right and is within the range of every reader. A zero date such as `0000-00-00` becomes null.
+Each value that is changed in this way, or that loses digits below a microsecond, is noted in `losses`.
 """
 
 import re
@@ -11,6 +12,8 @@ from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
+
+from automq_broker.tables import losses
 
 ZONED: Final = pa.timestamp("us", "UTC")
 LOCAL: Final = pa.timestamp("us")
@@ -43,28 +46,34 @@ _DATE_TIME: Final = re.compile(
 """RFC 3339 in lower case, with what Java, PostgreSQL and MySQL add to it or leave out."""
 _USUAL: Final = r"^(19|20|21)\d\d-(0[1-9]|1)"
 """Matches the start of a date that is no placeholder."""
+_INEXACT: Final = r"[.,]\d{6}0*[1-9]|:\d\d:60"
+"""Matches digits below a microsecond, and a leap second."""
 _PROBED: Final = 16
 
 
 def timestamps(numbers: Any, per_second: int, arrow_type: Any) -> Any:
-    """Return the timestamps of an int64 array that counts since 1970. Digits below a microsecond are dropped."""
+    """Return the timestamps of an int64 array that counts since 1970.
+
+    Nanoseconds are rounded without a note, because the caller keeps the numbers in a second column.
+    """
     if per_second == NANOS:
         micros = pc.divide(numbers, 1000)  # rounds towards 1970
         micros = pc.subtract(micros, pc.greater(pc.multiply(micros, 1000), numbers).cast(pa.int64()))
         is_infinite = pc.is_in(numbers, pa.array([2**63 - 1, -(2**63)]))
-        return timestamps(pc.if_else(is_infinite, numbers, micros), MICROS, arrow_type)
+        with losses.collected():
+            return timestamps(pc.if_else(is_infinite, numbers, micros), MICROS, arrow_type)
     factor = MICROS // per_second
     if _is_within(numbers, _DAYS, _DAY_S * per_second):
         return pc.multiply(numbers, factor).view(arrow_type)
-    return pa.array([each and _bounded(each * factor, _DAY_US) for each in numbers.to_pylist()], arrow_type)
+    return pa.array(_all_bounded([each and each * factor for each in numbers.to_pylist()], _DAY_US), arrow_type)
 
 
 def dates(days: Any) -> Any:
     """Return the dates of an integer array that counts days since 1970."""
     if _is_within(days, _DAYS, 1):
         return days.cast(pa.int32()).view(pa.date32())
-    given = (-each if each == _DEBEZIUM_INFINITY_DAYS else each for each in days.to_pylist())
-    return pa.array([each and _bounded(each, 1) for each in given], pa.date32())
+    given = [-each if each == _DEBEZIUM_INFINITY_DAYS else each for each in days.to_pylist()]
+    return pa.array(_all_bounded(given, 1), pa.date32())
 
 
 def times_of_day(numbers: Any, per_second: int) -> Any:
@@ -81,20 +90,32 @@ def times_of_day(numbers: Any, per_second: int) -> Any:
 
 def parse_timestamps(texts: Any, arrow_type: Any) -> Any:
     """Return the timestamps of a string array. Text without an offset is in UTC. Raises ValueError."""
-    casts = (lambda each: each.cast(ZONED), lambda each: each.cast(LOCAL), _cast_nanoseconds)
-    return timestamps(_parse_array(texts, casts, parse_micros), MICROS, arrow_type)
+    exact = (lambda each: each.cast(ZONED), lambda each: each.cast(LOCAL))
+    if (micros := _first_cast(texts, exact)) is None:
+        note_losses(pc.match_substring_regex(texts, _INEXACT))
+        micros = _first_cast(texts, [_cast_nanoseconds])
+    if micros is None:
+        micros = _parse_array(texts, (*exact, _cast_nanoseconds), parse_micros)
+    return timestamps(micros, MICROS, arrow_type)
 
 
 def parse_dates(texts: Any) -> Any:
     """Return the dates of a string array. Raises ValueError."""
     casts = (lambda each: each.cast(pa.date32()).view(pa.int32()),)
-    return dates(_parse_array(texts, casts, parse_days))
+    days = _first_cast(texts, casts)
+    return dates(_parse_array(texts, casts, parse_days) if days is None else days)
+
+
+def note_losses(is_inexact: Any) -> None:
+    """Note the values for which a boolean array is true."""
+    if is_inexact.true_count:
+        losses.note(pc.indices_nonzero(is_inexact).to_pylist())
 
 
 def parse_micros(text: str) -> int | None:
-    """Return the microseconds since 1970, or None for a zero date. Raises ValueError."""
+    """Return the microseconds since 1970, limited to 64 bits, or None for a zero date. Raises ValueError."""
     days, micros, offset_s = _parse(text)
-    return None if days is None else _bounded(days * _DAY_US + micros - offset_s * MICROS, _DAY_US)
+    return None if days is None else max(-(2**63), min(days * _DAY_US + micros - offset_s * MICROS, 2**63 - 1))
 
 
 def parse_days(text: str) -> int | None:
@@ -126,12 +147,13 @@ def _seconds(hours: str, minutes: str, seconds: str) -> int:
 
 def _parse_array(texts: Any, casts: Sequence[Callable[[Any], Any]], parse: Callable[[str], int | None]) -> Any:
     """Return an int64 array. Arrow's casts are much faster than `parse`, which gets only the texts that they refuse."""
-    if (numbers := _first_cast(texts, casts)) is not None:
-        return numbers
     is_left = pc.invert(pc.match_substring_regex(texts, _USUAL)).fill_null(False)
     if (numbers := _first_cast(pc.if_else(is_left, None, texts), casts)) is None:
         numbers, is_left = pa.nulls(len(texts), pa.int64()), texts.is_valid()
-    return pc.replace_with_mask(numbers, is_left, pa.array(map(parse, texts.filter(is_left).to_pylist()), pa.int64()))
+    parsed = pa.array(map(parse, texts.filter(is_left).to_pylist()), pa.int64())
+    numbers = pc.replace_with_mask(numbers, is_left, parsed)
+    note_losses(pc.and_(is_left, numbers.is_null()))
+    return numbers
 
 
 def _first_cast(texts: Any, casts: Sequence[Callable[[Any], Any]]) -> Any:
@@ -153,6 +175,12 @@ def _cast_nanoseconds(texts: Any) -> Any:
 def _is_within(numbers: Any, days: range, per_day: int) -> bool:
     extremes = pc.min_max(numbers).as_py().values()
     return all(each is None or each // per_day in days for each in extremes)
+
+
+def _all_bounded(numbers: list[int | None], per_day: int) -> list[int | None]:
+    bounded = [each and _bounded(each, per_day) for each in numbers]
+    losses.note(at for at, each in enumerate(numbers) if each != bounded[at])
+    return bounded
 
 
 def _bounded(number: int, per_day: int) -> int:

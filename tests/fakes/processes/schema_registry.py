@@ -48,6 +48,8 @@ class SchemaRegistry:
                 return ["AVRO", "JSON", "PROTOBUF"]
             case ["subjects", subject, "versions", "latest"]:
                 return next((each for each in reversed(self._schemas) if each["subject"] == subject), None)
+            case ["subjects", subject, "versions"]:
+                return [each["version"] for each in self._schemas if each["subject"] == subject]
             case ["schemas", "ids" | "guids" as by, value]:
                 wanted = {by.removesuffix("s"): value}
                 if subject := parse_qs(query).get("subject"):

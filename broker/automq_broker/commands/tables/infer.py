@@ -22,7 +22,7 @@ from automq_broker.contract.tables import JSON_SCHEMA, JSON_SCHEMA_BYTES_MAX, TR
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables.inference import LEVELS_MAX, are_change_events, cut_schema, infer_schema
-from automq_broker.tables.rows.json_parser import parse_json
+from automq_broker.tables.rows.json_parser import parse_with_numbers
 
 _SAMPLE_BYTES_MAX: Final = 64 << 20
 
@@ -48,7 +48,7 @@ def infer(cluster: Cluster, topic: str, records: int) -> None:
     documents, invalid = [], []
     for value in _sample(cluster, topic, records):
         try:
-            documents += parse_json([value])[0]
+            documents += parse_with_numbers([value], all_exact=False)[0]
         except ValueError as error:
             invalid.append((value[:1], str(error)))
     if not documents:

@@ -17,7 +17,7 @@ from pyiceberg.schema import Schema
 from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
 
 from automq_broker.contract.tables import ERRORS_TOLERANCE
-from automq_broker.tables import AVRO_PARENT, AVRO_TYPE, SOURCE_FIELD, times
+from automq_broker.tables import AVRO_PARENT, AVRO_TYPE, SOURCE_FIELD, losses, times
 from automq_broker.tables.errors import UnfitSchemaError
 from automq_broker.tables.iceberg.names import source_name
 from automq_broker.tables.iceberg.schema import RECORD_COLUMNS, read_doc
@@ -205,14 +205,23 @@ def _with_time_type(array: Any, kind: IcebergType, name: str) -> Any:
     if not (pa.types.is_string(array.type) and isinstance(kind, _TIMES)):
         return None
     try:
-        is_date = isinstance(kind, types.DateType)
-        return times.parse_dates(array) if is_date else times.parse_timestamps(array, schema_to_pyarrow(kind))
+        return _exact_times(array, kind)
     except ValueError as error:
         raise UnfitSchemaError(
             f"the field {name} has the type string, but its column has the type {kind}, and {error}",
             "Rename the column in the table, and the field gets a new column. "
             f"With {ERRORS_TOLERANCE}=all, records that do not fit become rows with _error and _raw",
         ) from None
+
+
+def _exact_times(texts: Any, kind: IcebergType) -> Any:
+    """Return the times of texts. Raises ValueError for one that would lose something, because its row has no `_raw`."""
+    is_date = isinstance(kind, types.DateType)
+    with losses.collected() as inexact:
+        parsed = times.parse_dates(texts) if is_date else times.parse_timestamps(texts, schema_to_pyarrow(kind))
+    if inexact:
+        raise ValueError(f"that cannot hold {texts[min(inexact)].as_py()[:50]!r} exactly")
+    return parsed
 
 
 def _innermost(array: Any, kind: IcebergType) -> tuple[Any, IcebergType, Callable[[Any], Any]]:

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from automq_broker.tables import SOURCE_FIELD
+from automq_broker.tables import SOURCE_FIELD, losses
 from automq_broker.tables.rows.readers import VALUE
 
 Build = Callable[[Any], Any]
@@ -137,14 +137,18 @@ def list_array(values: Sequence[list[Any] | None], element: Build) -> Any:
     """Return a list array whose elements `element` builds."""
     mask = null_mask(values)
     lists: Sequence[Any] = values if mask is None else [each or () for each in values]
-    return pa.ListArray.from_arrays(_offsets(lists), element(list(chain.from_iterable(lists))), mask=mask)
+    offsets = _offsets(lists)
+    with losses.of_elements(offsets.to_pylist):
+        return pa.ListArray.from_arrays(offsets, element(list(chain.from_iterable(lists))), mask=mask)
 
 
 def map_array(values: Sequence[dict[Any, Any] | None], key: Build, value: Build) -> Any:
     """Return a map array whose keys and values `key` and `value` build."""
     maps = [each or {} for each in values]
     keys, items = list(chain.from_iterable(maps)), list(chain.from_iterable(map(dict.values, maps)))
-    return pa.MapArray.from_arrays(_offsets(maps), key(keys), value(items), mask=null_mask(values))
+    offsets = _offsets(maps)
+    with losses.of_elements(offsets.to_pylist):
+        return pa.MapArray.from_arrays(offsets, key(keys), value(items), mask=null_mask(values))
 
 
 def _offsets(collections: Sequence[Collection[Any]]) -> Any:

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from automq_broker.contract.tables import TableConfig
 from automq_broker.schema_registry.registry import Registry
-from automq_broker.tables import TableVersion
+from automq_broker.tables import TableVersion, losses
 from automq_broker.tables.errors import HaltedError
 from automq_broker.tables.rows.connect_json import ConnectReaders
 from automq_broker.tables.rows.kafka_column import Headers, KafkaRecord, kafka_column, read_headers
@@ -59,6 +59,7 @@ class RowConverter:
     def convert(self, records: Sequence[KafkaRecord]) -> list[Any]:
         """Return a table for each schema, and one without value columns for tombstones and bad records.
 
+        A row whose columns do not hold its value exactly has the value in `_raw`, and no `_error`.
         Raises UnavailableError while the schema registry cannot be used; the caller then repeats the call. MemoryError
         is not caught, because the record need not be its cause.
         """
@@ -70,15 +71,18 @@ class RowConverter:
             undecoded |= {at: "a header key is not UTF-8 text" for at, each in enumerate(headers) if each is None}
         indexes = [at for at in range(len(records)) if at not in undecoded] if undecoded else range(len(records))
         tables = []
+        inexact: set[int] = set()
         for reader, members, payloads in self._groups(indexes, _pick(values, indexes), _pick(headers, indexes)):
             if isinstance(reader, str):
                 undecoded |= dict.fromkeys(members, reader)
-            elif arrays := list(_read(reader.read, members, payloads, undecoded)):
+            elif arrays := list(_read(reader.read, members, payloads, undecoded, inexact)):
                 good = [at for at in members if at not in undecoded] if undecoded else members
                 array = arrays[0] if len(arrays) == 1 else pa.concat_arrays(arrays)
                 kafka = kafka_column(_pick(records, good), _pick(headers, good), reader.schema_id)
-                nulls = pa.nulls(len(good), pa.string()), pa.nulls(len(good), pa.binary())
-                tables.append(_table(array, kafka, *nulls))
+                raw = pa.nulls(len(good), pa.binary())
+                if inexact:
+                    raw = pa.array([values[at] if at in inexact else None for at in good], pa.binary())
+                tables.append(_table(array, kafka, pa.nulls(len(good), pa.string()), raw))
         if undecoded:
             rest = sorted(undecoded)
             tables.append(self._without_values(_pick(records, rest), [undecoded[at] for at in rest]))
@@ -147,23 +151,27 @@ def _pick(items: Sequence[Any], indexes: Sequence[int]) -> Sequence[Any]:
     return items if len(indexes) == len(items) else [items[at] for at in indexes]
 
 
-def _read(read: Read, indexes: Sequence[int], payloads: Sequence[bytes], bad: dict[int, str | None]) -> Iterator[Any]:
-    """Yield arrays for the valid payloads, and add the others to `bad`.
+def _read(
+    read: Read, indexes: Sequence[int], payloads: Sequence[bytes], bad: dict[int, str | None], inexact: set[int]
+) -> Iterator[Any]:
+    """Yield arrays for the valid payloads, and add the others to `bad`. Those that lose something are added to `inexact`.
 
     A reader fails for a whole list, so the list is halved until the invalid payloads are found.
     """
     try:
-        array = read(payloads)
+        with losses.collected() as found:
+            array = read(payloads)
     except ValueError as error:
         if len(payloads) == 1:
             bad[indexes[0]] = str(error)
             return
     else:
+        inexact.update(indexes[at] for at in found)
         yield array
         return
     half = len(payloads) // 2
-    yield from _read(read, indexes[:half], payloads[:half], bad)
-    yield from _read(read, indexes[half:], payloads[half:], bad)
+    yield from _read(read, indexes[:half], payloads[:half], bad, inexact)
+    yield from _read(read, indexes[half:], payloads[half:], bad, inexact)
 
 
 def _table(values: Any, kafka: Any, errors: Any, raw: Any) -> Any:

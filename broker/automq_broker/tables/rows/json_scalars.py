@@ -34,7 +34,7 @@ _NOT_FINITE: Final = frozenset({"NaN", "Infinity", "-Infinity"})
 
 
 class NeedsDigitsError(Exception):
-    """Raised for a float whose digits matter. The reader then parses the payloads again with `parse_exactly`."""
+    """Raised for a float whose digits matter. The reader then parses all payloads again, keeping the digits."""
 
 
 class Column(NamedTuple):
@@ -69,10 +69,13 @@ def texts(values: Sequence[Any]) -> Any:
 
 
 def exact_text(number: float) -> str:
-    """Return a number as it was written. Raises NeedsDigitsError if that is unknown."""
+    """Return a number as it was written, for a column that keeps its digits. Raises NeedsDigitsError if that is unknown."""
     if type(number) is float and math.isfinite(number):
         raise NeedsDigitsError
-    return number.text if isinstance(number, Number) else str(number)
+    if not isinstance(number, Number):
+        return str(number)
+    number.is_stored = True
+    return number.text
 
 
 def short_unscaled(numbers: Sequence[float | None], scale: int) -> list[int | None] | None:

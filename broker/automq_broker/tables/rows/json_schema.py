@@ -15,11 +15,11 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 
 from automq_broker.schema_registry.registry import Schema
-from automq_broker.tables import times
+from automq_broker.tables import losses, times
 from automq_broker.tables.rows import columns, json_scalars, logical_types
 from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.decimals import PRECISION_MAX, DecimalType
-from automq_broker.tables.rows.json_parser import parse_exactly, parse_json
+from automq_broker.tables.rows.json_parser import parse_json, parse_with_numbers
 from automq_broker.tables.rows.json_scalars import Column, NeedsDigitsError, check_types
 from automq_broker.tables.rows.json_shapes import Node, Shape, Shapes
 from automq_broker.tables.rows.logical_types import LogicalType
@@ -78,15 +78,13 @@ class JsonColumns:
         def read(payloads: Sequence[bytes]) -> Any:
             """Use the fast parser until a column needs the exact digits of a float, and the exact one from then on."""
             nonlocal needs_exact_parser
-            if needs_exact_parser:
-                documents = parse_exactly(payloads)
-            else:
-                documents, _texts = parse_json(payloads)
+            documents, rounded = parse_with_numbers(payloads, all_exact=needs_exact_parser)
             try:
                 array = build(documents if select is None else select(documents))
             except NeedsDigitsError:
                 needs_exact_parser = True
                 return read(payloads)
+            losses.note(at for at, numbers in rounded.items() if not all(each.is_stored for each in numbers))
             return array if has_fields else columns.value_struct(array)
 
         return read

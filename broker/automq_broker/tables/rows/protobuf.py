@@ -21,7 +21,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
 from automq_broker.schema_registry.protobuf import ProtobufFile
-from automq_broker.tables import TableVersion
+from automq_broker.tables import TableVersion, losses
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.protobuf_types import DATE, conversion_of, fields_of, partial_dates
@@ -32,6 +32,7 @@ _UNCHECKED_BYTES_MAX: Final = 8192
 
 So protobuf, which limits the depth, parses each longer message first.
 """
+_PARSED_TOGETHER: Final = 64
 _UNSIGNED: Final = {
     Field.TYPE_UINT32: pa.int64(),
     Field.TYPE_FIXED32: pa.int64(),
@@ -47,13 +48,13 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any, version: TableVersion) 
     name, build = simplifier.message(descriptor, Location())
     simplified = DescriptorPool().AddSerializedFile(simplifier.simplified.SerializeToString())
     handler = ptars.HandlerPool([simplified]).get_for_message(simplified.message_types_by_name[name])
-    check_depth = message_factory.GetMessageClass(simplified.message_types_by_name[name]).FromString
+    parse = message_factory.GetMessageClass(simplified.message_types_by_name[name]).FromString
 
     def decode(payloads: Sequence[bytes]) -> Any:
         try:
             for payload in payloads:
                 if len(payload) > _UNCHECKED_BYTES_MAX:
-                    check_depth(payload)  # a full parse, which refuses what would overflow ptars' stack
+                    parse(payload)  # a full parse, which refuses what would overflow ptars' stack
             batch = handler.list_to_record_batch(payloads)
         except BaseException as error:
             # ptars panics on a length near 2**64. The class of that exception cannot be imported.
@@ -61,6 +62,7 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any, version: TableVersion) 
             if is_panic or isinstance(error, ValueError | DecodeError):
                 raise ValueError(f"the value does not match its Protobuf schema: {error}") from None
             raise
+        _note_undeclared_fields(parse, payloads)
         return build(batch.to_struct_array())
 
     def read(payloads: Sequence[bytes]) -> Any:
@@ -77,6 +79,28 @@ def protobuf_reader(file: ProtobufFile, descriptor: Any, version: TableVersion) 
         return decode([message.SerializePartialToString()])
 
     return read
+
+
+def _note_undeclared_fields(parse: Callable[[bytes], Any], payloads: Sequence[bytes]) -> None:
+    """Note the payloads that have a field which ptars skips.
+
+    COST: joined payloads are one message, so many are parsed in one call. The simplified type has no maps and
+    no oneofs, so it keeps the undeclared fields of all payloads.
+    """
+    for first in range(0, len(payloads), _PARSED_TOGETHER):
+        part = payloads[first : first + _PARSED_TOGETHER]
+        if _has_undeclared_fields(parse, b"".join(part)):
+            losses.note(at for at, each in enumerate(part, first) if _has_undeclared_fields(parse, each))
+
+
+def _has_undeclared_fields(parse: Callable[[bytes], Any], payload: bytes) -> bool:
+    try:
+        message = parse(payload)
+    except DecodeError:  # ptars has skipped what protobuf refuses
+        return True
+    size = message.ByteSize()
+    message.DiscardUnknownFields()
+    return bool(message.ByteSize() != size)
 
 
 class _SeveralMembersError(ValueError):
@@ -159,7 +183,7 @@ class _Simplifier:
         if is_recursive or descriptor.full_name in _JSON_TYPES:
             # ptars returns the encoded bytes. Even a single message can occur several times, in parts to be merged.
             field_copy.type, field_copy.label = Field.TYPE_BYTES, Field.LABEL_REPEATED
-            texts = partial(_json_texts, partial(self._file.fields_of, descriptor))
+            texts = partial(_json_texts, self._file, descriptor)
             return columns.checked(texts if field.is_repeated else lambda array: texts(_merged(array)), at)
         name, build_struct = self.message(descriptor, at)
         field_copy.type_name = f".{name}"
@@ -192,11 +216,13 @@ def _presence(member: Any) -> Any:
 
 
 def _lists(element: Build, array: Any) -> Any:
-    return pa.ListArray.from_arrays(array.offsets, element(array.values))
+    with losses.of_elements(array.offsets.to_pylist):
+        return pa.ListArray.from_arrays(array.offsets, element(array.values))
 
 
 def _maps(entry: Build, at: Location, array: Any) -> Any:
-    keys, values = fields_of(entry(array.values), "key", "value")
+    with losses.of_elements(array.offsets.to_pylist):
+        keys, values = fields_of(entry(array.values), "key", "value")
     pairs = pa.table({"row": array.value_parent_indices(), "key": keys})
     if len(pairs.group_by(["row", "key"], use_threads=False).aggregate([])) < len(keys):
         raise at.error("the map has the same key twice")  # DuckDB refuses to read such a file
@@ -209,8 +235,10 @@ def _enums(numbers: Any, names: Any, array: Any) -> Any:
     return texts if texts.null_count == array.null_count else pc.coalesce(texts, array.cast(pa.string()))
 
 
-def _json_texts(decode: Callable[[bytes], Any], array: Any) -> Any:
-    return columns.json_array(None if each is None else decode(each) for each in array.to_pylist())
+def _json_texts(file: ProtobufFile, descriptor: Any, array: Any) -> Any:
+    messages, parse = array.to_pylist(), message_factory.GetMessageClass(descriptor).FromString
+    losses.note(at for at, each in enumerate(messages) if each and _has_undeclared_fields(parse, each))
+    return columns.json_array(None if each is None else file.fields_of(descriptor, each) for each in messages)
 
 
 def _merged(array: Any) -> Any:

@@ -50,6 +50,7 @@ def partial_dates(array: Any) -> Any:
 
 def _dates(array: Any) -> Any:
     texts, zeros = _date_texts(array)
+    times.note_losses(pc.equal(zeros, 3))
     return times.parse_dates(pc.if_else(pc.equal(zeros, 0), texts, None))
 
 
@@ -89,9 +90,11 @@ def _timestamps_of_version_1(array: Any) -> Any:
 
 
 def _micros(seconds: Any, nanos: Any) -> Any:
-    """Return microseconds, the finest unit of Iceberg's format 2. The remaining nanoseconds are dropped."""
+    """Return microseconds, the finest unit of Iceberg's format 2. Remaining nanoseconds are noted as a loss."""
     columns.check_range(nanos, range(times.NANOS), "a number of nanoseconds within a second")
-    return pc.add(pc.multiply(seconds, times.MICROS), pc.divide(nanos, 1000))
+    micros = pc.divide(nanos, 1000)
+    times.note_losses(pc.not_equal(pc.multiply(micros, 1000), nanos))
+    return pc.add(pc.multiply(seconds, times.MICROS), micros)
 
 
 def _decimals(column: DecimalType, array: Any) -> Any:

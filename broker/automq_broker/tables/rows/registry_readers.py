@@ -10,8 +10,9 @@ from functools import cache, lru_cache
 from typing import Any, Final
 from uuid import UUID
 
-from automq_broker.contract.tables import ERRORS_TOLERANCE, MESSAGE_NAME, TableConfig
+from automq_broker.contract.tables import ERRORS_TOLERANCE, MESSAGE_NAME, SUBJECT, TableConfig
 from automq_broker.kernel.errors import Retry
+from automq_broker.schema_registry.avro import load_avro
 from automq_broker.schema_registry.framing import is_framed_by_glue, unframe
 from automq_broker.schema_registry.protobuf import ProtobufFile
 from automq_broker.schema_registry.registry import (
@@ -24,6 +25,7 @@ from automq_broker.schema_registry.registry import (
 )
 from automq_broker.tables import TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError
+from automq_broker.tables.rows.avro_versions import guarded
 from automq_broker.tables.rows.protobuf import protobuf_reader
 from automq_broker.tables.rows.readers import Reader
 from automq_broker.tables.rows.schema_readers import schema_reader
@@ -55,6 +57,7 @@ class RegistryReaders:
         self._subject = config.subject or f"{topic}-value"
         self._registry_client = RegistryClient(registry, json_references=True) if registry else None
         self._load = lru_cache(_SCHEMAS_MAX)(self._load_schema)
+        self._load_latest = lru_cache(1)(self._latest_reader)
         self._missing: dict[int | UUID, str] = {}
 
     def forget_missing(self) -> None:
@@ -85,7 +88,7 @@ class RegistryReaders:
         try:
             with self._requests() as client:
                 latest_id = client.latest_id(self._subject)
-            return self._load(latest_id)(None)[0]
+            return self._load_latest(latest_id)
         except UnusableSchemaError as error:
             return unusable(self._config, f"the latest schema of {self._subject}", error)
         except UnknownSchemaError as error:
@@ -127,6 +130,33 @@ class RegistryReaders:
         except _UNUSABLE as error:
             found = unusable(self._config, f"schema {schema_id}", error)
         return lambda payload: (found, payload or b"")
+
+    def _latest_reader(self, latest_id: int) -> Reader | str:
+        found = self._load(latest_id)(None)[0]
+        with self._requests() as client:
+            latest = client.schema(latest_id, self._subject)
+            if isinstance(found, str) or latest.type != "AVRO":
+                return found
+            ids = client.version_ids(self._subject)
+            others = {number: client.schema(each, self._subject) for number, each in ids.items() if each != latest_id}
+        try:
+            earlier = {number: load_avro(each) for number, each in others.items() if each.type == "AVRO"}
+            return found._replace(read=guarded(found.read, load_avro(latest), earlier, self._ambiguous))
+        except _UNUSABLE as error:
+            return unusable(self._config, f"an earlier version of {self._subject}", error)
+
+    def _ambiguous(self, version: int) -> str:
+        """Raise HaltedError for a value that two versions read differently, or return the bad row's reason."""
+        reason = (
+            f"a value without a schema id fits both the latest schema of {self._subject} and its version {version}, "
+            "which has other fields or another order"
+        )
+        if self._config.keeps_unfit_records:
+            return reason
+        raise HaltedError(
+            f"{reason}. If one schema wrote all records that the table lacks, register it under a new subject, and "
+            f"set {SUBJECT} to that. Otherwise set {ERRORS_TOLERANCE}=all to store such records as bad rows"
+        )
 
     def _protobuf_selector(self, file: ProtobufFile, schema_id: str) -> _Select:
         @cache

@@ -34,7 +34,7 @@ def rows_of(converter, records):
     rows.sort(key=lambda row: row["_kafka"]["offset"])
     assert [row["_kafka"]["offset"] for row in rows] == [each.offset() for each in messages]
     for row, each in zip(rows, messages, strict=True):
-        assert row["_raw"] == (None if row["_error"] is None else each.value())
+        assert row["_raw"] == each.value() or row["_raw"] is row["_error"] is None
     return rows
 
 

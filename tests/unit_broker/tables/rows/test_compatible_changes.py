@@ -182,3 +182,5 @@ def test_a_timestamp_column_can_be_partitioned_and_takes_strings_that_are_timest
     assert [each["a"][:11] for each in found[1:3]] == ["0044-03-15 ", "12345-01-01"]
     with pytest.raises(UnfitSchemaError, match="the field a has the type string"):
         commit(document(topic, STRING, "soon"))
+    with pytest.raises(UnfitSchemaError, match=r"cannot hold .* exactly"):
+        commit(document(topic, STRING, "2026-03-04T10:20:30.123456789Z"))

@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 
 import pytest
 from automq_broker.tables.inference import infer_schema
+from automq_broker.tables.rows.json_parser import parse_with_numbers
 
 
 def stored(topic, sample, later=()):
@@ -31,6 +32,14 @@ def test_values_whose_type_the_sample_does_not_show_are_kept_in_extra(topic):
     first, second = stored(topic, [{"a": None, "b": [], "c": {}}], [later])
     assert first == {"_extra": None}
     assert json.loads(second["_extra"]) == later
+
+
+def test_a_number_that_a_double_would_round_becomes_a_decimal(topic):
+    sample = [b'{"total": 90071992547409.93, "ratio": 0.30000000000000004}', b'{"total": 1.5, "ratio": 1}']
+    schema = json.dumps(infer_schema(parse_with_numbers(sample, all_exact=False)[0]))
+    topic.configure({"convert.value.type": "json_schema", "convert.value.json_schema": schema})
+    found = [(row["total"], row["ratio"], row["_raw"]) for row in topic.rows(sample)]
+    assert found == [("90071992547409.93", 0.30000000000000004, None), ("1.5", 1.0, None)]
 
 
 def change_event(op, before=None, after=None):

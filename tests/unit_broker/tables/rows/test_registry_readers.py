@@ -9,7 +9,7 @@ import pytest
 from automq_broker.tables import TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.rows.converter import RowConverter
-from unit_broker.tables.rows.support import outcome, record_type, rows_of
+from unit_broker.tables.rows.support import avro_bytes, outcome, record_type, rows_of
 
 
 @pytest.fixture
@@ -158,6 +158,67 @@ def test_only_an_old_table_takes_the_first_of_several_protobuf_messages(topic):
         topic.outcomes(b"", [ORDER])
     topic.configure(LATEST, TableVersion.V1)
     assert topic.outcomes(b"", [ORDER]) == [{"email": "o-1"}]
+
+
+def enum(*symbols):
+    return {"type": "enum", "name": "E", "symbols": list(symbols)}
+
+
+def cents(scale):
+    return {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale}
+
+
+PAYER_FIRST, PAYEE_FIRST = record_type(payer="string", payee="string"), record_type(payee="string", payer="string")
+TRANSFER = b"\x0aalice\x06bob"
+
+
+@pytest.mark.parametrize("version", TableVersion)
+@pytest.mark.parametrize(
+    ("old", "new", "value"),
+    [
+        (PAYER_FIRST, PAYEE_FIRST, TRANSFER),
+        (record_type("Outer", a=PAYER_FIRST), record_type("Outer", a=PAYEE_FIRST), TRANSFER),
+        (PAYER_FIRST, record_type(payer="string", note="string"), TRANSFER),
+        (record_type(a=enum("OPEN", "PAID")), record_type(a=enum("NEW", "OPEN", "PAID")), b"\2"),
+        (record_type(a=["int", "string"]), record_type(a=["string", "int"]), b"\0\0"),
+        (record_type(a=cents(2)), record_type(a=cents(4)), b"\2\1"),
+    ],
+    ids=["fields", "nested fields", "replaced field", "symbols", "members", "scale"],
+)
+def test_a_value_that_two_avro_versions_read_differently_halts_the_table(topic, version, old, new, value):
+    topic.register(old)
+    topic.configure(LATEST, version)
+    assert topic.rows([value])[0]["_error"] is None
+    topic.register(new)
+    with pytest.raises(HaltedError, match=r"fits both.*by_latest_schema\.subject.*errors\.tolerance=all"):
+        topic.rows([value])
+
+
+def test_a_table_continues_after_an_ambiguous_value_in_both_ways_that_the_halt_names(topic):
+    topic.register(PAYER_FIRST)
+    topic.register(PAYEE_FIRST)
+    topic.configure(LATEST | {"errors.tolerance": "all"})
+    assert "fits both" in topic.outcomes(b"", [TRANSFER])[0]
+    topic.registry.register(f"{topic.name}-first", {"schema": json.dumps(PAYER_FIRST)})
+    topic.configure(LATEST | {"convert.value.by_latest_schema.subject": f"{topic.name}-first"})
+    assert topic.outcomes(b"", [TRANSFER]) == [{"payer": "alice", "payee": "bob"}]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "row"),
+    [
+        (record_type(a="string"), record_type(a="string", b=["null", "int"]), {"a": "x", "b": None}),
+        (record_type(a="string"), record_type(b=["null", "int"], a="string"), {"b": 7, "a": "x"}),
+        (record_type(a="int", b=enum("A")), record_type(a="long", b=enum("A", "B")), {"a": 1, "b": "A"}),
+        (record_type(a=["null", "R"], b="int"), record_type(a=["null", "R"], b="long"), {"a": None, "b": 1}),
+    ],
+    ids=["last field", "first field", "wider types", "recursive"],
+)
+def test_a_value_that_has_only_one_meaning_continues_after_an_avro_change(topic, old, new, row):
+    topic.register(old)
+    topic.register(new)
+    topic.configure(LATEST)
+    assert topic.outcomes(b"", [avro_bytes(new, row)]) == [row]
 
 
 def test_plain_json_gets_the_columns_of_the_latest_schema(topic):
