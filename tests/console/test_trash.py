@@ -23,7 +23,7 @@ def audit_line(secured, event, user):
     return line
 
 
-def test_a_restore_needs_read_on_the_old_name_and_create_on_the_new(secured):
+def test_a_restore_under_another_name_needs_read_and_delete_on_the_old_name_and_create(secured):
     old, user = trashed(secured, "ledger"), secured.user("restorer")
     assert user.ask("trash")["topics"] == []
     assert user.status("trash", topic="ledger") == 403
@@ -36,6 +36,9 @@ def test_a_restore_needs_read_on_the_old_name_and_create_on_the_new(secured):
     assert user.status("purge-topic", topic="mine", topic_id=old["topic_id"]) == 404
     secured.allow("restorer", "READ", "TOPIC", "ledger")
     assert user.status("restore-topic", **old, name="ledger") == 403
+    # Under a name of its own, a reader could purge the topic.
+    assert user.status("restore-topic", **old, name="mine") == 403
+    secured.allow("restorer", "DELETE", "TOPIC", "ledger")
     user.ask("restore-topic", **old, name="mine")
     assert user.ask("topic-safeguards", topic="mine") == {"is_held": True, "is_protected": False}
     assert all(word in audit_line(secured, "topic restored", "restorer") for word in ("ledger", "mine"))

@@ -118,6 +118,7 @@ class TopicActions:
             submit=self._metadata.submit,
             clock=self._clock,
             is_deletion_enabled=self._setting("delete.topic.enable") == "true",
+            broker_configs=self._configs,
             audit=_note,
         )
         return await change_trash(actions, request)

@@ -116,13 +116,6 @@ def check_config_change(state: StateTables, name: str, after: Mapping[str, str])
     _check_configs(state, matching(state, name), name, after, state.configs(ResourceType.TOPIC, name))
 
 
-def check_renamed(state: StateTables, old_name: str, name: str, configs: Mapping[str, str]) -> None:
-    """Refuse a restored topic's configs if they violate a policy that applies only to its new name."""
-    _check_configs(
-        state, [each for each in matching(state, name) if not old_name.startswith(each.prefix)], name, configs, None
-    )
-
-
 def violations(state: StateTables, policy: TopicPolicy, configs: Mapping[str, str]) -> Iterator[Violation]:
     """Yield the violations of a topic with these configs."""
     maxima = policy.maxima()

@@ -45,10 +45,12 @@ class RestoreTopic(Command[None]):
     """Asks the controller to take a topic out of the trash, as `name`, with its retention on hold.
 
     Under its old name the topic keeps its id, and the restore never waits. Under another name it gets `new_topic_id`,
-    and must be settled. If `swaps` is set, a topic that has the name moves to the trash in the same commit.
+    must be settled, and must pass the checks of a creation. If `swaps` is set, a topic that has the name moves to the
+    trash in the same commit.
 
     Raises ClientFault: UNKNOWN_TOPIC_ID if the topic is not in the trash, TOPIC_ALREADY_EXISTS,
-    INVALID_TOPIC_EXCEPTION, POLICY_VIOLATION, TOPIC_DELETION_DISABLED for a protected newcomer, or NOT_SETTLED.
+    INVALID_TOPIC_EXCEPTION, INVALID_CONFIG, POLICY_VIOLATION, TOPIC_DELETION_DISABLED for a protected newcomer, or
+    NOT_SETTLED.
     """
 
     topic_id: UUID
@@ -172,8 +174,14 @@ def is_settled(state: StateTables, topic_id: UUID) -> bool:
 
 
 def namesakes(state: StateTables, name: str) -> tuple[UUID, ...]:
-    """Return the ids of the trashed topics that had this name."""
+    """Return the ids of the trashed topics that had this name, in the order of their deletion."""
     return state.trash_ids.get(name, ())
+
+
+def last_namesake(state: StateTables, name: str) -> Topic | None:
+    """Return the trashed topic with this name that was deleted last."""
+    ids = namesakes(state, name)
+    return state.topics_by_id[ids[-1]] if ids else None
 
 
 def entries(state: StateTables) -> Steps[list[TrashEntry]]:

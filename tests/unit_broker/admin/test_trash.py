@@ -8,6 +8,8 @@ import pytest
 from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.metadata import features
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
+from automq_broker.metadata.configs.topic import SCHEMA_VALIDATION
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.rows import ResourceType
 from fakes.metadata.admin_api import TOKEN, Caller, serving
 from fakes.metadata.meta_world import MetaWorld
@@ -94,3 +96,12 @@ def test_the_cost_report_counts_the_trash_but_lists_no_trashed_topic(caller, wor
     assert cost["usage"]["trash_bytes"] == cost["usage"]["stored_bytes"] == size_bytes > 0
     assert cost["topics"] == []
     assert any("in the trash" in note for note in cost["notes"])
+
+
+def test_schema_validation_needs_the_registry_under_another_name(caller, world):
+    world.do(FEATURE_LEVELS.command({features.SCHEMA_VERSION: 1}))
+    topic = world.topic("orders", configs={SCHEMA_VALIDATION.name: "value"})
+    world.do(DeleteTopic(topic_id=topic.topic_id, now_ms=1000))
+    status, answer = caller.post("/v1/restore-topic", {"topic_id": str(topic.topic_id), "name": "other"})
+    assert (status, "needs the built-in schema registry" in str(answer)) == (400, True)
+    assert caller.post("/v1/restore-topic", {"topic_id": str(topic.topic_id)})[0] == 200

@@ -216,15 +216,24 @@ def test_a_restore_needs_room_for_the_partitions(world):
     assert world.state.prefix_counts.count("t") == 4
 
 
-def test_a_restore_keeps_an_old_violation_but_cannot_move_it_under_another_policy(world):
+def test_a_restore_keeps_an_old_violation_only_under_the_old_name(world):
     world.topic("a", configs={"retention.ms": "-1"})
     topic_id = delete(world, "a")
     limit(world, "a", retention_ms=DAY)
     limit(world, "b", retention_ms=DAY)
     with refused("start with 'b' allows a retention.ms"):
         restore(world, topic_id, "b")
+    with refused("start with 'a' allows a retention.ms"):
+        restore(world, topic_id, "a2")
     restore(world, topic_id, "a")
     assert world.state.topic("a").configs["retention.ms"] == "-1"
+
+
+def test_a_topic_that_is_restored_under_a_policy_gets_its_maximum_like_a_new_topic(world):
+    world.topic("a")
+    limit(world, "b", retention_ms=DAY)
+    restore(world, delete(world, "a"), "b")
+    assert world.state.topic("b").configs["retention.ms"] == str(DAY)
 
 
 def test_a_protected_topic_cannot_be_swapped_out(world):

@@ -7,7 +7,7 @@ from automq_broker.admin import cluster_views
 from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import commands, features, trash
+from automq_broker.metadata import commands, features, schemas_topic, trash
 from automq_broker.metadata.queries.duplicate_commands import settle_repeat
 from automq_broker.metadata.rows import ResourceType, TopicRow
 from automq_broker.metadata.serde.record_codec import decode_records, encode_records
@@ -288,3 +288,14 @@ def test_retried_restore_of_a_purged_topic_fails(world):
     world.topic("orders")
     with pytest.raises(ClientFault):
         settle_repeat(restoring(topic), refusal(world, restoring(topic)), world.state)
+
+
+@pytest.mark.parametrize("old_name", ["orders", "_schemas"])
+@pytest.mark.parametrize(("partitions", "policy"), [(3, "compact"), (1, "delete")])
+def test_restore_refuses_a_schemas_topic_that_a_creation_refuses(world, old_name, partitions, policy):
+    configs = {"cleanup.policy": policy}
+    topic = world.topic(old_name, partitions, configs=configs)
+    delete(world, topic)
+    world.do(schemas_topic.announcing(1))
+    creation = commands.CreateTopic(name="_schemas", topic_id=NEW_ID, partitions=partitions, configs=configs)
+    assert refusal(world, restoring(topic, "_schemas")).message == refusal(world, creation).message

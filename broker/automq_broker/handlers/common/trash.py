@@ -9,6 +9,8 @@ from typing import Protocol
 from uuid import UUID, uuid5
 
 from automq_broker.contract.admin.trash import Restored, RestoreRequest, TrashedTopic
+from automq_broker.handlers.common.schema_validation import check_registry_is_on
+from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import successor_topic_id
 from automq_broker.kernel.steps import Steps
@@ -51,6 +53,7 @@ class TrashActions:
     submit: Callable[[Command[None]], Awaitable[None]]
     clock: Clock
     is_deletion_enabled: bool
+    broker_configs: BrokerConfigs
     audit: AuditLog
 
     async def restore(self, request: RestoreRequest) -> Restored:
@@ -63,6 +66,9 @@ class TrashActions:
         swapped = state.topic_ids.get(name) if request.swap else None
         if swapped is not None:
             self._check_deletion_enabled()
+        if name != trashed.name:
+            configs = state.configs(ResourceType.TOPIC, state.topics_by_id[topic_id].name)
+            check_registry_is_on(configs, self.broker_configs)
         # The new id depends only on the request, so two brokers that get the same request agree on it.
         new_id = topic_id if name == trashed.name else successor_topic_id(topic_id, uuid5(topic_id, name))
         await self.submit(

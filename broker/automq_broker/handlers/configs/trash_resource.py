@@ -1,7 +1,8 @@
 """Serves the trash through DescribeConfigs and IncrementalAlterConfigs, as `contract.trash_resource` defines it.
 
-A client sees the topics whose old name it may describe. A restore needs Read on the old name and Create on the new, a
-swap also Delete on the new. A purge needs Delete, and the release of a hold AlterConfigs.
+A client sees the topics whose old name it may describe. A restore needs Read on the old name and Create on the new.
+Another name also needs Delete on the old one, because its owner loses the topic, and a swap needs Delete on the new one.
+A purge needs Delete, and the release of a hold AlterConfigs.
 """
 
 from typing import Any, TypeVar
@@ -91,6 +92,7 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
         submit=services.submit,
         clock=services.clock,
         is_deletion_enabled=services.settings.delete_topic_enable,
+        broker_configs=services.broker_configs,
         audit=context.log_change,
     )
     await work(actions, resource.resource_name.removeprefix(PREFIX), resource.configs[0].value or "", context)
@@ -101,6 +103,8 @@ async def _restore(actions: TrashActions, old_name: str, value: str, context: Re
     name = request.name or old_name
     _require(Operation.READ, old_name, context.allows(Operation.READ, topic_named(old_name)))
     _require(Operation.CREATE, name, may_create_topic(name, context))
+    if name != old_name:
+        _require_delete(old_name, context)
     if request.swap:
         _require_delete(name, context)
     if partitions := await _partitions_in_trash(request, old_name, context):

@@ -9,8 +9,9 @@ import asyncio
 
 from automq_broker.handlers.common.linked_topics import is_covered
 from automq_broker.handlers.context import RequestContext, TopicCreation
-from automq_broker.handlers.topics.create_topics import command_for
+from automq_broker.handlers.topics.create_topics import command_for, default_partitions
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.metadata import trash
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic
 from automq_broker.wire.codes import ErrorCode
@@ -25,7 +26,7 @@ _TRANSIENT_ERRORS = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER)
 
 
 async def create_automatically(name: str, context: RequestContext, wanted: CreatableTopic | None = None) -> TopicRow:
-    """Create a topic as `wanted`, or with the broker's defaults. Returns the existing topic if another client was faster.
+    """Create a topic as `wanted`, or with the defaults. Returns the existing topic if another client was faster.
 
     Raises ClientFault. If the creation takes long, the error is LEADER_NOT_AVAILABLE, which clients read as "the topic
     is being created".
@@ -55,9 +56,20 @@ def start_creation(name: str, context: RequestContext, wanted: CreatableTopic | 
     return creations[name]
 
 
+def automatic_partitions(name: str, context: RequestContext) -> int:
+    """Return the partition count of a topic that is created automatically.
+
+    SAFETY: a name that is in the trash gets the count of its last topic. Producers choose a record's partition only once,
+    so with another count a swap would put the records that they still hold into the wrong partitions.
+    """
+    trashed = trash.last_namesake(context.services.metadata.state, name)
+    return default_partitions(name, context) if trashed is None else len(trashed.streams)
+
+
 async def _create(name: str, context: RequestContext, wanted: CreatableTopic | None) -> TopicRow | ClientFault:
     try:
-        command = command_for(wanted or CreatableTopic(name=name, num_partitions=-1, replication_factor=-1), context)
+        default = CreatableTopic(name=name, num_partitions=automatic_partitions(name, context), replication_factor=-1)
+        command = command_for(wanted or default, context)
         context.services.quotas.try_charge_mutations(
             context.principal, context.client_id, command.partitions, is_strict=False
         )

@@ -37,7 +37,7 @@ from automq_broker.handlers.common.metadata_view import (
     read_replicas,
 )
 from automq_broker.handlers.context import RequestContext
-from automq_broker.handlers.topics.auto_create import create_automatically, start_creation
+from automq_broker.handlers.topics.auto_create import automatic_partitions, create_automatically, start_creation
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata.control.topics import check_name
@@ -163,7 +163,7 @@ async def _create(name: str, request: MetadataRequest, context: RequestContext) 
         if context.services.settings.waits_for_created_topics:
             return await create_automatically(name, context)
         # The client never learns the outcome of this creation, so tell it now if a policy will refuse it.
-        check_partitions(context.services.metadata.state, name, context.services.settings.num_partitions)
+        check_partitions(context.services.metadata.state, name, automatic_partitions(name, context))
         start_creation(name, context)
         return _not_created(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, request, context)
     except ClientFault as fault:

@@ -116,36 +116,45 @@ def existing(state: StateTables, topic_id: UUID) -> Topic:
 
 def create(state: StateTables, command: CreateTopic) -> Decision[TopicCreated]:
     """Create a topic, spread its partitions over the live nodes, and allocate its streams."""
-    check_name(command.name)
-    if command.name == QUORUM_TOPIC:
-        raise ClientFault(ErrorCode.INVALID_REQUEST, f"Creation of internal topic {QUORUM_TOPIC} is prohibited.")
     known = state.stored_topic(command.topic_id)
     if known is not None and original_name(known.name) == command.name:  # a retry; the topic may be in the trash by now
         return Decision((), TopicCreated(topic=replace(known, name=command.name)))
     if known is not None or command.topic_id.int == 0:
         raise ClientFault(ErrorCode.INVALID_REQUEST, f"Topic id {command.topic_id} is taken.")
-    check_name_is_free(state, command.name)
-    if command.partitions <= 0:
-        raise ClientFault(
-            ErrorCode.INVALID_PARTITIONS, "Number of partitions was set to an invalid non-positive value."
-        )
-    _check_batch(command.partitions)
     if command.replication_factor < 1 and command.replication_factor != -1:
         raise ClientFault(
             ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0, or -1 for the default."
         )
-    topic_configs.validate(command.configs)
-    schemas_topic.check_layout(state, command.name, command.partitions, command.configs)
-    durability.check_configs(state, ResourceType.TOPIC, command.name, command.configs)
-    features.check_topic_version_configs(state, ResourceType.TOPIC, command.name, command.configs)
-    features.check_schema_validation(state, command.name, command.configs)
-    topic_policies.check_partitions(state, command.name, command.partitions)
-    configs = topic_policies.configs_of_new_topic(
-        state, command.name, with_internal_configs(command.name, command.configs)
-    )
+    configs = check_new_topic(state, command.name, command.partitions, command.configs)
     if command.replication_factor > 1:
         configs[REPLICATION_CONFIG] = str(command.replication_factor)
     return _created(state, command, configs)
+
+
+def check_new_topic(
+    state: StateTables, name: str, partitions: int, requested: Mapping[str, str], replaced: Topic | None = None
+) -> dict[str, str]:
+    """Raise ClientFault unless such a topic may be created, and return the configs that it gets.
+
+    A restore under another name also calls this. `replaced` has the name now, and is deleted in the same commit.
+    """
+    check_name(name)
+    if name == QUORUM_TOPIC:
+        raise ClientFault(ErrorCode.INVALID_REQUEST, f"Creation of internal topic {QUORUM_TOPIC} is prohibited.")
+    if replaced is None:
+        check_name_is_free(state, name)
+    if partitions <= 0:
+        raise ClientFault(
+            ErrorCode.INVALID_PARTITIONS, "Number of partitions was set to an invalid non-positive value."
+        )
+    _check_batch(partitions)
+    topic_configs.validate(requested)
+    schemas_topic.check_layout(state, name, partitions, requested)
+    durability.check_configs(state, ResourceType.TOPIC, name, requested)
+    features.check_topic_version_configs(state, ResourceType.TOPIC, name, requested)
+    features.check_schema_validation(state, name, requested)
+    topic_policies.check_partitions(state, name, partitions, len(replaced.streams) if replaced else 0)
+    return topic_policies.configs_of_new_topic(state, name, with_internal_configs(name, requested))
 
 
 def _created(state: StateTables, command: CreateTopic, configs: Mapping[str, str]) -> Decision[TopicCreated]:

@@ -2,6 +2,7 @@
 
 from array import array
 from collections import Counter
+from collections.abc import Mapping
 from itertools import chain
 from uuid import UUID
 
@@ -24,6 +25,7 @@ from automq_broker.metadata.rows import (
     NodeStatus,
     ResourceType,
     TrashedTopic,
+    is_hidden_config,
 )
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.metadata.tables import Topic
@@ -36,8 +38,7 @@ def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
     trashed = _trashed(state, command.topic_id)
     topic, is_renamed = state.topics_by_id[command.topic_id], command.name != trashed.name
     swapped = _check_name(state, command)
-    topic_policies.check_partitions(state, command.name, len(topic.streams), len(swapped.streams) if swapped else 0)
-    topic_policies.check_renamed(state, trashed.name, command.name, state.configs(ResourceType.TOPIC, topic.name))
+    changed = _check_layout(state, topic, command.name, swapped, is_renamed=is_renamed)
     records: list[Record] = []
     if is_renamed:
         _check_may_rename(state, command, trashed)
@@ -50,7 +51,7 @@ def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
         records += schemas_topic.deleted(swapped.name, command.now_ms)
     new_topic_id = command.new_topic_id if is_renamed else topic.topic_id
     records.append(TopicRestored(topic_id=topic.topic_id, new_topic_id=new_topic_id, name=command.name))
-    records.append(_restored_configs(state, topic, command, is_renamed=is_renamed))
+    records.append(_restored_configs(state, topic, command, changed, is_renamed=is_renamed))
     return Decision((*records, *_assignments(state, topic)), None)
 
 
@@ -84,6 +85,24 @@ def _check_name(state: StateTables, command: RestoreTopic) -> Topic | None:
     return swapped
 
 
+def _check_layout(
+    state: StateTables, topic: Topic, name: str, swapped: Topic | None, *, is_renamed: bool
+) -> dict[str, str]:
+    """Raise ClientFault unless a topic with this name may have these partitions and configs. Return the configs to change.
+
+    Another name makes it a new topic, to which all rules of a creation apply. Under its old name, it may keep configs
+    that it could not get today, like a topic that was never deleted.
+    """
+    configs, partitions = state.configs(ResourceType.TOPIC, topic.name), len(topic.streams)
+    if not is_renamed:
+        schemas_topic.check_layout(state, name, partitions, configs)
+        topic_policies.check_partitions(state, name, partitions, len(swapped.streams) if swapped else 0)
+        return {}
+    kept = {key: value for key, value in configs.items() if not is_hidden_config(key) and not is_table_config(key)}
+    granted = topics.check_new_topic(state, name, partitions, kept, swapped)
+    return {key: value for key, value in granted.items() if kept.get(key) != value}
+
+
 def _check_may_rename(state: StateTables, command: RestoreTopic, trashed: TrashedTopic) -> None:
     """SAFETY: a renamed topic forgets its producers, so its end offsets must be final and no transaction may be open."""
     if command.new_topic_id.int == 0 or command.new_topic_id in state.topics_by_id:
@@ -106,7 +125,9 @@ def _check_may_rename(state: StateTables, command: RestoreTopic, trashed: Trashe
     )
 
 
-def _restored_configs(state: StateTables, topic: Topic, command: RestoreTopic, *, is_renamed: bool) -> ConfigsChanged:
+def _restored_configs(
+    state: StateTables, topic: Topic, command: RestoreTopic, changed: Mapping[str, str], *, is_renamed: bool
+) -> ConfigsChanged:
     """Return the record that sets the hold and the next leader epoch. A renamed topic loses its table and its producers.
 
     The epoch is above those of all known topics with this name, because clients ignore metadata with a lower epoch.
@@ -117,6 +138,7 @@ def _restored_configs(state: StateTables, topic: Topic, command: RestoreTopic, *
     epoch = max(state.streams[stream_id].epoch for stream_id in stream_ids) + 1
     configs = state.configs(ResourceType.TOPIC, topic.name)
     upserts = [HOLD_CONFIG, str(command.now_ms), RESTORED_EPOCH_CONFIG, str(max(epoch, trash.restored_epoch(configs)))]
+    upserts += chain.from_iterable(changed.items())
     if is_renamed:
         upserts += RENAMED_AT_CONFIG, " ".join(str(state.streams[each].committed_end) for each in topic.streams)
     return ConfigsChanged(
