@@ -1,4 +1,4 @@
-"""Java and librdkafka clients on a topic that is deleted and restored from the trash."""
+"""Java, librdkafka and kafka-python clients on a topic that is deleted and restored from the trash."""
 
 import os
 import re
@@ -54,16 +54,22 @@ class Cluster:
         self._stack.callback(process.kill)
         return process
 
-    def consumer(self, group: str, configs: dict[str, str]) -> ChildProcess:
-        """Start a consumer of the library that the group's name begins with."""
-        pairs = [f"{key}={value}" for key, value in {"group.id": group, **configs}.items()]
-        if group.startswith("librdkafka"):
-            script = str(HERE / "printing_consumer.py")
-            return self.start(group, [sys.executable, script, TOPIC, f"bootstrap.servers={self.bootstrap}", *pairs])
+    def consumer(self, name: str, configs: dict[str, str], offset: int | None = None) -> ChildProcess:
+        """Start a consumer of the library that its name begins with.
+
+        It joins the group with its name, or with `offset` assigns itself partition 0.
+        """
+        library, group = name.partition("-")[0], {"group.id": name} if offset is None else {}
+        pairs = [f"{key}={value}" for key, value in (group | configs).items()]
+        if library != "java":
+            script, start = str(HERE / "printing_consumer.py"), "subscribe" if offset is None else str(offset)
+            pairs.append(f"bootstrap.servers={self.bootstrap}")
+            return self.start(name, [sys.executable, script, library, TOPIC, start, *pairs])
         options = ["--bootstrap-server", self.bootstrap, "--topic", TOPIC]
+        options += [] if offset is None else ["--partition", "0", "--offset", str(offset)]
         options += [part for pair in pairs for part in ("--command-property", pair)]
         options += ["--formatter-property", "print.partition=true", "--formatter-property", "print.offset=true"]
-        return self.start(group, java_command("org.apache.kafka.tools.consumer.ConsoleConsumer", *options))
+        return self.start(name, java_command("org.apache.kafka.tools.consumer.ConsoleConsumer", *options))
 
     def set_offsets(self, group: str, offsets: dict[int, int]) -> None:
         """Commit offsets. librdkafka does not retry the errors of a coordinator that is still loading."""
@@ -185,25 +191,41 @@ def test_a_topic_that_is_deleted_during_transactions_is_restored_exactly(cluster
 
 
 @pytest.mark.sampled(0, ci=1)
-@pytest.mark.parametrize("newcomer_records", [20, 50, 0])
-def test_consumers_that_keep_running_skip_no_restored_record(cluster_of, newcomer_records: int) -> None:
-    """Consumers at their defaults have read 10 of 30 records. Their position in the newcomer is below or beyond 30."""
+@pytest.mark.parametrize(("newcomer_records", "start"), [(20, 0), (50, 0), (50, 100), (0, 0)])
+def test_consumers_that_keep_running_skip_no_restored_record(cluster_of, newcomer_records: int, start: int) -> None:
+    """Consumers at their defaults have read 10 of 30 records.
+
+    Their position in the newcomer is within these records, beyond them, or below the restored topic's start offset.
+    """
     cluster = cluster_of(1, {"auto.create.topics.enable": str(bool(newcomer_records)).lower()})
     create_topic(cluster.bootstrap, TOPIC)
-    protocols = {f"{library}-{each}": each for library in ("java", "librdkafka") for each in ("classic", "consumer")}
-    for group in protocols:
-        cluster.set_offsets(group, {0: 0})
-    consumers = {group: cluster.consumer(group, {"group.protocol": each}) for group, each in protocols.items()}
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    produce(producer, ["expired"] * start)
+    for deleted in cluster.admin.delete_records([TopicPartition(TOPIC, 0, start)]).values():
+        deleted.result(WAIT_S)
+    groups = {
+        f"{library}-{protocol}": {"group.protocol": protocol}
+        for library in ("java", "librdkafka")
+        for protocol in ("classic", "consumer")
+    } | {"python-classic": {}}
+    for group in groups:
+        cluster.set_offsets(group, {0: start})
+    consumers = {group: cluster.consumer(group, configs) for group, configs in groups.items()}
+    for library in ("java", "librdkafka", "python"):
+        consumers[f"{library}-assigned"] = cluster.consumer(f"{library}-assigned", {}, start)
 
-    def have_committed(offset: int) -> bool:
-        return all(cluster.offsets(group) == {0: offset} for group in consumers)
+    def have_committed(count: int) -> bool:
+        return all(cluster.offsets(group) == {0: start + count} for group in groups)
+
+    def wait_until_read(rows: list[Row]) -> None:
+        for name, consumer in consumers.items():
+            wait_until(lambda each=consumer: set(rows) <= set(rows_of(each)), WAIT_S, f"{name} has read all records")
 
     def signal_all(number: int) -> None:
         for consumer in consumers.values():
             os.kill(consumer.pid, number)
 
-    produce(producer, ["read"] * 10)
+    wait_until_read(produce(producer, ["read"] * 10))
     wait_until(lambda: have_committed(10), WAIT_S, "the consumers have committed", every_s=0.5)
     signal_all(signal.SIGSTOP)
     time.sleep(2)  # their last fetches end empty
@@ -214,12 +236,13 @@ def test_consumers_that_keep_running_skip_no_restored_record(cluster_of, newcome
     if newcomer_records:
         producer = Producer({"bootstrap.servers": cluster.bootstrap})
         produce(producer, ["newcomer"] * newcomer_records)
-        wait_until(lambda: any(cluster.offsets(group) for group in consumers), WAIT_S, "a commit", every_s=0.5)
+        wait_until(lambda: any(cluster.offsets(group) for group in groups), WAIT_S, "a commit", every_s=0.5)
     time.sleep(12)  # two auto-commit intervals
     assert not any(set(unread) & set(rows_of(consumer)) for consumer in consumers.values())
     restore(cluster.brokers[0], topic_id, swap=bool(newcomer_records))
     unread += produce(Producer({"bootstrap.servers": cluster.bootstrap}), ["last"])
 
-    for group, consumer in consumers.items():
-        wait_until(lambda each=consumer: set(unread) <= set(rows_of(each)), WAIT_S, f"{group} has read all records")
+    wait_until_read(unread)
     wait_until(lambda: have_committed(31), WAIT_S, "the consumers have committed", every_s=0.5)
+    for group in groups:
+        assert sum(value == "read" for _, _, value in rows_of(consumers[group])) == 10, f"{group} read records again"

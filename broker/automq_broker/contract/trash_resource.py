@@ -26,8 +26,8 @@ RELEASE: Final = "release"
 
 HOLD_MEANING: Final = "retention and compaction are paused, because the topic was restored"
 _SAME_NAME_ADVICE: Final = (
-    "Consumer groups rejoin and resume at their restored offsets. Restart consumers that assign partitions themselves or "
-    "store their own offsets."
+    "Consumer groups rejoin and resume at their restored offsets. If applications store their own offsets, discard those "
+    "of a newer topic with this name."
 )
 _NEW_NAME_ADVICE: Final = "Groups have their offsets under the new name. Subscribe the consumers to it."
 

@@ -27,6 +27,7 @@ from automq_broker.engine.erasure import BrokerEraser
 from automq_broker.engine.fetch.offset_for_time import TimeLookup
 from automq_broker.engine.fetch.pending_reads import PendingReads
 from automq_broker.engine.fetch.reader import Reader
+from automq_broker.engine.fetch.rewinds import Rewinds
 from automq_broker.engine.object_compaction.compacted_topics import CompactedTopics
 from automq_broker.engine.object_compaction.compactor import Compactor
 from automq_broker.engine.object_compaction.copier import Copier
@@ -265,6 +266,11 @@ class Engine:
             config=self.config,
             start_task=self.supervisor.start,
         )
+
+    @cached_property
+    def rewinds(self) -> Rewinds:
+        """Sends consumers to the log start if their positions are from another topic with the same name."""
+        return Rewinds(metadata=self.metadata, open_partitions=self.open_partitions, clock=self.outside.clock)
 
     @cached_property
     def reader(self) -> Reader:

@@ -37,12 +37,22 @@ LINK_CONFIG: Final = "automq.link"
 """The hidden config with a linked topic's row (`links.LinkedTopic`)."""
 
 RESTORED_EPOCH_CONFIG: Final = "automq.restored.epoch"
-"""The hidden config with the lowest leader epoch at which a restored topic serves clients."""
+"""The hidden config with the lowest leader epoch at which a restored or recreated topic serves clients."""
+
+SKIPPED_EPOCHS_CONFIG: Final = "automq.skipped.epochs"
+"""The hidden config with the ranges of leader epochs that a topic has left to other topics with its name."""
 
 RENAMED_AT_CONFIG: Final = "automq.renamed.at"
 """The hidden config with the partitions' end offsets when the topic was restored under another name."""
 
-_HIDDEN_CONFIGS: Final = (REPLICATION_CONFIG, LINK_CONFIG, HOLD_CONFIG, RESTORED_EPOCH_CONFIG, RENAMED_AT_CONFIG)
+_HIDDEN_CONFIGS: Final = (
+    REPLICATION_CONFIG,
+    LINK_CONFIG,
+    HOLD_CONFIG,
+    RESTORED_EPOCH_CONFIG,
+    SKIPPED_EPOCHS_CONFIG,
+    RENAMED_AT_CONFIG,
+)
 _TRASH_NAME_INFIX: Final = ":deleted:"
 
 CORDON_CONFIG: Final = "cordoned.log.dirs"

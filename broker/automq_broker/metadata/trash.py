@@ -7,7 +7,7 @@ partition has no open transaction and is completely uploaded, it is *settled*: c
 `control.trash` has the rules of the commands.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from operator import attrgetter
@@ -26,6 +26,7 @@ from automq_broker.metadata.rows import (
     NO_NODE,
     RENAMED_AT_CONFIG,
     RESTORED_EPOCH_CONFIG,
+    SKIPPED_EPOCHS_CONFIG,
     ResourceType,
 )
 from automq_broker.metadata.state_tables import StateTables
@@ -36,8 +37,18 @@ ANY_DELETION: Final = -1
 NOT_SETTLED: Final = ErrorCode.LEADER_NOT_AVAILABLE
 """The code of the ClientFault for a restore under another name that must wait. The same command may succeed later."""
 
+EPOCHS_LEFT_TO_PURGED: Final = 100
+"""The leader epochs that a restore skips for a topic that had the name meanwhile and is purged.
+
+It is far below `rebuild.EPOCH_MARGIN`, so that a restore is not taken for a rescue.
+"""
+
 _DEFAULT_RETENTION: Final = "retention.ms"
 _TOPIC_COST, _STREAMS_PER_STEP = 10, 100
+
+_EPOCHS_LEFT_TO_TRASHED: Final = 10
+"""A trashed partition gets further leader epochs if its broker restarts before it is settled."""
+_SKIPPED_RANGES_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,7 +228,7 @@ def held_since_ms(configs: Mapping[str, str]) -> int | None:
 
 
 def restored_epoch(configs: Mapping[str, str]) -> int:
-    """Return the lowest leader epoch at which a restored topic serves clients; 0 if the topic was never restored."""
+    """Return the lowest leader epoch at which a topic serves clients; 0 unless it was restored or recreated."""
     return _number(configs, RESTORED_EPOCH_CONFIG) or 0
 
 
@@ -227,14 +238,54 @@ def next_epoch(state: StateTables, stream: Stream) -> int:
     return max(stream.epoch + 1, restored_epoch(configs))
 
 
+def skipped_epochs(configs: Mapping[str, str]) -> list[range]:
+    """Return the leader epochs that a topic has left to other topics with its name; see `engine.fetch.rewinds`."""
+    bounds = _numbers(configs.get(SKIPPED_EPOCHS_CONFIG, ""))
+    return list(map(range, bounds[::2], bounds[1::2]))
+
+
+def epochs_of_new_topic(state: StateTables, name: str) -> dict[str, str]:
+    """Return the hidden configs that start a new topic above the leader epochs of its name's last trashed topic."""
+    trashed = last_namesake(state, name)
+    return {} if trashed is None else _skipping({}, range(_above(state, [trashed]) + _EPOCHS_LEFT_TO_TRASHED))
+
+
+def epochs_of_restored_topic(state: StateTables, topic: Topic, name: str) -> dict[str, str]:
+    """Return the hidden configs that continue a restored topic above the leader epochs of all topics with this name.
+
+    Clients ignore metadata with a lower epoch.
+    """
+    live = [state.topic_ids[name]] if name in state.topic_ids else []
+    known = map(state.topics_by_id.__getitem__, {topic.topic_id, *live, *namesakes(state, name)})
+    unused = max(state.streams[stream_id].epoch for stream_id in topic.streams) + 1
+    skipped = range(unused, _above(state, known) + EPOCHS_LEFT_TO_PURGED)
+    return _skipping(state.configs(ResourceType.TOPIC, topic.name), skipped)
+
+
+def _above(state: StateTables, topics: Iterable[Topic]) -> int:
+    """Return the highest leader epoch at which a partition of these topics is opened next."""
+    return max(
+        next_epoch(state, max(map(state.streams.__getitem__, topic.streams), key=attrgetter("epoch")))
+        for topic in topics
+    )
+
+
+def _skipping(configs: Mapping[str, str], epochs: range) -> dict[str, str]:
+    ranges = [*skipped_epochs(configs), epochs][-_SKIPPED_RANGES_MAX:]
+    return {
+        RESTORED_EPOCH_CONFIG: str(epochs.stop),
+        SKIPPED_EPOCHS_CONFIG: " ".join(f"{each.start} {each.stop}" for each in ranges),
+    }
+
+
 def renamed_at(configs: Mapping[str, str], index: int) -> int:
     """Return a partition's end offset at the topic's last restore under another name, or 0."""
-    offsets = _offsets(configs.get(RENAMED_AT_CONFIG, ""))
+    offsets = _numbers(configs.get(RENAMED_AT_CONFIG, ""))
     return offsets[index] if index < len(offsets) else 0
 
 
 @lru_cache(maxsize=16)  # COST: each partition that opens reads the offsets of its whole topic
-def _offsets(text: str) -> tuple[int, ...]:
+def _numbers(text: str) -> tuple[int, ...]:
     return tuple(map(int, text.split()))
 
 

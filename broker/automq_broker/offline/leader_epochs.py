@@ -16,7 +16,7 @@ from typing import Final
 from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch
-from automq_broker.metadata.rebuild import is_across_rescue
+from automq_broker.metadata.trash import EPOCHS_LEFT_TO_PURGED
 from automq_broker.objects.encoder import IndexEntry, ObjectIndex, blocks_within, check_block
 from automq_broker.objects.keys import data_key
 from automq_broker.offline.rebuild_plan import PlannedStream, RescuePlan
@@ -64,10 +64,10 @@ async def _history(stream: PlannedStream, searches: Mapping[ObjectId, "_Search"]
 
 
 def _below_latest(of_ranges: Iterable[int], known: int) -> int:
-    """Return the epoch above which to search, at least `known`. The jump of an earlier rescue counts as one epoch."""
+    """Return the epoch above which to search, at least `known`. The jump of a rescue or restore counts as one epoch."""
     left = EPOCHS_MAX
     for later, earlier in pairwise(sorted({known, *(each for each in of_ranges if each > known)}, reverse=True)):
-        passed = 1 if is_across_rescue(earlier, later) else later - earlier
+        passed = 1 if later - earlier > EPOCHS_LEFT_TO_PURGED else later - earlier
         if passed > left:
             return later - left
         left -= passed

@@ -9,7 +9,7 @@ from uuid import UUID
 
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import commands
+from automq_broker.metadata import commands, trash
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.invariants import check_draft, findings
 from automq_broker.metadata.records import Record
@@ -93,7 +93,7 @@ class MetaWorld:
                 stream_id=StreamId(stream_id),
                 node_id=NodeId(node_id),
                 broker_epoch=self.epochs[node_id],
-                stream_epoch=StreamEpoch(stream.epoch + 1),
+                stream_epoch=StreamEpoch(trash.next_epoch(self.state, stream)),
                 log_end=Offset(log_end),
             )
         )

@@ -232,7 +232,9 @@ def test_swap_trashes_the_newcomer_even_if_the_trash_is_off_and_skips_its_epochs
     world.do(restoring(topic, swaps=True))
     assert world.state.topic("orders").topic_id == topic.topic_id
     assert trash.namesakes(world.state, "orders") == (newcomer.topic_id,)
-    assert trash.next_epoch(world.state, world.state.streams[topic.partitions[0].stream_id]) == 6
+    (skipped,) = trash.skipped_epochs(world.state.topic("orders").configs)
+    assert all(epoch in skipped for row in newcomer.partitions for epoch, _ in world.state.leader_epochs(row.stream_id))
+    assert trash.next_epoch(world.state, world.state.streams[topic.partitions[0].stream_id]) == skipped.stop
 
 
 @pytest.mark.parametrize(
@@ -299,3 +301,13 @@ def test_restore_refuses_a_schemas_topic_that_a_creation_refuses(world, old_name
     world.do(schemas_topic.announcing(1))
     creation = commands.CreateTopic(name="_schemas", topic_id=NEW_ID, partitions=partitions, configs=configs)
     assert refusal(world, restoring(topic, "_schemas")).message == refusal(world, creation).message
+
+
+def test_swap_keeps_each_partitions_leader(world):
+    topic = filled(world)
+    delete(world, topic)
+    settle(world, topic)
+    leader = max(world.state.nodes)
+    filled(world, owners=(leader, leader))
+    world.do(restoring(topic, swaps=True))
+    assert [row.owner for row in world.state.topic("orders").partitions] == [leader, leader]

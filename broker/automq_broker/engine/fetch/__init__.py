@@ -10,5 +10,6 @@
 4. A read_committed fetch stops at the last stable offset, and `engine.txn_index` lists its aborted transactions.
 
 Results are memory views, which are written to the socket without being joined. `read_replica` reads partitions that
-other brokers lead, and `offset_for_time` serves ListOffsets by timestamp.
+other brokers lead, `offset_for_time` serves ListOffsets by timestamp, and `rewinds` corrects the positions of consumers
+whose topic was recreated or swapped.
 """

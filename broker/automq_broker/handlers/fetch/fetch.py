@@ -20,6 +20,7 @@ Differences from Kafka:
 - A FindCoordinator on the same connection ends the long poll. A storage error ends it every 5 s.
 - A last fetched epoch that is missing from the epoch history diverges only if the next known epoch began before the
   fetch offset.
+- A position from a trashed topic with the same name goes to the log start (`engine.fetch.rewinds`).
 
 Ignored:
 
@@ -49,6 +50,7 @@ from automq_broker.handlers.fetch.partition_request import PartitionFetch, Respo
 from automq_broker.handlers.fetch.partition_response import (
     TopicNames,
     fill,
+    is_watched,
     leave_out,
     left_to_read,
     permitted_names,
@@ -101,6 +103,8 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
         return _fetch_in_parts(request, poll, context)
     names = permitted_names(request, context)
     general = partial(fetch_from_anywhere, request, names, context)
+    if is_watched(request.topics, context):
+        return general(poll_deadline(request, context), ())
     return fast_fetch.answer(request, names, context, poll_deadline(request, context), general)
 
 
@@ -144,7 +148,7 @@ def fetch_from_anywhere(
 async def _fetch_in_parts(request: FetchRequest, poll: LongPoll, context: RequestContext) -> FetchResponse:
     """Serve a large request like any other, on the fast path if possible, but in parts (`handlers.fetch.parts`)."""
     request.min_bytes = min(request.min_bytes, request.max_bytes, context.services.settings.fetch_max_bytes)
-    fast = await fast_fetch.answer_in_parts(request, poll, context)
+    fast = [] if is_watched(request.topics, context) else await fast_fetch.answer_in_parts(request, poll, context)
     if isinstance(fast, FetchResponse):
         return fast
     response = FetchResponse(responses=LargeResponses())

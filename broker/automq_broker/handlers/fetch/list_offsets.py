@@ -102,6 +102,8 @@ def _fill_now(lookup: _Lookup, isolation: Isolation, context: RequestContext) ->
         row.error_code = fault.code
         return True
     log = partition.log
+    if timestamp == LATEST and context.services.engine.rewinds.take_reset(partition, context.connection_id):
+        timestamp = EARLIEST
     if timestamp == LATEST and (log.is_stability_known or isolation is not Isolation.READ_COMMITTED):
         row.offset, row.leader_epoch = log.readable_end(isolation), log.leader_epoch
         return True

@@ -1,6 +1,7 @@
 """Validates each partition of a Fetch request and fills in its part of the response, from memory or a storage read."""
 
 from collections.abc import Iterator
+from operator import attrgetter
 
 from automq_broker.engine.fetch.reader import ReadResult
 from automq_broker.engine.partition import Partition
@@ -26,6 +27,7 @@ from automq_broker.wire.fetch import response_row
 
 _IDS_SINCE = 13
 _ENDPOINTS_SINCE = 16
+_NAME = attrgetter("topic")
 
 COPIED_BYTES_MAX = 1 << 20
 """The free response memory, in bytes, at or below which records are copied instead of sent as views.
@@ -56,6 +58,13 @@ def permitted_names(request: FetchRequest, context: RequestContext) -> TopicName
     return [_permitted(topic, context) if topic.partitions else None for topic in request.topics]
 
 
+def is_watched(topics: list[FetchTopic], context: RequestContext) -> bool:
+    """Whether the fetch offsets may be from other topics with these names. Only `resolve` checks that."""
+    return context.api_version < _IDS_SINCE and context.services.engine.rewinds.watches(
+        list(map(_NAME, topics)), context.connection_id
+    )
+
+
 def resolve(
     request: FetchRequest,
     names: TopicNames,
@@ -70,6 +79,7 @@ def resolve(
     entries: list[PartitionFetch] = []
     isolation = Isolation.of(request.isolation_level)
     is_committed, engine = isolation is _COMMITTED, context.services.engine
+    checks_positions = is_watched(request.topics, context)
     for topic, name in zip(request.topics, names, strict=True):
         if name is None:
             continue
@@ -88,6 +98,8 @@ def resolve(
             try:
                 partition = engine.partition(name, requested.partition)
                 epochs.check_current_epoch(requested.current_leader_epoch, partition.log.leader_epoch)
+                if checks_positions:
+                    engine.rewinds.check_position(partition, requested.fetch_offset, context.connection_id)
                 entry.partition = partition
             except ClientFault as fault:
                 refuse(entry, fault)
@@ -156,9 +168,10 @@ def read_now(entry: PartitionFetch, budget: ResponseBudget, context: RequestCont
     try:
         if _diverges(entry, context):
             return True
-        answer = context.services.engine.reader.read_now(
-            entry.partition, entry.requested.fetch_offset, limit, entry.isolation
-        )
+        engine, requested, start = context.services.engine, entry.requested, entry.partition.log.start_offset
+        if 0 <= requested.fetch_offset < start and engine.rewinds.is_rewound(entry.partition, _consumer(context)):
+            requested.fetch_offset = start
+        answer = engine.reader.read_now(entry.partition, requested.fetch_offset, limit, entry.isolation)
     except ClientFault as fault:
         refuse(entry, fault)
         return True
@@ -212,6 +225,18 @@ def fill(entry: PartitionFetch, answer: ReadResult, budget: ResponseBudget, limi
         budget.leave_behind(entry)
 
 
+def epoch_end(partition: Partition, epoch: int, context: RequestContext) -> tuple[int, int]:
+    """Return the leader epoch and the end offset against which a consumer validates its position, or (-1, -1)."""
+    engine = context.services.engine
+    rewound = engine.rewinds.end_of_skipped_epoch(partition, epoch, _consumer(context))
+    return rewound or engine.end_offset_for_epoch(partition, epoch)
+
+
+def _consumer(context: RequestContext) -> tuple[str, str, str]:
+    """Identify a consumer across its connections."""
+    return context.principal, context.client_host, context.client_id
+
+
 def _diverges(entry: PartitionFetch, context: RequestContext) -> bool:
     """Whether the consumer's last fetched epoch (v12) ended before its fetch offset, so that it must truncate first."""
     partition = entry.partition
@@ -220,7 +245,7 @@ def _diverges(entry: PartitionFetch, context: RequestContext) -> bool:
     requested, log = entry.requested.last_fetched_epoch, partition.log
     if requested == log.leader_epoch and entry.requested.fetch_offset <= log.high_watermark:
         return False
-    epoch, end = context.services.engine.end_offset_for_epoch(partition, requested)
+    epoch, end = epoch_end(partition, requested, context)
     if epoch < 0:
         raise ClientFault(
             ErrorCode.OFFSET_OUT_OF_RANGE, f"no end offset is known for the last fetched epoch {requested}"

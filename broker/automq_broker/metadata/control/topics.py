@@ -126,6 +126,7 @@ def create(state: StateTables, command: CreateTopic) -> Decision[TopicCreated]:
             ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0, or -1 for the default."
         )
     configs = check_new_topic(state, command.name, command.partitions, command.configs)
+    configs |= trash.epochs_of_new_topic(state, command.name)
     if command.replication_factor > 1:
         configs[REPLICATION_CONFIG] = str(command.replication_factor)
     return _created(state, command, configs)

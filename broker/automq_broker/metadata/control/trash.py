@@ -21,7 +21,6 @@ from automq_broker.metadata.records import ConfigsChanged, Record, StreamsAssign
 from automq_broker.metadata.rows import (
     NO_NODE,
     RENAMED_AT_CONFIG,
-    RESTORED_EPOCH_CONFIG,
     NodeStatus,
     ResourceType,
     TrashedTopic,
@@ -52,7 +51,7 @@ def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
     new_topic_id = command.new_topic_id if is_renamed else topic.topic_id
     records.append(TopicRestored(topic_id=topic.topic_id, new_topic_id=new_topic_id, name=command.name))
     records.append(_restored_configs(state, topic, command, changed, is_renamed=is_renamed))
-    return Decision((*records, *_assignments(state, topic)), None)
+    return Decision((*records, *_assignments(state, topic, swapped)), None)
 
 
 def _trashed(state: StateTables, topic_id: UUID) -> TrashedTopic:
@@ -128,29 +127,27 @@ def _check_may_rename(state: StateTables, command: RestoreTopic, trashed: Trashe
 def _restored_configs(
     state: StateTables, topic: Topic, command: RestoreTopic, changed: Mapping[str, str], *, is_renamed: bool
 ) -> ConfigsChanged:
-    """Return the record that sets the hold and the next leader epoch. A renamed topic loses its table and its producers.
-
-    The epoch is above those of all known topics with this name, because clients ignore metadata with a lower epoch.
-    """
-    live = [state.topic_ids[command.name]] if command.name in state.topic_ids else []
-    known = {topic.topic_id, *live, *trash.namesakes(state, command.name)}
-    stream_ids = chain.from_iterable(state.topics_by_id[each].streams for each in known)
-    epoch = max(state.streams[stream_id].epoch for stream_id in stream_ids) + 1
+    """Return the record that sets the hold and the next leader epoch. A renamed topic loses its table and its producers."""
     configs = state.configs(ResourceType.TOPIC, topic.name)
-    upserts = [HOLD_CONFIG, str(command.now_ms), RESTORED_EPOCH_CONFIG, str(max(epoch, trash.restored_epoch(configs)))]
-    upserts += chain.from_iterable(changed.items())
+    upserts = {
+        **changed,
+        HOLD_CONFIG: str(command.now_ms),
+        **trash.epochs_of_restored_topic(state, topic, command.name),
+    }
     if is_renamed:
-        upserts += RENAMED_AT_CONFIG, " ".join(str(state.streams[each].committed_end) for each in topic.streams)
+        upserts[RENAMED_AT_CONFIG] = " ".join(str(state.streams[each].committed_end) for each in topic.streams)
     return ConfigsChanged(
         resource_type=ResourceType.TOPIC,
         resource_name=command.name,
-        upserts=tuple(upserts),
+        upserts=tuple(chain.from_iterable(upserts.items())),
         deletes=tuple(filter(is_table_config, configs)) if is_renamed else (),
     )
 
 
-def _assignments(state: StateTables, topic: Topic) -> list[StreamsAssigned]:
+def _assignments(state: StateTables, topic: Topic, swapped: Topic | None) -> list[StreamsAssigned]:
     """Spread a topic's settled partitions over the brokers.
+
+    A partition goes to the leader of the one that it replaces, which knows its consumers (`engine.fetch.rewinds`).
 
     If no regional broker serves, a regional topic is assigned to zonal ones. They do not open it, but the topic exists
     again, so its durability can be changed.
@@ -169,8 +166,10 @@ def _assignments(state: StateTables, topic: Topic) -> list[StreamsAssigned]:
         raise ClientFault(ErrorCode.BROKER_NOT_AVAILABLE, "No broker can lead the partitions.")
     given: dict[int, array[int]] = {}
     owners = reassignment.spread(state, topic.topic_id, len(settled), pool, Counter())
+    replaced = {} if swapped is None else dict(zip(topic.streams, swapped.streams, strict=False))
     for stream_id, owner in zip(settled, owners, strict=True):
-        given.setdefault(owner, array("q")).append(stream_id)
+        leader = state.streams[replaced[stream_id]].assigned if stream_id in replaced else NO_NODE
+        given.setdefault(leader if leader in pool else owner, array("q")).append(stream_id)
     return [StreamsAssigned(node_id=owner, stream_ids=given[owner]) for owner in sorted(given)]
 
 

@@ -17,6 +17,7 @@ from automq_broker.wire.codes import ErrorCode
 from fakes.engine.handler_context import context_of, received
 from fakes.engine.moves_world import Cluster, in_cluster, one_batch
 from fakes.engine.transactions import marker, transactional
+from fakes.metadata.meta_world import TRASH_OFF
 from fakes.storage.memory_bucket import Faults
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.fetch.cold_fetch_support import BATCH, catch_up
@@ -191,6 +192,7 @@ def test_a_consumer_that_prefers_the_old_leader_is_sent_on_without_an_error() ->
 @pytest.mark.parametrize("rack", RACKS.values())
 def test_a_consumer_that_missed_a_topic_recreation_is_made_to_refresh_metadata(rack: str) -> None:
     async def scenario(racks: Racks) -> None:
+        await racks.cluster.control.submit(TRASH_OFF)  # both topics then have the same leader epoch
         await racks.cluster.control.submit(DeleteTopic(topic_id=uuid.UUID(int=1), now_ms=0))
         made = await racks.cluster.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=2), partitions=1))
         await asyncio.sleep(1)

@@ -1,0 +1,147 @@
+"""Sends a consumer to the log start if its position is from another topic that had the same name.
+
+A consumer keeps its offset when its topic is deleted and created again, or swapped with a restored one. In the other
+topic, that offset would skip records. Its earlier position in this topic is unknown, so it may read records twice.
+
+Most consumers remember the leader epoch of their last record (KIP-320):
+
+1. Topics that have a name in turn use different leader epochs. The controller records those that a topic has left out
+   (`metadata.trash.skipped_epochs`).
+2. When the leader epoch changes, the consumer asks where the epoch of its last record ends. A skipped epoch ends at the
+   log start.
+3. A consumer beyond that offset seeks to it, whatever its `auto.offset.reset`, or raises an error if that is `none`.
+4. A consumer below that offset keeps its position. Its fetch is served from the log start, because OFFSET_OUT_OF_RANGE
+   would send it to the log end by default.
+
+Clients that fetch by topic name often have no epoch; kafka-python forgets it after an empty response. For them:
+
+1. While a name is in the trash, the leader notes each connection's positions in the topic that has the name now.
+2. A swap gives each restored partition the leader of the partition that it replaces, so the connection stays.
+3. A fetch that continues from the noted position gets OFFSET_OUT_OF_RANGE.
+4. The ListOffsets with which the consumer then resets its position returns the log start, also for `latest`.
+
+Members of a group need neither, because they rejoin at their restored offsets (`groups.saved_offsets`). A leader cannot
+tell them from other consumers, so a restored partition first lets all of them retry for a while.
+"""
+
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from automq_broker.engine.partition import Partition
+from automq_broker.engine.partitions.manager import OpenPartitions
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.ids import StreamId
+from automq_broker.kernel.lru import LruCache
+from automq_broker.log.epochs import EpochEnd, effective_history
+from automq_broker.metadata import trash
+from automq_broker.metadata.rows import OFFSET_MAX, ResourceType
+from automq_broker.ports import Clock, Metadata
+from automq_broker.wire.codes import ErrorCode
+
+REJOIN_S: Final = 10.0
+"""The time in which the members of a group learn of a restore: two heartbeats at the longest default interval."""
+
+_PARTITIONS_MAX: Final = 100_000
+_CONNECTIONS_MAX: Final = 10_000
+
+
+@dataclass(slots=True)
+class _Position:
+    """A connection's last fetch of a partition."""
+
+    stream_id: StreamId
+    offset: int
+    refused_offset: int | None = None
+    """The offset that got OFFSET_OUT_OF_RANGE after the name had passed to another topic."""
+
+
+class Rewinds:
+    """Recognizes consumers' positions that are from another topic, and remembers the consumers until they have moved."""
+
+    def __init__(self, *, metadata: Metadata, open_partitions: OpenPartitions, clock: Clock) -> None:
+        self._metadata = metadata
+        self._open_partitions = open_partitions
+        self._clock = clock
+        self._starts: LruCache[tuple[StreamId, int], int] = LruCache(_PARTITIONS_MAX)
+        """The log start offset that a consumer was told, by stream and by the consumer's hash."""
+        self._positions: LruCache[int, dict[str, dict[int, _Position]]] = LruCache(_CONNECTIONS_MAX)
+        """By connection, topic name and partition."""
+        self._first_asked_s: LruCache[tuple[StreamId, int], float] = LruCache(_PARTITIONS_MAX)
+        """When a restored partition first saw such a position, by stream and leader epoch."""
+
+    # --- consumers with a leader epoch ---
+
+    def end_of_skipped_epoch(self, partition: Partition, epoch: int, consumer: Hashable) -> EpochEnd | None:
+        """Return the log start with its epoch if `epoch` belongs to another topic, else None. Raises ClientFault."""
+        state, start = self._metadata.state, partition.log.start_offset
+        if not any(epoch in each for each in trash.skipped_epochs(state.configs(ResourceType.TOPIC, partition.topic))):
+            return None
+        history = state.leader_epochs(partition.stream_id)
+        # SAFETY: a broker that had not seen the restore may have opened the partition at a skipped epoch. A consumer of
+        # that epoch's batches would be sent back forever.
+        if not history or any(epoch == opened for opened, _ in history):
+            return None
+        self._let_groups_rejoin(partition)
+        self._starts.put((partition.stream_id, hash(consumer)), start)
+        return EpochEnd(effective_history(history, start)[0][0], start)
+
+    def is_rewound(self, partition: Partition, consumer: Hashable) -> bool:
+        """Whether the consumer was sent to the log start, and no record has been deleted since."""
+        return self._starts.peek((partition.stream_id, hash(consumer))) == partition.log.start_offset
+
+    # --- consumers that fetch by topic name ---
+
+    def watches(self, names: Sequence[str], connection_id: int) -> bool:
+        """Whether a fetch of these topics needs `check_position`. COST: no Python code runs per name."""
+        noted = self._positions.peek(connection_id)
+        return self._metadata.state.trash_ids.first_of(names) is not None or bool(noted and noted.keys() & names)
+
+    def check_position(self, partition: Partition, offset: int, connection_id: int) -> None:
+        """Note a fetch offset, or raise ClientFault if it continues the connection's position in another topic."""
+        if (noted := self._positions.get(connection_id)) is None:
+            self._positions.put(connection_id, noted := {})
+        of_topic = noted.setdefault(partition.topic, {})
+        last = of_topic.get(partition.index)
+        if last is not None and self._continues(last, partition, offset):
+            self._let_groups_rejoin(partition)
+            last.refused_offset = offset
+            raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} is from another topic with this name")
+        if trash.namesakes(self._metadata.state, partition.topic):
+            of_topic[partition.index] = _Position(partition.stream_id, offset)
+            return
+        of_topic.pop(partition.index, None)
+        if not of_topic:
+            del noted[partition.topic]
+
+    def take_reset(self, partition: Partition, connection_id: int) -> bool:
+        """Return True once if `check_position` has made this connection reset its position."""
+        noted = self._positions.peek(connection_id)
+        last = noted.get(partition.topic, {}).get(partition.index) if noted else None
+        if last is None or last.refused_offset is None:
+            return False
+        last.stream_id, last.offset, last.refused_offset = partition.stream_id, partition.log.start_offset, None
+        return True
+
+    def _continues(self, last: _Position, partition: Partition, offset: int) -> bool:
+        if last.stream_id == partition.stream_id or offset == partition.log.start_offset:
+            return False
+        if last.refused_offset is not None:
+            return offset == last.refused_offset
+        return last.offset <= offset <= self._end_offset(last.stream_id)
+
+    def _end_offset(self, stream_id: StreamId) -> int:
+        if (held := self._open_partitions.by_stream.get(stream_id)) is not None:
+            return held.log.high_watermark
+        head = self._metadata.state.stream_head(stream_id)
+        return OFFSET_MAX if head is None else head.committed_end
+
+    def _let_groups_rejoin(self, partition: Partition) -> None:
+        """Raise a retriable ClientFault for the first REJOIN_S in a restored partition."""
+        if not self._open_partitions.is_on_hold(partition):
+            return
+        key, now = (partition.stream_id, partition.stream_epoch), self._clock.monotonic()
+        if (first := self._first_asked_s.get(key)) is None:
+            self._first_asked_s.put(key, first := now)
+        if now - first < REJOIN_S:
+            raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)

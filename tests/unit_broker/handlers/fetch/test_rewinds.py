@@ -1,0 +1,135 @@
+"""A consumer whose position is from another topic with the same name continues at the log start."""
+
+import asyncio
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from automq_broker.engine.fetch.rewinds import REJOIN_S
+from automq_broker.engine.partition import Partition
+from automq_broker.handlers.fetch import fetch, list_offsets, offset_for_leader_epoch
+from automq_broker.wire import records
+from automq_broker.wire.apis import k01_fetch as k01
+from automq_broker.wire.apis import k02_list_offsets as k02
+from automq_broker.wire.apis import k23_offset_for_leader_epoch as k23
+from automq_broker.wire.codes import ErrorCode as E
+from fakes.coordinators.group_broker import story
+from fakes.engine.handler_context import context_of, received
+from fakes.engine.moves_world import one_batch
+from fakes.virtual_time import run_virtual
+from unit_broker.handlers.fetch import cold_fetch_support
+from unit_broker.handlers.transactions.trash_support import Broker, running
+
+
+class Client:
+    """One connection that reads partition 0 of the topic `t`."""
+
+    def __init__(self, broker: Broker, connection_id: int = 1) -> None:
+        self._broker, self._identity = broker, {"connection_id": connection_id, "client_id": f"client-{connection_id}"}
+
+    async def fetch(self, offset: int, version: int = 12) -> int | E | None:
+        """Return the offset of the first record, None without records, or the error."""
+        wanted = k01.FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+        topic = k01.FetchTopic(topic="t", topic_id=self._broker.id_of(), partitions=[wanted])
+        context = replace(cold_fetch_support.context_of(self._broker.life), api_version=version, **self._identity)
+        context.services.metadata = self._broker.life.control
+        response = await received(fetch.handle, k01.FetchRequest(max_bytes=1 << 20, topics=[topic]), context)
+        (row,) = response.responses[0].partitions
+        if row.error_code:
+            return E(row.error_code)
+        data = row.records if isinstance(row.records, memoryview | bytes) else b"".join(row.records)
+        return records.read_batch_header(data).base_offset if data else None
+
+    async def validate(self, epoch: int) -> tuple[int, int] | E:
+        wanted = k23.OffsetForLeaderPartition(partition=0, current_leader_epoch=-1, leader_epoch=epoch)
+        request = k23.OffsetForLeaderEpochRequest(topics=[k23.OffsetForLeaderTopic(topic="t", partitions=[wanted])])
+        row = await self._row(offset_for_leader_epoch.handle, request)
+        return E(row.error_code) if row.error_code else (row.leader_epoch, row.end_offset)
+
+    async def latest(self) -> int:
+        wanted = k02.ListOffsetsPartition(partition_index=0, current_leader_epoch=-1, timestamp=list_offsets.LATEST)
+        request = k02.ListOffsetsRequest(replica_id=-1, topics=[k02.ListOffsetsTopic(name="t", partitions=[wanted])])
+        return int((await self._row(list_offsets.handle, request)).offset)
+
+    async def _row(self, handle: Any, request: Any) -> Any:
+        context = replace(context_of(self._broker.life, api_version=4), client_host="twin", **self._identity)
+        return (await received(handle, request, context)).topics[0].partitions[0]
+
+
+async def written(broker: Broker, count: int) -> Partition:
+    await asyncio.sleep(2)
+    partition = broker.engine.partition("t", 0)
+    for _ in range(count):
+        await partition.append(one_batch(b"value"))
+    return partition
+
+
+async def recreated(broker: Broker, start: int) -> tuple[int, int]:
+    """Replace a topic of 30 records with one of 6, and return the leader epochs of both."""
+    old = await written(broker, 30)
+    await broker.engine.trimmer.upload_with_others(old.stream_id)
+    await broker.engine.trimmer.advance_start(old, start)
+    await broker.delete()
+    await broker.create()
+    return old.log.leader_epoch, (await written(broker, 6)).log.leader_epoch
+
+
+@pytest.mark.parametrize("start", [0, 20])
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_an_epoch_of_the_other_topic_ends_at_the_log_start(start: int, is_purged: bool) -> None:
+    async def scenario() -> None:
+        async with running() as broker:
+            old_epoch, new_epoch = await recreated(broker, start)
+            client, newcomer = Client(broker), broker.id_of()
+            assert await client.validate(old_epoch) == (new_epoch, 0)
+            assert await client.validate(new_epoch) == (new_epoch, 6)
+            if is_purged:
+                await broker.delete()
+                await broker.purge(newcomer)
+            await broker.restore()
+            await written(broker, 0)
+
+            assert await client.validate(old_epoch) == (old_epoch, 30)
+            assert await client.validate(new_epoch) is E.NOT_LEADER_OR_FOLLOWER
+            await asyncio.sleep(REJOIN_S)
+            assert await client.validate(new_epoch) == (old_epoch, start)
+            if start:
+                assert await client.fetch(6, version=13) == start
+                assert await Client(broker, 2).fetch(6, version=13) is E.OFFSET_OUT_OF_RANGE
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("start", [0, 20])
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_consumer_without_an_epoch_is_reset_to_the_log_start(start: int, is_renamed: bool) -> None:
+    async def scenario() -> None:
+        async with running() as broker:
+            await recreated(broker, start)
+            client, newcomer = Client(broker), broker.id_of()
+            assert await client.fetch(2) == 2
+            await broker.restore()
+            await written(broker, 0)
+            if is_renamed:
+                await broker.restore(newcomer, "newer")
+
+            assert await client.fetch(6) is E.NOT_LEADER_OR_FOLLOWER
+            await asyncio.sleep(REJOIN_S)
+            assert await client.fetch(6) is await client.fetch(6) is E.OFFSET_OUT_OF_RANGE
+            assert [await Client(broker, 2).latest(), await client.latest(), await client.latest()] == [30, start, 30]
+            assert [await client.fetch(offset) for offset in (start, 25)] == [start, 25]
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_member_that_has_rejoined_reads_from_its_restored_offset_at_once() -> None:
+    async with running() as broker:
+        await recreated(broker, 0)
+        member = Client(broker)
+        assert await member.fetch(6) is None
+        await broker.restore()
+        await written(broker, 0)
+        assert await member.fetch(6) is E.NOT_LEADER_OR_FOLLOWER
+        assert await member.fetch(10) == 10
+        assert await member.latest() == 30
