@@ -9,6 +9,7 @@ from typing import Final
 from automq_operator.decide.failover.adopter_fallback import is_pending_on_healthy_revision
 from automq_operator.decide.failover.broker_state import BrokerState, entered, is_without_machine
 from automq_operator.decide.failover.pass_state import Outcome
+from automq_operator.gates import Gate
 from automq_operator.persisted_state import Recovery, Stage
 
 KEPT_DONE: Final = 10
@@ -36,7 +37,7 @@ def progress_of(case: BrokerState, stage: Stage | None, outcome: Outcome, now: f
     recovery = case.recovery
     if stage is None:
         return recovery
-    if recovery is None and (stage in (Stage.DONE, Stage.REPLACEMENT, Stage.ADOPTER_DONE) or not _is_followed(case)):
+    if recovery is None and not (_shows_a_failure(stage, outcome) and _is_followed(case)):
         return None
     key = case.key if stage in _ABOUT_A_DEATH or recovery is None else recovery.key
     assert key is not None
@@ -63,6 +64,14 @@ def _attempts(case: BrokerState, before: int) -> int:
         return before
     takes_turns = case.adopter.is_placed and is_pending_on_healthy_revision(case, case.adopter.revision)
     return 1 if takes_turns else max(before, case.adopter.attempt)
+
+
+def _shows_a_failure(stage: Stage, outcome: Outcome) -> bool:
+    """Whether this stage begins a recovery. The last stages are also those of an ordinary start.
+
+    A survivor can finish a takeover between two observations. The first sign is then a broker that is still unreachable.
+    """
+    return stage not in (Stage.DONE, Stage.REPLACEMENT, Stage.ADOPTER_DONE) or outcome.gate is Gate.UNREACHABLE
 
 
 def _is_followed(case: BrokerState) -> bool:

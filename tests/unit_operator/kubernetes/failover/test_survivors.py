@@ -65,3 +65,15 @@ def test_the_operator_replaces_the_survivors_grant_before_it_starts_an_adopter(s
     assert (type(grant), grant.key.node_id, grant.key.broker_epoch) == (GrantRescue, 3, 50)
     _, (adopter,) = reconcile(changed(world, 3, broker_epoch=52, takeover=grant.key.takeover), seconds + 1)
     assert (type(adopter), adopter.granted_epoch) == (CreateAdopter, 52)
+
+
+def test_a_takeover_that_ended_between_two_observations_is_recorded():
+    fake = FakeCluster.of(5)
+    fake.freeze(3)
+    world = fake.world()
+    world = replace(world, volumes=tuple(replace(each, holder=None, is_in_bucket=True) for each in world.volumes))
+    world, _ = reconcile(changed(world, 3, status=Status.STOPPED, partitions_open=0, partitions_assigned=0), 0)
+    assert [(each.key.node_id, each.stage) for each in world.memory.recoveries] == [(3, Stage.REPLACEMENT)]
+
+    world, _ = reconcile(replace(FakeCluster.of(5).world(), memory=world.memory), 20)
+    assert [(each.key.node_id, each.is_done) for each in world.memory.recoveries] == [(3, True)]
