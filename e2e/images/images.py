@@ -178,9 +178,16 @@ def wheels(name: str) -> Path:
     target = CACHE / "wheels" / digest(ROOT, [LOCK], PYTHON_VERSION, *wanted)
     with building(target, f"the wheels of the {name} image") as folder:
         if folder:
-            pip = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", f"--dest={folder}"]
-            subprocess.run([*pip, f"--python-version={PYTHON_VERSION}", f"--constraint={LOCK}", *wanted], check=True)
+            _download(wanted, folder)
     return target
+
+
+def _download(wanted: list[str], folder: Path) -> None:
+    """Run pip in the images' Python, because it evaluates the lock's markers for the interpreter that it runs in."""
+    with TemporaryDirectory(dir=CACHE) as scratch:
+        _install_python(Path(scratch, "python"))
+        pip = [sys.executable, "-m", "pip", f"--python={scratch}/python/bin/python", "download", "--quiet"]
+        subprocess.run([*pip, "--only-binary=:all:", f"--dest={folder}", f"--constraint={LOCK}", *wanted], check=True)
 
 
 def _base() -> str:
@@ -207,13 +214,18 @@ def _debian(root: Path, name: str, packages: tuple[str, ...]) -> None:
 
 
 def _add_python(root: Path) -> None:
-    """Install conda-forge's Python into an image's root folder, as `python` and `python3`."""
-    with TemporaryDirectory(dir=CACHE) as downloads:
-        options = [f"--root-prefix={downloads}", f"--prefix={root}/opt/python", "--relocate-prefix=/opt/python"]
-        source = ["--override-channels", "--channel=conda-forge", f"python={PYTHON_VERSION}"]
-        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--no-pyc", *options, *source], check=True)
+    """Install Python into an image's root folder, as `python` and `python3`."""
+    _install_python(root / "opt/python", "--relocate-prefix=/opt/python")
     for name in ("python", "python3"):
         (root / "usr/bin" / name).symlink_to("/opt/python/bin/python")
+
+
+def _install_python(prefix: Path, *more: str) -> None:
+    """Install conda-forge's build of the images' Python."""
+    with TemporaryDirectory(dir=CACHE) as downloads:
+        options = [f"--root-prefix={downloads}", f"--prefix={prefix}", *more]
+        source = ["--override-channels", "--channel=conda-forge", f"python={PYTHON_VERSION}"]
+        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--no-pyc", *options, *source], check=True)
 
 
 def _image(name: str, *tags: str) -> Image:
