@@ -35,7 +35,9 @@ Examples:
 )
 @click.option("--dry-run", is_flag=True, help="Show the plan without changing anything.")
 @click.option("--replace-head", is_flag=True, help="Replace an existing head object. All brokers must be stopped.")
-@click.option("--objects-only", is_flag=True, help="Do not use surviving snapshots and deltas.")
+@click.option(
+    "--objects-only", is_flag=True, help="Ignore snapshots and deltas, with their configs, users and deletions."
+)
 @click.option(
     "--cluster-id", metavar="ID", help="Id of the cluster, if the bucket does not identify one or holds several."
 )

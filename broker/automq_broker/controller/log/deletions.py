@@ -35,7 +35,9 @@ It is shorter than the default grace period of objects, so a rescue does not rep
 NEVER: Final = float("inf")
 
 _REPARTITION_SUFFIX: Final = "-repartition"
-_KEYSPACES: Final = frozenset(each.name for each in (*keyspaces.OF_USERS, keyspaces.RESTORE_HOLDS))
+_KEYSPACES: Final = frozenset(
+    each.name for each in (*keyspaces.OF_USERS, keyspaces.LINKS, keyspaces.RESTORE_HOLDS, keyspaces.TOPIC_POLICIES)
+)
 
 
 def delta_due_in(state: State, records: Iterable[Record]) -> float:
